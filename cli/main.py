@@ -21,6 +21,7 @@ from proto.text import printable_lines, system_reason
 INTERRUPTED_EXIT_CODE = 130
 PIPE_EXIT_CODE = 141
 
+_BACKUP = "commands.backup"
 _CLIENT = "commands.client"
 _CLUSTER = "commands.cluster"
 _CONTEXT = "commands.context"
@@ -46,6 +47,10 @@ TABLES: dict[str, dict[str, Entry]] = {
         "update": Entry(_CLUSTER, "UPDATE", "Update the swarm"),
         "unlock": Entry(_CLUSTER, "UNLOCK", "Unlock swarm"),
         "unlock-key": Entry(_CLUSTER, "UNLOCK_KEY", "Manage the unlock key"),
+        "backup": Entry(_BACKUP, "BACKUP", "Save the swarm's state to an encrypted file"),
+        "backup-key": Entry(_BACKUP, "BACKUP_KEY", "Create a pair of keys for backups"),
+        "restore": Entry(_BACKUP, "RESTORE", "Bring a lost swarm back from a backup"),
+        "rejoin": Entry(_BACKUP, "REJOIN", "Lead this node to its restored swarm"),
         "node": Entry("", "node", "Manage Swarm nodes"),
         "service": Entry("", "service", "Manage Swarm services"),
         "stack": Entry("", "stack", "Manage Swarm stacks"),

@@ -38,6 +38,7 @@ from engine.requests import (
 )
 from engine.routes import (
     attach,
+    backup,
     balance,
     clients,
     commands,
@@ -72,6 +73,7 @@ from proto.pacing import Pace
 _TABLES = (
     system.ROUTES,
     swarm.ROUTES,
+    backup.ROUTES,
     join.ROUTES,
     clients.ROUTES,
     nodes.ROUTES,

@@ -17,6 +17,7 @@ from typing_extensions import override
 
 from manager.control import Control
 from manager.doctor.networks import NetworkDoctor
+from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
@@ -54,7 +55,10 @@ LocalNodeState = Literal["inactive", "pending", "active", "error", "locked"]
 
 
 class InitRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The request of `swarm init`; for "" and 0 the daemon uses its defaults."""
+    """The request of `swarm init`; for "" and 0 the daemon uses its defaults.
+
+    `restored` is the state of a backup, which then has all settings of the cluster.
+    """
 
     listen_addr: str = ""
     advertise_addr: str = ""
@@ -66,6 +70,7 @@ class InitRequest(msgspec.Struct, frozen=True, kw_only=True):
     auto_lock: bool = False
     availability: NodeAvailability = NodeAvailability.ACTIVE
     spec: ClusterSpec = ClusterSpec()
+    restored: View | None = None
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -344,6 +349,9 @@ class Backend(Protocol):
 
     async def swarm_join(self, request: JoinRequest) -> None:
         """Join an existing cluster; return when this node is a member."""
+
+    async def swarm_rejoin(self, address: str) -> None:
+        """Use a manager of this node's cluster that it does not know; return when it is heard."""
 
     async def swarm_leave(self, *, force: bool) -> None:
         """Leave the cluster."""

@@ -35,19 +35,37 @@ async def refuse_copy(identity: Identity, credentials: Credentials) -> None:
 
 async def is_answering(identity: Identity, credentials: Credentials) -> bool:
     """Tell whether a manager with this identity answers at the identity's address."""
-    host, port = split_port(identity.advertise_addr, "address")
     context = client_context(credentials.roots_pem.decode("ascii"), credentials)
     name = full_name(identity.node_id, MANAGER_ROLE, identity.cluster_id)
+    try:
+        return await certificate_at(identity.advertise_addr, context, name) is not None
+    except (ssl.SSLError, TimeoutError):
+        return False
+
+
+async def certificate_at(
+    address: str, context: ssl.SSLContext, name: str = MANAGER_ROLE
+) -> bytes | None:
+    """Return the PEM of the certificate that a server shows; None if nobody is at the address.
+
+    Raises:
+        ssl.SSLError: the handshake failed.
+        TimeoutError: the server took the connection, and did not answer.
+    """
+    host, port = split_port(address, "address")
     try:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
             _, writer = await asyncio.open_connection(host, port)
     except (OSError, TimeoutError):
-        return False
+        return None
     try:
         async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
             await writer.start_tls(context, server_hostname=name)
-    except (OSError, ssl.SSLError, TimeoutError):
-        return False
+        shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+    except (ssl.SSLError, TimeoutError):
+        raise
+    except OSError:
+        return None
     finally:
         writer.close()
-    return True
+    return ssl.DER_cert_to_PEM_cert(shown).encode("ascii")

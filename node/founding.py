@@ -27,6 +27,7 @@ def new_cluster(
         default_address_pool=request.default_addr_pool or ("10.0.0.0/8",),
         subnet_size=request.subnet_size or 24,
         data_path_port=request.data_path_port or data_path_port,
+        restored=request.restored,
     )
 
 

@@ -21,6 +21,7 @@ from overlay.macvlan import supported_drivers
 from overlay.netlink import NetlinkSocket
 from overlay.tunnel_config import TunnelKeys
 from proto.address import split_port
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     LINK_MTU_MAX,
     LINK_MTU_MIN,
@@ -127,6 +128,7 @@ def describe(machine: Machine, trouble: str = "", data_path: str = "") -> NodeDe
         ),
         engine=EngineDescription(
             version=machine.version,
+            feature_level=FEATURE_LEVEL,
             labels=machine.labels,
             plugins=NodeInfo(
                 network_drivers=machine.network_drivers,

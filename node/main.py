@@ -33,6 +33,7 @@ from node.machine import RuntimeFacts, read_machine
 from node.memory import give_back_for_ever
 from node.node import SwarmNode
 from node.options import CHECK, PRINT_CONFIG, make_parser, read_options, reloaded
+from node.statelevel import claim_state
 from overlay.firewall import HostFirewall
 from overlay.links import occupied_networks
 from overlay.macvlan import ParentLinks
@@ -102,6 +103,7 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
     config.run_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
     run_lock = lock_for_this_daemon(config.pid_file)
     state_lock = lock_for_this_daemon(config.state_dir / "swarmd.lock")
+    claim_state(config.state_dir)
     ended = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -24,8 +24,9 @@ from manager.allocator.keeper import NetworkKeeper
 from manager.authority.authority import CertificateAuthority, Issued
 from manager.authority.rotation import RootRotator
 from manager.control import Control
+from manager.control.levels import raise_level
 from manager.control.newcomers import NewcomerLoop
-from manager.control.nodes import with_removed
+from manager.control.nodes import demote_others, with_removed
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.switch import DispatcherSwitch
 from manager.doctor.networks import NetworkDoctor
@@ -50,6 +51,7 @@ from proto.address import ip_of, split_port
 from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError, UnavailableError
 from proto.ids import NodeID, ServiceID
+from proto.levels import FEATURE_LEVEL, check_node_level
 from proto.managers import ManagerPeer
 from proto.objects import (
     Cluster,
@@ -80,6 +82,7 @@ LEADER_LOOPS = (
     "networks",
     "newcomers",
     "autoscaler",
+    "feature level",
 )
 
 
@@ -195,20 +198,7 @@ class Manager:
 
         They learn this when they come back, and keep their tasks.
         """
-        me = self._identity.node_id
-
-        def change(tx: Transaction) -> None:
-            for node in tx.nodes:
-                if node.id == me or node.spec.role is NodeRole.WORKER:
-                    continue
-                spec = msgspec.structs.replace(node.spec, role=NodeRole.WORKER)
-                tx.update(
-                    msgspec.structs.replace(
-                        node, spec=spec, role=NodeRole.WORKER, manager_status=None
-                    )
-                )
-
-        await self.store.update(change)
+        await self.store.update(lambda tx: demote_others(tx, self._identity.node_id))
 
     async def close(self) -> None:
         """Stop all loops, hand leadership over, and close the membership.
@@ -241,6 +231,7 @@ class Manager:
             "orchestrator": orchestrator.run,
             "rotator": self._rotator.run,
             "roles": roles.run,
+            "feature level": lambda: raise_level(self.store, self.dispatcher.has_session),
             "networks": NetworkKeeper(self.store, self._rng).run,
             "autoscaler": Autoscaler(self.store, self._usage, self.scaling, self._clock).run,
             "newcomers": NewcomerLoop(self.store, self.control.services, self._clock).run,
@@ -375,15 +366,19 @@ class Manager:
         await self.open_node_port()
         return joined
 
-    async def admit(self, node_id: NodeID, address: str, api_address: str) -> Admission:
+    async def admit(
+        self, node_id: NodeID, address: str, api_address: str, feature_level: int = FEATURE_LEVEL
+    ) -> Admission:
         """Add a manager to the group as a learner, or store its new address.
 
         Args:
             node_id: the manager's ID.
             address: of its node port.
             api_address: of its API port.
+            feature_level: the highest level that it knows.
 
         Raises:
+            PreconditionError: its swarmd is too old for the cluster.
             NotLeaderError: another manager leads.
             RemovedError: there is no such node.
             DeniedError: the node is no manager, or is to be demoted.
@@ -403,6 +398,7 @@ class Manager:
                 raise UnavailableError(f"{error.message}; ask again") from error
 
         await self.store.update(lambda tx: check_candidate(tx, node_id))
+        check_node_level(node_id, feature_level, self.store.head().feature_level, is_manager=True)
         known = {member.node_id: member.address for member in self.raft.membership.members}
         if known.get(node_id, address) != address:
             await self.raft.change_address(node_id, address)

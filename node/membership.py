@@ -24,7 +24,8 @@ from typing_extensions import override
 from disk.files import Files
 from manager.authority.issue import issue_certificate, tls_info_of
 from manager.authority.root import create_root
-from manager.store import Store, Transaction
+from manager.store import Store, Transaction, View
+from node.restoring import refuse_living, restore
 from node.tlskey import TLS_KEY, open_credentials, replace_exposed, tls_key
 from nodeport.admission import Admission
 from pki.credentials import NodeCredentials
@@ -36,6 +37,7 @@ from proto.clock import Clock
 from proto.csr import new_key_and_csr
 from proto.errors import SwarmError
 from proto.ids import ClusterID, NodeID, new_id
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     NANOSECONDS,
     Cluster,
@@ -60,7 +62,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 
 class NewCluster(msgspec.Struct, frozen=True, kw_only=True):
-    """The first objects of a new cluster."""
+    """The first objects of a new cluster; with `restored`, only its node is new."""
 
     spec: ClusterSpec
     availability: NodeAvailability
@@ -69,6 +71,7 @@ class NewCluster(msgspec.Struct, frozen=True, kw_only=True):
     default_address_pool: tuple[str, ...]
     subnet_size: int
     data_path_port: int
+    restored: View | None = None
 
 
 class Founding(msgspec.Struct, frozen=True):
@@ -114,7 +117,12 @@ class ManagerMembership:
         files: Files | None = None,
     ) -> tuple[ManagerMembership, Founding]:
         """Create a cluster in an empty directory; its first node has a certificate already."""
-        kek = Kek.generate(rng.randbytes) if new.spec.auto_lock_managers else None
+        if new.restored is None:
+            kek = Kek.generate(rng.randbytes) if new.spec.auto_lock_managers else None
+        else:
+            await refuse_living(new.restored)
+            unlock_key = new.restored.require_cluster().unlock_key
+            kek = Kek.parse(unlock_key) if unlock_key else None
         keys = await asyncio.to_thread(KeyRing.create, directory, rng.randbytes, kek, files=files)
         cluster_id, node_id = ClusterID(new_id(rng)), NodeID(new_id(rng))
         membership = await cls._take_up(
@@ -131,18 +139,21 @@ class ManagerMembership:
             ),
             clock,
         )
-        now = clock.wall()
-        cluster = _first_cluster(cluster_id, new, kek, now=now, rng=rng)
-        founding = _found(cluster, node_id, now=now)
-        node = _first_node(founding, new)
-
-        def write(tx: Transaction) -> None:
-            tx.create(cluster)
-            tx.create(node)
-
+        store, node = membership.store, _first_node(node_id, new)
         try:
             await asyncio.to_thread(keys.seal, TLS_KEY, rng.randbytes(KEY_BYTES))
-            await membership.store.update(write)
+            if new.restored is None:
+                cluster = _first_cluster(cluster_id, new, kek, now=clock.wall(), rng=rng)
+                founding = await store.update(lambda tx: _found(tx, cluster, node))
+            else:
+                own = await restore(store, new.restored, node, clock=clock, rng=rng)
+                founding = Founding(
+                    membership.cluster().id,
+                    node_id,
+                    own.certificate_pem,
+                    own.key_pem,
+                    own.roots_pem,
+                )
         except BaseException:
             await membership.close()
             raise
@@ -353,32 +364,42 @@ def _first_cluster(
         default_address_pool=new.default_address_pool,
         subnet_size=new.subnet_size,
         data_path_port=new.data_path_port,
+        feature_level=FEATURE_LEVEL,
         # The new root counts as the forced rotation, so that only a higher number causes another
         # one.
         last_forced_rotation=new.spec.ca_force_rotate,
     )
 
 
-def _found(cluster: Cluster, node_id: NodeID, *, now: float) -> Founding:
+def _found(tx: Transaction, cluster: Cluster, node: Node) -> Founding:
+    """Store a new cluster and its first node, and issue the certificate of this node."""
     key_pem, csr_pem = new_key_and_csr()
     certificate_pem = issue_certificate(
         cluster.root_ca_certificate_pem,
         cluster.root_ca_key_pem,
         csr_pem,
-        node_id=node_id,
+        node_id=node.id,
         role=MANAGER_ROLE,
         cluster_id=cluster.id,
         expiry_seconds=cluster.spec.node_cert_expiry_ns / NANOSECONDS,
-        now=now,
+        now=tx.now,
     )
     roots_pem = root_certificates_pem(cluster).encode()
-    return Founding(cluster.id, node_id, certificate_pem, key_pem, roots_pem)
+    tx.create(cluster)
+    tx.create(
+        msgspec.structs.replace(
+            node,
+            tls_info=tls_info_of(certificate_pem, roots_pem),
+            certificate_until=read_identity(certificate_pem).valid_until,
+        )
+    )
+    return Founding(cluster.id, node.id, certificate_pem, key_pem, roots_pem)
 
 
-def _first_node(founding: Founding, new: NewCluster) -> Node:
+def _first_node(node_id: NodeID, new: NewCluster) -> Node:
     host = split_port(new.advertise_addr, "address")[0]
     return Node(
-        id=founding.node_id,
+        id=node_id,
         spec=NodeSpec(role=NodeRole.MANAGER, availability=new.availability),
         description=new.description,
         status=NodeStatus(state=NodeState.UNKNOWN, addr=host),
@@ -386,8 +407,6 @@ def _first_node(founding: Founding, new: NewCluster) -> Node:
             is_leader=True, reachability=Reachability.REACHABLE, addr=new.advertise_addr
         ),
         role=NodeRole.MANAGER,
-        tls_info=tls_info_of(founding.certificate_pem, founding.roots_pem),
-        certificate_until=read_identity(founding.certificate_pem).valid_until,
     )
 
 

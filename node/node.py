@@ -40,6 +40,7 @@ from node.networks import LocalNetworks
 from node.parts import Parts
 from node.peers import OtherManagers
 from node.protection import PortProtection
+from node.rejoining import rejoin
 from node.requests import NOT_IN_SWARM, WRONG_KEY
 from node.states import State
 from nodeport.relay.api import Accept, NodeConnection
@@ -245,6 +246,12 @@ class SwarmNode:
         if self._life.identity is None or (self.agent is not None and self.agent.node is not None):
             return manager is None or manager.is_voter
         return False
+
+    async def swarm_rejoin(self, address: str) -> None:
+        """Use a manager of this node's cluster that it does not know; see `node.rejoining`."""
+        if self._life.state in _LOCKED:
+            raise LockedError
+        await rejoin(self._parts, address)
 
     async def swarm_leave(self, *, force: bool) -> None:
         """Leave the swarm: remove all containers of tasks, then the state."""

@@ -17,6 +17,7 @@ from nodeport.remotes import Remotes
 from pki.identity import CredentialsSource
 from proto.errors import NotLeaderError, SwarmError, UnavailableError
 from proto.ids import ClusterID
+from proto.levels import FEATURE_LEVEL
 from proto.managers import ManagerPeer
 from proto.v1 import ca_pb2, ca_pb2_grpc, managers_pb2, managers_pb2_grpc
 from raft.core import Member, RaftID
@@ -143,7 +144,9 @@ class LeaderClient:
         """
         reply = await self.call(
             lambda channel: managers_pb2_grpc.ManagersStub(channel).Join,
-            managers_pb2.ManagerJoinRequest(address=address, api_address=api_address),
+            managers_pb2.ManagerJoinRequest(
+                address=address, api_address=api_address, feature_level=FEATURE_LEVEL
+            ),
         )
         members = tuple(
             Member(RaftID(member.member_id), member.is_voter, member.node_id, member.address)

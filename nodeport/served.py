@@ -35,7 +35,9 @@ class Authority(Protocol):
 class Group(Protocol):
     """The part of the leader that decides which managers replicate the log."""
 
-    async def admit(self, node_id: NodeID, address: str, api_address: str) -> Admission:
+    async def admit(
+        self, node_id: NodeID, address: str, api_address: str, feature_level: int
+    ) -> Admission:
         """Add a manager as a learner; `address` is that of its node port."""
 
     async def dismiss(self, node_id: NodeID) -> None:

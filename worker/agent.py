@@ -138,6 +138,7 @@ class Agent:
         self.volumes = VolumeStore(state_dir)
         self.node: Node | None = None
         self.refusal = ""
+        self.has_session = False
         self._has_adopted = False
         self._table = TaskTable()
         self._changes: Changes[TaskID] = Changes()
@@ -505,6 +506,7 @@ class Agent:
                 log.exception("session_crashed", node_id=self._node_id)
             else:
                 log.info("session_ended", node_id=self._node_id)
+            self.has_session = False
             self._reporter.pause()
             await asyncio.sleep(backoff.next_seconds())
 
@@ -512,6 +514,7 @@ class Agent:
         async with asyncio.timeout(REGISTER_SECONDS_MAX):
             self.node = await self._dispatcher.register(self._node_id, self._description)
         self.refusal = ""
+        self.has_session = True
         self._without_session_since = 0.0
         self._contents.begin_session()
         log.info("session_opened", node_id=self._node_id)

@@ -203,7 +203,7 @@ def _policy(text: str) -> list[str]:
     return [] if text == "none" else list(policy_of([word.strip() for word in text.split(",")]))
 
 
-_ADDRESSES = (
+ADDRESSES = (
     Flag("advertise-addr", "string", 'Advertised address (format: "<ip|interface>[:port]")'),
     Flag(
         "availability",
@@ -281,7 +281,7 @@ _SETTINGS = (
 INIT = Spec(
     _init,
     (
-        *_ADDRESSES,
+        *ADDRESSES,
         *_SETTINGS,
         Flag(
             "autolock",
@@ -317,7 +317,7 @@ INIT = Spec(
 )
 JOIN = Spec(
     _join,
-    (*_ADDRESSES, Flag("token", "string", "Token for entry into the swarm")),
+    (*ADDRESSES, Flag("token", "string", "Token for entry into the swarm")),
     "[OPTIONS] HOST:PORT",
     least=1,
     most=1,

@@ -17,7 +17,7 @@ from manager.authority.rotation import (
 )
 from manager.control.support import refuse_unsupported_cluster
 from manager.control.validation import check_cluster_spec, check_version
-from manager.store import Store, Transaction
+from manager.store import Store, Transaction, View
 from pki.identity import CredentialsSource
 from pki.tokens import new_join_token
 from proto.clock import Clock
@@ -52,6 +52,16 @@ class ClusterControl:
             UnavailableError: this manager has not received the state of a cluster yet.
         """
         return self._store.view().require_cluster()
+
+    def state(self) -> View:
+        """Return all objects of the cluster, with keys and secrets, as they are at this moment.
+
+        Raises:
+            UnavailableError: this manager has not received them yet.
+        """
+        view = self._store.view()
+        view.require_cluster()
+        return view
 
     async def update(
         self,

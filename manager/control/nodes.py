@@ -12,6 +12,7 @@ from manager.control.validation import check_node_spec, check_version
 from manager.store import Store, Transaction, View
 from proto.errors import PreconditionError
 from proto.ids import NodeID
+from proto.levels import check_node_level
 from proto.objects import (
     Cluster,
     ManagerStatus,
@@ -71,7 +72,8 @@ class NodeControl:
         Raises:
             NotFoundError: there is no such node.
             InvalidError: the spec breaks a rule, or `ref` fits several nodes.
-            PreconditionError: the node is the last manager and would be demoted.
+            PreconditionError: the node is the last manager and would be demoted, or its swarmd is
+                too old for a manager.
             SequenceConflictError: a user changed the node since `version`.
         """
         check_node_spec(spec)
@@ -81,6 +83,10 @@ class NodeControl:
             check_version("node", node, version)
             if node.spec.role is NodeRole.MANAGER and spec.role is NodeRole.WORKER:
                 _refuse_last_demotion(tx)
+            engine = node.description.engine
+            # A node that has not described itself yet is checked when it joins the managers.
+            if spec.role > node.spec.role and engine.version:
+                check_node_level(node.name, engine.feature_level, tx.feature_level, is_manager=True)
             tx.update(msgspec.structs.replace(node, spec=spec), is_asked_for=True)
 
         await self._store.update(change)
@@ -145,6 +151,16 @@ def _refuse_last_demotion(view: View) -> None:
         raise PreconditionError(
             "attempting to demote the last manager of the swarm: promote another node first"
         )
+
+
+def demote_others(tx: Transaction, manager_id: NodeID) -> None:
+    """Make all managers but one workers, because their group does not exist any more."""
+    for node in tx.nodes:
+        if node.id != manager_id and NodeRole.MANAGER in {node.role, node.spec.role}:
+            spec = msgspec.structs.replace(node.spec, role=NodeRole.WORKER)
+            tx.update(
+                msgspec.structs.replace(node, spec=spec, role=NodeRole.WORKER, manager_status=None)
+            )
 
 
 def with_removed(cluster: Cluster, node: Node, *, now: float) -> tuple[RemovedNode, ...]:

@@ -10,6 +10,7 @@ from manager.store.transaction import Transaction
 from nodeport.claims import checked_description
 from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
+from proto.levels import check_node_level
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus
 
 DESCRIPTION_BYTES_MAX = 64 * 1024
@@ -49,13 +50,16 @@ def registration(
 ) -> Callable[[Transaction], Node]:
     """Return the write that marks a node as READY.
 
-    The write raises `RemovedError` if the node is not in the cluster any more.
+    The write raises `RemovedError` if the node is not in the cluster any more, and
+    `PreconditionError` if its swarmd is too old for the cluster.
     """
 
     def write(tx: Transaction) -> Node:
         node = tx.nodes.get(node_id)
         if node is None:
             raise RemovedError(node_id)
+        level = asked.engine.feature_level
+        check_node_level(asked.hostname, level, tx.feature_level, is_manager=False)
         description = _with_own_key(tx, node_id, asked)
         status = NodeStatus(
             state=NodeState.READY,

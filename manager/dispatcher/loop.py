@@ -227,6 +227,10 @@ class Dispatcher:
             raise RuntimeFailedError(f"node {node_id} has answered something else")
         return answer.result
 
+    def has_session(self, node_id: NodeID) -> bool:
+        """Tell whether a node has a session with this manager."""
+        return self.machine is not None and self.machine.has_session(node_id)
+
     @property
     def machine(self) -> DispatcherMachine | None:
         """The machine of this leadership, for reading; None if this manager does not lead."""

@@ -183,6 +183,10 @@ class DispatcherMachine:
         """The number of subscriptions to the output of tasks."""
         return len(self._subscriptions)
 
+    def has_session(self, node_id: NodeID) -> bool:
+        """Tell whether a node has a session, so that its stored description is its present one."""
+        return node_id in self._of_node
+
     def is_present(self, node_id: NodeID) -> bool:
         """Tell whether a node has a session, or its registration is being stored."""
         return node_id in self._of_node or node_id in self._registering

@@ -24,7 +24,7 @@ def apply_entry(view: View, entry: DecodedEntry) -> tuple[View, tuple[Change, ..
     """
     if entry.base != view.version:
         return None
-    version = view.version + 1
+    version = entry.version
     tables: list[TableView[Any]] = list(view.tables)
     changes: list[Change] = []
     for operation in entry.operations:

@@ -6,8 +6,9 @@ an update only the changed fields, by their position in the struct, and a remova
 An updated object takes its `version` and `updated_at` from the entry, so they are not written with
 it. A snapshot is a list of chunks, encoded in the same manner. All functions here are pure.
 
-A field that a newer version of swarmd appended to a struct is ignored by an older one. A table or
-a format that it does not know is an error, because ignoring a table would lose its objects.
+The format byte is the cluster's feature level (`proto/levels.py`), so a version of swarmd refuses
+what it could read only in part. Below that level a newer version writes its appended fields only
+with their defaults, and an older one ignores them.
 """
 
 from __future__ import annotations
@@ -19,10 +20,8 @@ import msgspec
 
 from manager.store.tables import TABLES, TableSpec
 from proto.errors import CorruptError, InvalidError
-from proto.objects import Object
-
-ENTRY_FORMAT = 1
-SNAPSHOT_FORMAT = 1
+from proto.levels import FIRST_LEVEL, check_readable
+from proto.objects import Cluster, Object
 
 _CREATE, _UPDATE, _DELETE = 0, 1, 2
 _OPERATIONS = 4  # a tag is table number x 4 + operation: one byte for up to 31 tables
@@ -74,6 +73,19 @@ class DecodedEntry(msgspec.Struct, frozen=True, gc=False):
     base: int
     now: float
     operations: tuple[Operation, ...]
+
+    @property
+    def version(self) -> int:
+        """The version of the state that the entry leads to.
+
+        It is the next one, except that the first entry of a restored cluster begins at the version
+        of the cluster's row (`Transaction.begin_at`).
+        """
+        if self.base == 0 and self.operations:
+            first = self.operations[0]
+            if isinstance(first, RowCreation) and isinstance(first.row, Cluster):
+                return max(first.row.version, 1)
+        return self.base + 1
 
 
 class _Field(msgspec.Struct, frozen=True):
@@ -175,20 +187,24 @@ def apply_operation(operation: Operation, old: Any, *, version: int, now: float)
             return None
 
 
-def encode_entry(base: int, now: float, operations: Iterable[bytes]) -> bytes:
+def encode_entry(
+    base: int, now: float, operations: Iterable[bytes], level: int = FIRST_LEVEL
+) -> bytes:
     """Encode a transaction that ran on the state of version `base`, at the time `now`."""
     body = _encoder.encode((base, now, [msgspec.Raw(data) for data in operations]))
-    return bytes((ENTRY_FORMAT,)) + body
+    return bytes((level,)) + body
 
 
 def decode_entry(data: bytes, index: int) -> DecodedEntry:
     """Decode a transaction; `index` is its index in the log, for the error message.
 
     Raises:
-        CorruptError: the entry is damaged, or of a format that this version does not know.
+        CorruptError: the entry is damaged.
+        PreconditionError: this version does not know its feature level.
     """
-    if not data or data[0] != ENTRY_FORMAT:
+    if not data or data[0] < FIRST_LEVEL:
         raise CorruptError("log", 0, f"entry {index} has an unknown format")
+    check_readable("the cluster's state", data[0])
     try:
         base, now, raws = _entry_decoder.decode(memoryview(data)[1:])
         return DecodedEntry(base, now, tuple(decode_operation(raw) for raw in raws))
@@ -211,19 +227,21 @@ class SnapshotHeader(msgspec.Struct, frozen=True, array_like=True):
 _header_decoder = msgspec.msgpack.Decoder(SnapshotHeader)
 
 
-def encode_header(header: SnapshotHeader) -> bytes:
+def encode_header(header: SnapshotHeader, level: int) -> bytes:
     """Encode a snapshot's first chunk."""
-    return bytes((SNAPSHOT_FORMAT,)) + _encoder.encode(header)
+    return bytes((level,)) + _encoder.encode(header)
 
 
 def decode_header(data: bytes) -> SnapshotHeader:
     """Decode a snapshot's first chunk.
 
     Raises:
-        CorruptError: the chunk is damaged, or of a format that this version does not know.
+        CorruptError: the chunk is damaged.
+        PreconditionError: this version does not know its feature level.
     """
-    if not data or data[0] != SNAPSHOT_FORMAT:
+    if not data or data[0] < FIRST_LEVEL:
         raise CorruptError("snapshot", 0, "it has an unknown format")
+    check_readable("the cluster's state", data[0])
     try:
         return _header_decoder.decode(memoryview(data)[1:])
     except msgspec.MsgspecError as error:

@@ -37,7 +37,7 @@ _CHUNK_ROWS_FIRST = 50
 async def snapshot_chunks(view: View) -> AsyncIterator[bytes]:
     """Encode `view` in chunks, and let the event loop run other tasks after each."""
     counts = {spec.number: len(table) for spec, table in zip(TABLES, view.tables, strict=True)}
-    yield encode_header(SnapshotHeader(view.version, counts))
+    yield encode_header(SnapshotHeader(view.version, counts), view.feature_level)
     for position, table in enumerate(view.tables):
         rows = iter(table)
         row_count = _CHUNK_ROWS_FIRST
@@ -95,7 +95,7 @@ class Restorer:
         """
         if entry.base != self.version:
             return False
-        self.version += 1
+        self.version = entry.version
         try:
             self._apply_operations(entry)
         except KeyError as error:

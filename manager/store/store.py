@@ -333,7 +333,8 @@ class Store:
         self._head.check()
         version = self._committed.version
         for proposed in self._queue:
-            version += 1
+            # A restored cluster begins at any version.
+            version = version + 1 if version else proposed.view.version
             assert version == proposed.view.version, "the queue has a gap"
         assert version == self._head.version, "the head is not the last state of the queue"
 

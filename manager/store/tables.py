@@ -20,6 +20,7 @@ import msgspec
 from proto.autoscaling import AUTOSCALE
 from proto.errors import InvariantViolationError, UnavailableError
 from proto.fixed_addresses import has_fixed_address
+from proto.levels import FIRST_LEVEL
 from proto.objects import (
     AttachedContainer,
     ClientCertificate,
@@ -443,6 +444,12 @@ class View:
     def cluster(self) -> Cluster | None:
         """The cluster's row; None on a manager that has not received the state yet."""
         return next(iter(self.clusters), None)
+
+    @property
+    def feature_level(self) -> int:
+        """The level that a manager must know to read this state."""
+        cluster = self.cluster
+        return FIRST_LEVEL if cluster is None else cluster.feature_level
 
     def require_cluster(self) -> Cluster:
         """Return the cluster's row.

@@ -12,10 +12,12 @@ from typing import Any, TypeVar
 import msgspec
 
 from manager.store.codec import encode_entry, encode_operation
+from manager.store.levels import check_storable
 from manager.store.tables import TableSpec, TableView, View, table_position
 from manager.store.watch import Change, Created, Deleted, Updated
 from proto.errors import ConflictError, NameConflictError, NotFoundError, SequenceConflictError
-from proto.objects import Object, ObservedObject
+from proto.levels import FEATURE_LEVEL
+from proto.objects import Cluster, Object, ObservedObject
 
 T = TypeVar("T", bound=Object)
 
@@ -47,12 +49,13 @@ class Transaction(View):
         base: the version of the state that it runs on; `version` is that of the state it leads to.
     """
 
-    __slots__ = ("_before", "_operation_bytes", "_operations", "base", "now")
+    __slots__ = ("_before", "_level", "_operation_bytes", "_operations", "base", "now")
 
     def __init__(self, view: View, now: float) -> None:
         super().__init__(view.version + 1, view.tables)
         self.base = view.version
         self.now = now
+        self._level = view.feature_level
         self._before: dict[_Key, Any] = {}
         self._operations: dict[_Key, bytes] = {}
         self._operation_bytes = 0
@@ -86,6 +89,17 @@ class Transaction(View):
         _check_unique(table, created)
         self._put(position, None, created)
         return created
+
+    def begin_at(self, version: int, cluster: Cluster) -> None:
+        """Begin an empty store at `version`, with the row of a cluster that is being restored."""
+        assert self.base == 0
+        assert not self._operations
+        self.version = version
+        self.restore(msgspec.structs.replace(cluster, version=version, asked_version=version))
+
+    def restore(self, row: Object) -> None:
+        """Add an object of a backup, which keeps its version and its times."""
+        self._put(table_position(type(row)), None, row)
 
     def update(self, row: T, *, is_asked_for: bool = False) -> T:
         """Replace the object with the same ID, and return the new one with its version and times.
@@ -139,6 +153,8 @@ class Transaction(View):
         The operation for the log goes from what the object was before the transaction to `new`. It
         is encoded first, because that may raise an error, and then nothing may have been changed.
         """
+        if self._level < FEATURE_LEVEL and new is not None:
+            check_storable(new, new.feature_level if isinstance(new, Cluster) else self._level)
         row_id = old.id if new is None else new.id
         key = (position, row_id)
         before = self._before.get(key, old)
@@ -171,7 +187,7 @@ class Transaction(View):
 
     def to_entry(self) -> bytes:
         """Return the log entry."""
-        return encode_entry(self.base, self.now, self._operations.values())
+        return encode_entry(self.base, self.now, self._operations.values(), self.feature_level)
 
     def to_changes(self) -> tuple[Change, ...]:
         """Return the changes for watchers, one for each object that differs."""

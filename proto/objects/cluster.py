@@ -20,6 +20,7 @@ from typing import Annotated
 from typing_extensions import override
 
 from proto.ids import ClusterID, NodeID, ServiceID, TaskID
+from proto.levels import FIRST_LEVEL
 from proto.objects.clients import ClientCertificate
 from proto.objects.files import Config, FileVersion, Secret
 from proto.objects.network import (
@@ -67,6 +68,9 @@ class EngineDescription(Stored, frozen=True):
     version: str = ""
     labels: Mapping[str, str] = {}
     plugins: tuple[tuple[str, str], ...] = ()
+    # The highest level that the node knows. This field is stored at every level of the cluster: if
+    # a manager of the first level drops it, the node's next session brings it back.
+    feature_level: int = FIRST_LEVEL
 
 
 OCCUPIED_MAX = 64
@@ -514,6 +518,8 @@ class Cluster(Stored, frozen=True):
     # then it is not created again.
     has_had_ingress: bool = False
     asked_version: int = 0
+    # What may be stored; see `proto/levels.py`.
+    feature_level: int = FIRST_LEVEL
 
     @override
     def __repr__(self) -> str:

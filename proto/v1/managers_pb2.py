@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17proto/v1/managers.proto\x12\x08swarm.v1\":\n\x12ManagerJoinRequest\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x13\n\x0b\x61pi_address\x18\x02 \x01(\t\"`\n\x10ManagerJoinReply\x12\x11\n\tmember_id\x18\x01 \x01(\x04\x12%\n\x07members\x18\x02 \x03(\x0b\x32\x14.swarm.v1.RaftMember\x12\x12\n\nunlock_key\x18\x03 \x01(\t\"S\n\nRaftMember\x12\x11\n\tmember_id\x18\x01 \x01(\x04\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\x10\n\x08is_voter\x18\x04 \x01(\x08\"\x15\n\x13ManagerLeaveRequest\"\x13\n\x11ManagerLeaveReply2\x91\x01\n\x08Managers\x12@\n\x04Join\x12\x1c.swarm.v1.ManagerJoinRequest\x1a\x1a.swarm.v1.ManagerJoinReply\x12\x43\n\x05Leave\x12\x1d.swarm.v1.ManagerLeaveRequest\x1a\x1b.swarm.v1.ManagerLeaveReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17proto/v1/managers.proto\x12\x08swarm.v1\"Q\n\x12ManagerJoinRequest\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x13\n\x0b\x61pi_address\x18\x02 \x01(\t\x12\x15\n\rfeature_level\x18\x03 \x01(\r\"`\n\x10ManagerJoinReply\x12\x11\n\tmember_id\x18\x01 \x01(\x04\x12%\n\x07members\x18\x02 \x03(\x0b\x32\x14.swarm.v1.RaftMember\x12\x12\n\nunlock_key\x18\x03 \x01(\t\"S\n\nRaftMember\x12\x11\n\tmember_id\x18\x01 \x01(\x04\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\x10\n\x08is_voter\x18\x04 \x01(\x08\"\x15\n\x13ManagerLeaveRequest\"\x13\n\x11ManagerLeaveReply2\x91\x01\n\x08Managers\x12@\n\x04Join\x12\x1c.swarm.v1.ManagerJoinRequest\x1a\x1a.swarm.v1.ManagerJoinReply\x12\x43\n\x05Leave\x12\x1d.swarm.v1.ManagerLeaveRequest\x1a\x1b.swarm.v1.ManagerLeaveReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,15 +32,15 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'proto.v1.managers_pb2', _gl
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_MANAGERJOINREQUEST']._serialized_start=37
-  _globals['_MANAGERJOINREQUEST']._serialized_end=95
-  _globals['_MANAGERJOINREPLY']._serialized_start=97
-  _globals['_MANAGERJOINREPLY']._serialized_end=193
-  _globals['_RAFTMEMBER']._serialized_start=195
-  _globals['_RAFTMEMBER']._serialized_end=278
-  _globals['_MANAGERLEAVEREQUEST']._serialized_start=280
-  _globals['_MANAGERLEAVEREQUEST']._serialized_end=301
-  _globals['_MANAGERLEAVEREPLY']._serialized_start=303
-  _globals['_MANAGERLEAVEREPLY']._serialized_end=322
-  _globals['_MANAGERS']._serialized_start=325
-  _globals['_MANAGERS']._serialized_end=470
+  _globals['_MANAGERJOINREQUEST']._serialized_end=118
+  _globals['_MANAGERJOINREPLY']._serialized_start=120
+  _globals['_MANAGERJOINREPLY']._serialized_end=216
+  _globals['_RAFTMEMBER']._serialized_start=218
+  _globals['_RAFTMEMBER']._serialized_end=301
+  _globals['_MANAGERLEAVEREQUEST']._serialized_start=303
+  _globals['_MANAGERLEAVEREQUEST']._serialized_end=324
+  _globals['_MANAGERLEAVEREPLY']._serialized_start=326
+  _globals['_MANAGERLEAVEREPLY']._serialized_end=345
+  _globals['_MANAGERS']._serialized_start=348
+  _globals['_MANAGERS']._serialized_end=493
 # @@protoc_insertion_point(module_scope)

@@ -26,19 +26,23 @@ class ManagerJoinRequest(_message.Message):
 
     ADDRESS_FIELD_NUMBER: _builtins.int
     API_ADDRESS_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     """host:port of the caller's node port, as others are to dial it."""
     api_address: _builtins.str
     """host:port of the caller's API port."""
+    feature_level: _builtins.int
+    """The highest feature level that the caller knows; 0 stands for the first."""
     def __init__(
         self,
         *,
         address: _builtins.str = ...,
         api_address: _builtins.str = ...,
+        feature_level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "api_address", b"api_address"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "api_address", b"api_address", "feature_level", b"feature_level"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

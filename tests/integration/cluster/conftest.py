@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import sys
 import threading
 import time
 from contextlib import contextmanager
@@ -117,6 +118,21 @@ class Cluster:
         )
         if check:
             assert done.returncode == 0, f"docker {arguments}: {done.stderr}{done.stdout}"
+        return done
+
+    def swarm(self, name, *arguments, data="", check=True):
+        """Run the program `swarm` against a host, with `data` as its input."""
+        program = Path(sys.executable).with_name("swarm")
+        done = subprocess.run(
+            [program, "-H", f"unix://{self.host(name).socket}", *arguments],
+            input=data,
+            capture_output=True,
+            text=True,
+            timeout=180,
+            check=False,
+        )
+        if check:
+            assert done.returncode == 0, f"swarm {arguments}: {done.stderr}{done.stdout}"
         return done
 
     @contextmanager

@@ -1,0 +1,154 @@
+"""The commands `swarm backup`, `backup-key`, `restore` and `rejoin`."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import secrets
+import sys
+from getpass import getpass
+from pathlib import Path
+from typing import BinaryIO
+
+from cli import backupfile
+from cli.clusterspec import availability
+from cli.commands.cluster import ADDRESSES, LISTEN_DEFAULT
+from cli.contentfile import STDIN, given_text
+from cli.errors import CommandError
+from cli.flags import Flag, Flags
+from cli.format_restore import restore_report
+from cli.privatefile import write_private
+from cli.program import Console, Spec
+from proto.backups import BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
+from proto.text import system_reason
+
+
+def _passphrase(flags: Flags, *, is_new: bool) -> str:
+    """Read the passphrase from its file, or ask for it; for a new one twice."""
+    if "passphrase-file" in flags:
+        passphrase = given_text(flags.text("passphrase-file")).rstrip("\r\n")
+    elif sys.stdin.isatty():
+        passphrase = getpass("Passphrase of the backup: ")
+        if is_new and getpass("Once more: ") != passphrase:
+            raise CommandError("the two passphrases differ; no backup was written")
+    else:
+        other = ", or a public key with --recipient FILE" if is_new else ""
+        raise CommandError(f"give the backup's passphrase with --passphrase-file FILE{other}")
+    if not passphrase.strip():
+        raise CommandError("the passphrase is empty: it protects all secrets of the cluster")
+    return passphrase
+
+
+def _write(name: str, data: bytes) -> None:
+    path = Path(name)
+    if path.exists() and not path.is_file():
+        raise CommandError(f"{name} is no regular file: name one, or - for standard output")
+    try:
+        write_private(path, data)
+    except OSError as error:
+        raise CommandError(f"cannot write {name}: {system_reason(error)}") from error
+
+
+def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
+    (name,) = arguments
+    if "recipient" in flags and "passphrase-file" in flags:
+        raise CommandError("give either --recipient or --passphrase-file, not both")
+    if name == STDIN and console.is_terminal:
+        raise CommandError("a backup is not written to a terminal: name a file, or redirect it")
+    key = secrets.token_bytes(BACKUP_KEY_BYTES)
+    if "recipient" in flags:
+        header = backupfile.for_recipient(key, given_text(flags.text("recipient")))
+    else:
+        header = backupfile.for_passphrase(key, _passphrase(flags, is_new=True))
+    body = console.engine.stream(
+        "POST",
+        "/backup/v1/create",
+        {"consistency": "stale" if flags.is_on("stale") else None},
+        headers={BACKUP_KEY_HEADER: key.hex()},
+    )
+    data = b"".join((header.line(), *body))
+    if name == STDIN:
+        sys.stdout.buffer.write(data)
+        return
+    _write(name, data)
+    console.line(f"Backup written to {name}. It holds no images, and no data of volumes.")
+
+
+def _backup_key(console: Console, _flags: Flags, arguments: list[str]) -> None:
+    names = (arguments[0], f"{arguments[0]}.pub")
+    for name in filter(os.path.lexists, names):
+        raise CommandError(f"{name} exists, and backups may need it: choose another name")
+    for name, pem in zip(names, backupfile.new_key_pair(), strict=True):
+        _write(name, pem)
+    console.line(
+        f"Give {names[1]} to the managers: swarm backup --recipient {names[1]} FILE\n"
+        f"Keep {names[0]} outside the cluster: swarm restore --identity {names[0]} FILE"
+    )
+
+
+def _opened(name: str) -> contextlib.AbstractContextManager[BinaryIO]:
+    try:
+        return contextlib.nullcontext(sys.stdin.buffer) if name == STDIN else Path(name).open("rb")
+    except OSError as error:
+        raise CommandError(f"open {name}: {system_reason(error)}") from error
+
+
+def _key_of(header: backupfile.BackupHeader, flags: Flags) -> bytes:
+    if header.method == "x25519":
+        if "identity" not in flags:
+            raise CommandError("this backup was made for a key: give it with --identity FILE")
+        return backupfile.by_identity(header, given_text(flags.text("identity")))
+    if "identity" in flags:
+        raise CommandError("this backup was made with a passphrase: leave out --identity")
+    return backupfile.by_passphrase(header, _passphrase(flags, is_new=False))
+
+
+def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
+    (name,) = arguments
+    if name == STDIN and STDIN in {flags.text("identity"), flags.text("passphrase-file")}:
+        raise CommandError("standard input cannot bring both the backup and its key: name a file")
+    query = {
+        "ListenAddr": flags.get("listen-addr", LISTEN_DEFAULT),
+        "AdvertiseAddr": flags.text("advertise-addr"),
+        "DataPathAddr": flags.text("data-path-addr"),
+        "Availability": availability(flags),
+    }
+    with _opened(name) as file:
+        key = _key_of(backupfile.read_header(file.readline(backupfile.HEADER_BYTES_MAX)), flags)
+        parts = console.engine.stream(
+            "POST", "/backup/v1/restore", query, upload=file, headers={BACKUP_KEY_HEADER: key.hex()}
+        )
+        answer = json.loads(b"".join(parts))
+    node = console.engine.get(f"/nodes/{answer['NodeID']}")
+    console.write(restore_report(answer, node["ManagerStatus"]["Addr"]))
+
+
+def _rejoin(console: Console, _flags: Flags, arguments: list[str]) -> None:
+    console.engine.post("/backup/v1/rejoin", query={"address": arguments[0]})
+    console.line("This node is back in its swarm.")
+
+
+_PASSPHRASE = Flag(
+    "passphrase-file", "file", "Read the passphrase from a file (- for STDIN) instead of asking"
+)
+BACKUP = Spec(
+    _backup,
+    (
+        _PASSPHRASE,
+        Flag("recipient", "file", "Encrypt for this public key (see swarm backup-key)"),
+        Flag("stale", "", "Save this manager's state even if it reaches no majority"),
+    ),
+    "[OPTIONS] FILE",
+    least=1,
+    most=1,
+)
+BACKUP_KEY = Spec(_backup_key, (), "FILE", least=1, most=1)
+RESTORE = Spec(
+    _restore,
+    (*ADDRESSES, Flag("identity", "file", "Decrypt with this private key"), _PASSPHRASE),
+    "[OPTIONS] FILE",
+    least=1,
+    most=1,
+)
+REJOIN = Spec(_rejoin, (), "HOST:PORT", least=1, most=1)

@@ -1,0 +1,107 @@
+"""The routes /backup/v1, which save a cluster and bring it back. Docker's Engine has none.
+
+All are POST requests, so that a proxy which lets dashboards read the API gives nobody the secrets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from aiohttp import web
+
+from engine.backend import InitRequest
+from engine.convert.wire import WireInit, decoded
+from engine.requests import CLOCK, FRESHNESS, RNG, backend_of, json_response, to_the_end
+from engine.uploads import UPLOAD_PAUSE_SECONDS_MAX
+from proto.backups import BACKUP_BYTES_MAX, BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
+from proto.errors import InvalidError, UnavailableError
+
+_OF_THE_NODE = ("AdvertiseAddr", "Availability", "DataPathAddr", "ListenAddr")
+
+
+def _key_of(request: web.Request) -> bytes:
+    try:
+        key = bytes.fromhex(request.headers.get(BACKUP_KEY_HEADER, ""))
+    except ValueError:
+        key = b""
+    if len(key) != BACKUP_KEY_BYTES:
+        raise InvalidError(
+            f"the header {BACKUP_KEY_HEADER} needs {BACKUP_KEY_BYTES} bytes in hexadecimal"
+        )
+    return key
+
+
+async def create(request: web.Request) -> web.StreamResponse:
+    """Return the cluster's state, encrypted with the key in the header `Swarm-Backup-Key`."""
+    from manager.store.backup import Backup, seal_backup  # noqa: PLC0415 -- only managers
+
+    backend, key = backend_of(request), _key_of(request)
+    may_be_stale = request.query.get("consistency") == "stale"
+    if not may_be_stale and not await request.app[FRESHNESS].is_fresh(backend):
+        raise UnavailableError(
+            "this manager reaches no majority of the managers, so its state may be out of date: "
+            "take the backup on another one, or accept that with --stale"
+        )
+    backup = Backup(request.app[CLOCK].wall(), backend.control().cluster.state())
+    body = await seal_backup(backup, key, request.app[RNG])
+    return web.Response(body=body, content_type="application/octet-stream")
+
+
+async def restore(request: web.Request) -> web.StreamResponse:
+    """Make this node the only manager of the cluster whose encrypted state is in the body."""
+    from manager.store.backup import open_backup  # noqa: PLC0415 -- only managers
+
+    key = _key_of(request)
+    given = {name: request.query[name] for name in _OF_THE_NODE if name in request.query}
+    wire = decoded(given, WireInit)
+    backup = await asyncio.to_thread(open_backup, await _whole_body(request), key)
+    view = backup.view
+    init = InitRequest(
+        listen_addr=wire.listen_addr,
+        advertise_addr=wire.advertise_addr,
+        data_path_addr=wire.data_path_addr,
+        availability=wire.availability,
+        restored=view,
+    )
+    node_id = await to_the_end(request, backend_of(request).swarm_init(init))
+    return json_response(
+        {
+            "NodeID": node_id,
+            "ClusterID": view.require_cluster().id,
+            "TakenAt": backup.taken_at,
+            "Services": len(view.services),
+            "Networks": sum(not network.removed_at for network in view.networks),
+            "Secrets": len(view.secrets),
+            "Configs": len(view.configs),
+            "FormerNodes": sorted(node.name or node.id for node in view.nodes),
+            "RevokedClients": sorted(client.name for client in view.clients),
+            "AutoLockManagers": bool(view.require_cluster().unlock_key),
+        }
+    )
+
+
+async def _whole_body(request: web.Request) -> bytearray:
+    body = bytearray()
+    while len(body) <= BACKUP_BYTES_MAX:
+        try:
+            async with asyncio.timeout(UPLOAD_PAUSE_SECONDS_MAX):
+                part = await request.content.readany()
+        except TimeoutError:
+            raise InvalidError("the backup did not arrive in time: send it again") from None
+        if not part:
+            return body
+        body += part
+    raise InvalidError(f"this is no backup: it has more than {BACKUP_BYTES_MAX >> 20} MiB")
+
+
+async def rejoin(request: web.Request) -> web.StreamResponse:
+    """Lead this node, which has lost its managers, to the one at `address`."""
+    await to_the_end(request, backend_of(request).swarm_rejoin(request.query.get("address", "")))
+    return web.Response()
+
+
+ROUTES = (
+    ("POST", "/backup/v1/create", create),
+    ("POST", "/backup/v1/restore", restore),
+    ("POST", "/backup/v1/rejoin", rejoin),
+)

@@ -1,0 +1,35 @@
+"""Raises the cluster's feature level when its nodes have been upgraded. Works on the leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import msgspec
+import structlog
+
+from manager.store import Store, Transaction
+from manager.store.levels import holding_back
+from proto.ids import NodeID
+from proto.levels import FEATURE_LEVEL
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+# A node that opens a session may change nothing in the store, so there is no event to wait for.
+LOOK_SECONDS = 1.0
+
+
+async def raise_level(store: Store, has_session: Callable[[NodeID], bool]) -> None:
+    """Raise the level one by one, and return when it is the highest that this version knows."""
+
+    def change(tx: Transaction) -> bool:
+        level = tx.feature_level + 1
+        if level > FEATURE_LEVEL or holding_back(tx.nodes, level, has_session):
+            return False
+        tx.update(msgspec.structs.replace(tx.require_cluster(), feature_level=level))
+        return True
+
+    while store.view().feature_level < FEATURE_LEVEL:
+        await asyncio.sleep(LOOK_SECONDS)
+        if await store.update_without_barrier(change):
+            log.info("feature_level_raised", feature_level=store.view().feature_level)

@@ -1,0 +1,87 @@
+"""The cluster's state as the encrypted body of a backup, and its way into a new store.
+
+The body is a nonce and one AES-256-GCM message: the time of the backup and the chunks of a
+snapshot. Its key is drawn by the client for this one backup. So the state never leaves a manager in
+the clear, and no manager learns the passphrase or the private key that protects the file
+(`cli/backupfile.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from manager.store.snapshot import Restorer, snapshot_chunks
+from manager.store.store import Store
+from manager.store.tables import View
+from manager.store.transaction import Transaction
+from proto.backups import BACKUP_BYTES_MAX, NONCE_BYTES
+from proto.errors import CorruptError, InvalidError, ResourceExhaustedError
+from proto.objects import Cluster
+
+VERSION_GAP = 1_000_000_000
+"""How far the versions of a restored cluster begin after that of its backup.
+
+The lost cluster went on after the backup, and workers still have specs of that time under their
+versions. No other spec may get such a number.
+"""
+
+_PURPOSE = b"swarm backup body 1"
+
+
+class Backup(msgspec.Struct, frozen=True):
+    """A cluster's state as it was at `taken_at`, in seconds since the epoch."""
+
+    taken_at: float
+    view: View
+
+
+async def seal_backup(backup: Backup, key: bytes, rng: random.Random) -> bytes:
+    """Encode and encrypt a state. A view never changes, so writes go on meanwhile.
+
+    Raises:
+        ResourceExhaustedError: the state is too large.
+    """
+    chunks = [chunk async for chunk in snapshot_chunks(backup.view)]
+    plain = msgspec.msgpack.encode((backup.taken_at, chunks))
+    if len(plain) > BACKUP_BYTES_MAX - 1024:
+        raise ResourceExhaustedError(
+            f"the state takes more than the {BACKUP_BYTES_MAX >> 20} MiB of a backup: remove "
+            "unused configs and secrets, or lower swarm update --task-history-limit"
+        )
+    nonce = rng.randbytes(NONCE_BYTES)
+    return nonce + await asyncio.to_thread(AESGCM(key).encrypt, nonce, plain, _PURPOSE)
+
+
+def open_backup(body: bytes | bytearray, key: bytes) -> Backup:
+    """Decrypt and decode what `seal_backup` returned; blocks.
+
+    Raises:
+        InvalidError: the body is damaged or incomplete.
+        PreconditionError: a newer version of swarmd has made it.
+    """
+    restorer, data = Restorer(), memoryview(body)
+    try:
+        plain = AESGCM(key).decrypt(data[:NONCE_BYTES], data[NONCE_BYTES:], _PURPOSE)
+        taken_at, chunks = msgspec.msgpack.decode(plain, type=tuple[float, list[bytes]])
+        restorer.load_snapshot(chunks)
+    except (InvalidTag, ValueError, CorruptError) as error:
+        raise InvalidError("the backup is damaged or incomplete: use another copy") from error
+    view = restorer.to_view()
+    if len(view.clusters) != 1:
+        raise InvalidError("the backup holds no cluster: use another one")
+    return Backup(taken_at, view)
+
+
+async def load_state(store: Store, cluster: Cluster, view: View) -> None:
+    """Fill an empty store with `cluster` and all other objects of a view, with their versions.
+
+    They go through the log, like any change, so that managers who join later get them.
+    """
+    await store.update(lambda tx: tx.begin_at(view.version + VERSION_GAP, cluster))
+    rows = (row for table in view.tables if table is not view.clusters for row in table)
+    await store.batch(rows, Transaction.restore)

@@ -1,0 +1,80 @@
+"""Feature levels, by which old and new versions of swarmd work in one cluster. Pure.
+
+A level names what may be stored. Each version of swarmd knows all levels up to `FEATURE_LEVEL`. A
+cluster has one level, which rises when all its managers know the next one, and never falls. Until
+then the store refuses whatever the next level adds, since an older manager would drop it from its
+next snapshot. `docs/upgrade.md` has the rules for operators.
+
+Whoever adds a field, a value of an enumeration or a table to the stored objects names it in a new
+entry of `LEVELS`; `tests/golden/state/test_levels.py` fails otherwise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from proto.errors import PreconditionError
+
+
+class FeatureLevel(NamedTuple):
+    """What a level changes.
+
+    Attributes:
+        additions: what it adds to the stored objects, as `Struct.field`, `Enumeration.VALUE`, or
+            the name of a new table's struct.
+        worker_level_min: the level that workers must know. It is the level itself if that adds to
+            what workers are sent or keep on their disks: an older worker would ignore a new setting
+            of a container without a word.
+    """
+
+    additions: tuple[str, ...]
+    worker_level_min: int
+
+
+FIRST_LEVEL = 1
+"""The level of versions that report none."""
+
+RESTORE_LEVEL = MACHINE_CHECKS_LEVEL = 2
+"""From this level on a log may begin with a restored state, and nodes check their machines."""
+
+LEVELS: Mapping[int, FeatureLevel] = {
+    1: FeatureLevel(additions=(), worker_level_min=1),
+    2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
+}
+
+FEATURE_LEVEL = max(LEVELS)
+"""The highest level that this version knows."""
+
+
+def level_needed(cluster_level: int, *, is_manager: bool) -> int:
+    """Return the level that a node must know to work in a cluster of `cluster_level`."""
+    return cluster_level if is_manager else LEVELS[cluster_level].worker_level_min
+
+
+def check_node_level(name: str, level: int, cluster_level: int, *, is_manager: bool) -> None:
+    """Refuse a node whose swarmd is too old for its role in a cluster.
+
+    Raises:
+        PreconditionError: it is too old.
+    """
+    needed = level_needed(cluster_level, is_manager=is_manager)
+    if level < needed:
+        raise PreconditionError(
+            f"node {name} knows feature level {level}, and a "
+            f"{'manager' if is_manager else 'node'} of this cluster needs level {needed}: "
+            "upgrade swarmd on it first"
+        )
+
+
+def check_readable(what: str, level: int) -> None:
+    """Refuse something that a newer version has written.
+
+    Raises:
+        PreconditionError: this version does not know the level.
+    """
+    if level > FEATURE_LEVEL:
+        raise PreconditionError(
+            f"{what} has feature level {level}, and this swarmd knows only level {FEATURE_LEVEL}: "
+            "a downgrade would lose data, so install the newer version"
+        )
