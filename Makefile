@@ -1,5 +1,6 @@
 # The newcomer's two commands: `make demo` and `make test`. Both do all their set-up.
 .PHONY: setup demo test check fmt sim bench torture floods traffic engine cycles mutants gen clean unit integration application deb machines
+.PHONY: migration docs
 
 PY := .venv/bin/python
 # The docker client that `setup` may have put there, behind one that the machine has.
@@ -83,6 +84,10 @@ deb: setup
 machines: setup
 	@command -v debootstrap >/dev/null || apt-get install -y -q --no-install-recommends debootstrap
 	$(PY) -m pytest -rs tests/machines
+
+# A cluster that is upgraded from an earlier commit while it works, and one that moves in from Docker Swarm.
+migration: setup
+	$(PY) -m pytest -rs tests/migration
 
 # The demo inside one privileged container of a Docker engine, which the test starts itself.
 engine: setup

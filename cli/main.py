@@ -47,6 +47,8 @@ TABLES: dict[str, dict[str, Entry]] = {
         "update": Entry(_CLUSTER, "UPDATE", "Update the swarm"),
         "unlock": Entry(_CLUSTER, "UNLOCK", "Unlock swarm"),
         "unlock-key": Entry(_CLUSTER, "UNLOCK_KEY", "Manage the unlock key"),
+        "adopt": Entry("commands.adopt", "ADOPT", "Make the services of a Docker Swarm here"),
+        "doctor": Entry(_DOCTOR, "DOCTOR", "Check this node and the swarm, and name remedies"),
         "backup": Entry(_BACKUP, "BACKUP", "Save the swarm's state to an encrypted file"),
         "backup-key": Entry(_BACKUP, "BACKUP_KEY", "Create a pair of keys for backups"),
         "restore": Entry(_BACKUP, "RESTORE", "Bring a lost swarm back from a backup"),

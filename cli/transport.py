@@ -78,19 +78,26 @@ class DuplexStream:
 class Engine:
     """A client of the Engine API of one daemon."""
 
-    def __init__(self, at: DaemonAddress | str, warn: Callable[[str], None] | None = None) -> None:
+    def __init__(
+        self,
+        at: DaemonAddress | str,
+        warn: Callable[[str], None] | None = None,
+        *,
+        is_versioned: bool = True,
+    ) -> None:
         """Make the client. It connects with the first request.
 
         Args:
             at: the daemon, or its address alone, such as `unix:///run/swarm/docker.sock`.
             warn: called once with a warning if the daemon's answers may be out of date.
+            is_versioned: whether paths name a version of the API.
         """
         self.endpoint = at if isinstance(at, DaemonAddress) else endpoint_of(at)
         self.host = self.endpoint.host
         self._warn = warn
         self._connection: Connection | None = None
         version = os.environ.get("SWARM_API_VERSION") or os.environ.get("DOCKER_API_VERSION")
-        self._prefix = f"/v{(version or API_VERSION).removeprefix('v')}"
+        self._prefix = f"/v{(version or API_VERSION).removeprefix('v')}" if is_versioned else ""
 
     def close(self) -> None:
         """Close the connection, if there is one."""

@@ -20,6 +20,7 @@ from manager.doctor.networks import NetworkDoctor
 from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
+from proto.checks import Check
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
 from proto.logdrivers import LOG_DRIVERS
 from proto.logs import LogOptions, LogRecord
@@ -323,6 +324,12 @@ class Backend(Protocol):
 
     def doctor(self) -> NetworkDoctor:
         """Return the part of the manager that tests networks; raises the same as `control`."""
+
+    async def check_node(self) -> Sequence[Check]:
+        """Check this node, whatever its state."""
+
+    async def check_cluster(self) -> Sequence[Check]:
+        """Check the cluster and all its nodes; only the leader can."""
 
     def watch(self, *kinds: type[Object]) -> Watch:
         """Watch the committed objects of these types; raises the same errors as `control`."""

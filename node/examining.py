@@ -1,4 +1,4 @@
-"""Answers the leader's requests to examine this node's networks."""
+"""Answers the leader's requests to examine this node and its networks."""
 
 from __future__ import annotations
 

@@ -29,6 +29,7 @@ from manager.control.newcomers import NewcomerLoop
 from manager.control.nodes import demote_others, with_removed
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.switch import DispatcherSwitch
+from manager.doctor.checkup import check_cluster
 from manager.doctor.networks import NetworkDoctor
 from manager.logbroker.collector import Collector
 from manager.logbroker.connector import Connector
@@ -48,6 +49,7 @@ from nodeport.standing import check_candidate, check_row
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from proto.address import ip_of, split_port
+from proto.checks import Check
 from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError, UnavailableError
 from proto.ids import NodeID, ServiceID
@@ -441,6 +443,21 @@ class Manager:
         await self.raft.remove(node_id)
 
     # --------------------------------------------------------------- queries
+
+    async def check_cluster(self) -> Sequence[Check]:
+        """Check the cluster and all its nodes.
+
+        Raises:
+            NotLeaderError: another manager leads.
+        """
+        return await check_cluster(
+            await self.store.newest(),
+            self.doctor,
+            examine=self.dispatcher.examine,
+            has_session=self.dispatcher.has_session,
+            quorum=self.quorum()[:2],
+            clock=self._clock,
+        )
 
     def knows_members(self) -> bool:
         """Tell whether the store has applied the entry with the newest membership.

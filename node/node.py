@@ -45,8 +45,10 @@ from node.requests import NOT_IN_SWARM, WRONG_KEY
 from node.states import State
 from nodeport.relay.api import Accept, NodeConnection
 from pki.kek import Kek
+from proto.checks import Check
 from proto.clock import Clock
 from proto.errors import InvalidError, LockedError, SwarmError, UnavailableError, reason_of
+from proto.examination import Examination, ExaminationResult, MachineExamination, MachineReport
 from proto.ids import ContainerID, ImageID, NodeID, TaskID
 from proto.logs import LogOptions, LogRecord
 from proto.metrics import Family
@@ -124,6 +126,7 @@ class SwarmNode:
         self._runtime_facts = runtime_facts
         self._network = network
         self._runtime = runtime
+        self._clock = clock
         self.images = images
         self._parts = Parts(
             config,
@@ -135,6 +138,7 @@ class SwarmNode:
             rng=rng,
             files=files,
             standalone=standalone,
+            examine=self._examine,
         )
         self._life = self._parts.life
         self.peers = OtherManagers(self._parts.certificate, lambda: self._manager, self._managing)
@@ -302,6 +306,28 @@ class SwarmNode:
     def doctor(self) -> NetworkDoctor:
         """Return the part of the manager that tests networks; raises as `control`."""
         return self._managing().doctor
+
+    async def check_cluster(self) -> Sequence[Check]:
+        """Check the cluster and all its nodes; only the leader can."""
+        return await self._managing().check_cluster()
+
+    async def check_node(self) -> Sequence[Check]:
+        """Check this node, whatever its state."""
+        from node.checkup import check_node  # noqa: PLC0415 -- not every node is asked
+
+        return await check_node(
+            self.config,
+            self.facts(),
+            containers=self.containers,
+            credentials=self._parts.certificate.credentials,
+            managers=[peer.address for peer in self._parts.link.remotes.peers()],
+            now=self._clock.wall(),
+        )
+
+    async def _examine(self, examination: Examination) -> ExaminationResult:
+        if isinstance(examination, MachineExamination):
+            return MachineReport(tuple(await self.check_node()), self._clock.wall())
+        return await self._network.examine(examination)
 
     async def read_barrier(self) -> None:
         """Wait until the store has all changes committed before; return at once on a worker."""

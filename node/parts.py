@@ -12,6 +12,7 @@ from node.certificate import NodeCertificate
 from node.config import DaemonConfig
 from node.containers import Containers
 from node.driver import LifecycleDriver
+from node.examining import Examine
 from node.identity import Identity
 from node.lifecycle import Lifecycle
 from node.link import LeaderLink
@@ -61,6 +62,7 @@ class Parts:
         rng: random.Random,
         files: Files | None,
         standalone: StandaloneContainers | None,
+        examine: Examine,
     ) -> None:
         """Create and connect the parts, without starting any."""
         self.config = config
@@ -81,7 +83,7 @@ class Parts:
             managers_changed=self.protection.look_again,
             describe=self.described,
             read_logs=self.resources.lines,
-            examine=network.examine,
+            examine=examine,
             clock=clock,
             rng=rng,
         )

@@ -322,6 +322,16 @@ def wait_for_ipv6(route: NetlinkSocket, interface: ipaddress.IPv4Interface) -> N
         time.sleep(_CARRIER_PAUSE_SECONDS)
 
 
+def has_link_kind(kind: str) -> bool:
+    """Tell whether the kernel has links of a kind, such as vxlan, and load its module.
+
+    No link is made: a kernel that knows the kind goes on to refuse the name.
+    """
+    with NetlinkSocket() as route:
+        errors = route.attempt([rt.create_link(kind, "no/name")])
+    return errors[0].errno != errno.EOPNOTSUPP
+
+
 def has_ipv6() -> bool:
     """Tell whether the kernel does IPv6."""
     return _IPV6.exists()

@@ -19,7 +19,7 @@ import structlog
 from overlay import names, netns, parents
 from overlay import rtnetlink as rt
 from overlay.instance import Instance
-from overlay.links import delete_links, index_of, links_by_name
+from overlay.links import delete_links, has_link_kind, index_of, links_by_name
 from overlay.netlink import NetlinkError, NetlinkSocket
 from proto.errors import ConflictError, InvalidError, SwarmError, reason_of
 from proto.ids import NetworkID
@@ -28,21 +28,10 @@ from proto.objects import NetworkSpec
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-_PROBE = "swprobe"
-
 
 def supported_drivers() -> tuple[str, ...]:
-    """Return which of the drivers macvlan and ipvlan this node's kernel has, in the order of names.
-
-    A link of such a kind needs a parent: a kernel that knows the kind misses that first.
-    """
-    with NetlinkSocket() as route:
-        found = {
-            driver: route.attempt([rt.create_link(driver, _PROBE)]) for driver in parents.MODES
-        }
-    return tuple(
-        sorted(driver for driver, errors in found.items() if errors[0].errno != errno.EOPNOTSUPP)
-    )
+    """Return which of the drivers macvlan and ipvlan the kernel has, in the order of names."""
+    return tuple(sorted(filter(has_link_kind, parents.MODES)))
 
 
 def check_driver(driver: str) -> None:

@@ -349,14 +349,7 @@ class BridgeNetwork(NodeNetwork):
         self._ensure_ipv6(gateway, self._table.ports)
         bridge = self._instance.bridge
         for chain in rules.forward_obstacles(self._nft.list_json("list chains")):
-            log.warning(
-                "forward_chain_drops",
-                chain=chain,
-                remedy=f"accept packets from and to {bridge} there, for example: iptables "
-                f"-I FORWARD -o {bridge} -j ACCEPT; iptables -I FORWARD -i {bridge} "
-                "-j ACCEPT (firewalld: firewall-cmd --zone=trusted "
-                f"--add-interface={bridge})",
-            )
+            log.warning("forward_chain_drops", chain=chain, remedy=rules.forward_remedy(bridge))
         self._table = _read_table(self._instance, self._nft)
         return plan, gateway
 

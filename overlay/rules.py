@@ -339,6 +339,15 @@ def forward_obstacles(listing: str) -> tuple[str, ...]:
     return tuple(sorted(found))
 
 
+def forward_remedy(bridge: str) -> str:
+    """Say what one of the `forward_obstacles` has to do."""
+    return (
+        f"accept packets from and to {bridge}, for example: iptables -I FORWARD -o {bridge} -j "
+        f"ACCEPT; iptables -I FORWARD -i {bridge} -j ACCEPT (firewalld: firewall-cmd "
+        f"--zone=trusted --add-interface={bridge})"
+    )
+
+
 def _chain(key: Key) -> str:
     return f"{key[0]}-{key[1]}"
 

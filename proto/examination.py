@@ -14,6 +14,7 @@ from typing import Literal
 
 import msgspec
 
+from proto.checks import Check
 from proto.ids import ContainerID, NetworkID, NodeID
 
 DIFFERENCES_MAX = 20
@@ -206,14 +207,27 @@ class ProgramPorts(msgspec.Struct, frozen=True, tag=True):
     listeners: tuple[ProgramPort, ...] = ()
 
 
-Examination = NetworkExamination | TraceExamination | ListenersExamination
-ExaminationResult = NetworkReports | TraceReport | ProgramPorts
+class MachineExamination(msgspec.Struct, frozen=True, tag=True):
+    """A request to check the node itself, as `swarm doctor` does."""
+
+
+class MachineReport(msgspec.Struct, frozen=True, tag=True):
+    """A node's answer to a `MachineExamination`; `wall` is the time on its clock."""
+
+    checks: tuple[Check, ...]
+    wall: float
+
+
+OverlayExamination = NetworkExamination | TraceExamination | ListenersExamination
+Examination = OverlayExamination | MachineExamination
+ExaminationResult = NetworkReports | TraceReport | ProgramPorts | MachineReport
 
 
 RESULTS: Mapping[type[Examination], type[ExaminationResult]] = {
     NetworkExamination: NetworkReports,
     TraceExamination: TraceReport,
     ListenersExamination: ProgramPorts,
+    MachineExamination: MachineReport,
 }
 """What answers each kind of request."""
 

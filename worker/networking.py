@@ -28,10 +28,10 @@ from overlay.arp import answered
 from overlay.macvlan import own_addresses
 from proto.errors import NotFoundError, RuntimeFailedError, UnavailableError
 from proto.examination import (
-    Examination,
     ExaminationResult,
     ListenersExamination,
     NetworkExamination,
+    OverlayExamination,
 )
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork
@@ -160,7 +160,7 @@ class ContainerNetworks(Protocol):
     async def update(self, update: NetworkUpdate) -> None:
         """Apply an update of the cluster's networks; return when kernel and resolver follow it."""
 
-    async def examine(self, examination: Examination) -> ExaminationResult:
+    async def examine(self, examination: OverlayExamination) -> ExaminationResult:
         """Test networks of the cluster; see `proto.examination`."""
 
     async def figures(self) -> NetworkFigures:
@@ -442,7 +442,7 @@ class Networking(ContainerNetworks):
             await resolver.update(update)
 
     @override
-    async def examine(self, examination: Examination) -> ExaminationResult:
+    async def examine(self, examination: OverlayExamination) -> ExaminationResult:
         if self._overlays is None or not self._is_started:
             raise UnavailableError("this node's networks of the swarm are not started yet")
         if isinstance(examination, NetworkExamination):

@@ -1,10 +1,12 @@
-"""The commands that find out what is wrong with networks."""
+"""The commands that find out what is wrong with nodes, the cluster and its networks."""
 
 from __future__ import annotations
 
+from typing import Any
+
 from cli.commands import common
-from cli.errors import CommandError
-from cli.flags import Flags
+from cli.errors import CommandError, DaemonError
+from cli.flags import Flag, Flags
 from cli.program import Console, Spec
 
 FINDINGS_EXIT_CODE = 2
@@ -40,5 +42,38 @@ def _trace(console: Console, flags: Flags, arguments: list[str]) -> None:
         raise CommandError("", FINDINGS_EXIT_CODE)
 
 
+def _checks(console: Console, *, of_node: bool) -> Any:
+    """Return the checks of the whole cluster where a leader answers, and else those of the node."""
+    engine = console.engine
+    if of_node or not engine.get("/info")["Swarm"].get("ControlAvailable"):
+        return engine.get("/checks/v1")
+    try:
+        return engine.get("/doctor/v1/cluster")
+    except DaemonError as error:
+        is_old = error.is_not_found
+        unchecked: dict[str, object] = {
+            "Topic": "versions" if is_old else "quorum",
+            "Grade": "warning" if is_old else "failure",
+            "What": "Only this node was checked, as the leader "
+            + ("is too old for more." if is_old else f"did not answer: {error.reason}."),
+            "Remedy": "Upgrade it." if is_old else "Run swarm doctor --node on the other managers.",
+            "Nodes": [],
+        }
+        return [*engine.get("/checks/v1"), unchecked]
+
+
+def _doctor(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    from cli.format_checks import CHECKS_VIEW, check_rows, checks_text  # noqa: PLC0415 -- only here
+
+    checks = _checks(console, of_node=flags.is_on("node"))
+    if flags.text("format"):
+        common.show(console, flags, CHECKS_VIEW, check_rows(checks))
+    else:
+        console.write(checks_text(checks))
+    if any(one["Grade"] == "failure" for one in checks):
+        raise CommandError("", FINDINGS_EXIT_CODE)
+
+
+DOCTOR = Spec(_doctor, (common.FORMAT, Flag("node", "", "Check only this node")), "[OPTIONS]")
 TRACE = Spec(_trace, (common.FORMAT,), "[OPTIONS] SERVICE HOST:PORT", least=2, most=2)
 NETWORKS = Spec(_networks, (common.FORMAT,), "[OPTIONS] [NETWORK]", most=1)

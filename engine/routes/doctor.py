@@ -165,7 +165,19 @@ async def scaling(request: web.Request) -> web.StreamResponse:
     return json_response({"Verdict": control.scaling.get(service.id, "")})
 
 
+async def node_checks(request: web.Request) -> web.StreamResponse:
+    """Check this node. The path is not below /doctor, since that is the leader's to answer."""
+    return json_response(await backend_of(request).check_node())
+
+
+async def cluster_checks(request: web.Request) -> web.StreamResponse:
+    """Check the cluster and all its nodes."""
+    return json_response(await backend_of(request).check_cluster())
+
+
 ROUTES = (
+    ("GET", "/checks/v1", node_checks),
+    ("GET", "/doctor/v1/cluster", cluster_checks),
     ("GET", "/doctor/v1/networks", networks),
     ("GET", "/doctor/v1/placement", placement),
     ("GET", "/doctor/v1/scaling", scaling),

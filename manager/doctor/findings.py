@@ -177,7 +177,7 @@ class _NetworkFindings:
                 problem = (
                     f"The clock of {self._name(node_id)} is at least {count} {word} the leader's."
                 )
-                found.append(self._finding("clock", [node_id], problem, _TIME_SERVICE))
+                found.append(self._finding("clock", [node_id], problem, TIME_SERVICE))
             found += [self._of_difference(node_id, one) for one in report.differences]
             more = report.differences_count - len(report.differences)
             if more > 0:
@@ -346,7 +346,7 @@ class _NetworkFindings:
         return found
 
 
-_TIME_SERVICE = (
+TIME_SERVICE = (
     "Let a time service (NTP) set the clocks of all nodes; timedatectl shows whether one does. A "
     "node whose clock is far off cannot connect to others, as certificates seem to be invalid."
 )

@@ -76,13 +76,17 @@ def _all_but(root: str, parts: tuple[str, ...]) -> Iterator[str]:
         root = f"{root}/{part}"
 
 
+def is_enabled() -> bool:
+    """Tell whether the kernel has AppArmor, and takes profiles from this process."""
+    try:
+        return _ENABLED.read_text().strip() == "Y" and _INTERFACE.is_dir()
+    except OSError:
+        return False
+
+
 def load_default() -> str:
     """Load the profile into the kernel, and return its name; "" if there is no AppArmor."""
-    try:
-        is_enabled = _ENABLED.read_text().strip() == "Y" and _INTERFACE.is_dir()
-    except OSError:
-        is_enabled = False
-    if not is_enabled:
+    if not is_enabled():
         return ""
     parser = shutil.which(PARSER)
     if parser is None:

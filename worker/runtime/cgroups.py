@@ -65,9 +65,14 @@ def detect(mount_point: Path = MOUNT_POINT) -> Layout:
 
 def has_pids_limit(layout: Layout) -> bool:
     """Tell whether the number of processes can be limited on this machine."""
+    return "pids" in controllers(layout)
+
+
+def controllers(layout: Layout) -> frozenset[str]:
+    """Return the names of the controllers that this machine has."""
     if layout.version == 1:
-        return any("pids" in root.name.split(",") for root in layout.roots)
-    return "pids" in (layout.roots[0] / "cgroup.controllers").read_text().split()
+        return frozenset(name for root in layout.roots for name in root.name.split(","))
+    return frozenset((layout.roots[0] / "cgroup.controllers").read_text().split())
 
 
 def has_disk_weight(layout: Layout) -> bool:

@@ -6,6 +6,9 @@ database. They are never made anew: what has once been written must stay readabl
 fields by their position in a struct, so a struct that is reordered shows here and nowhere else.
 `*.answer.json` is what the Engine API said of the objects; SWARM_REWRITE=1 writes it anew when the
 API itself changes.
+
+`level-N.tar.xz` is such a directory of each feature level, with a network and a secret, and
+`level-N.backup` a backup of it. `tests/golden/state/record.py` makes both for a new level.
 """
 
 from __future__ import annotations
@@ -19,19 +22,23 @@ from typing import Any
 
 import pytest
 
+from cli import backupfile
 from engine.convert.node import node_to_json
 from engine.convert.service import service_spec_to_json, service_to_json
 from engine.convert.swarm import swarm_to_json
 from engine.convert.task import task_to_json
 from manager.store import View
+from manager.store.backup import open_backup
 from node.membership import ManagerMembership
 from pki.kek import Kek
 from proto.clock import SystemClock
 from proto.errors import LockedError
+from proto.levels import LEVELS, RESTORE_LEVEL
 from proto.objects import spec_version_id
 from worker.db import WorkerDB
 
 HERE = Path(__file__).parent
+STATES = ["plain", "autolock", *(f"level-{level}" for level in LEVELS)]
 UNLOCK_KEY = "SWMKEY-1-1JUYPADsVE2+8Rv4mwNw/b4ydhe+HkEZgQuEFLqjZY0"
 """Of the cluster in `autolock.tar.xz`, which is no more."""
 
@@ -68,11 +75,19 @@ def cluster_of(view: View) -> Any:
     }
 
 
+def check_contents(view: View, name: str) -> None:
+    """Compare with what `record.py` has made."""
+    assert f"level-{view.feature_level}" == name
+    assert [one.data for one in view.file_versions] == [b"sesame"]
+    assert {one.spec.name for one in view.networks} == {"ingress", "back"}
+    assert {one.spec.name for one in view.services} == {"web", "nightly"}
+
+
 def _id(row: Any) -> str:
     return str(row.id)
 
 
-@pytest.mark.parametrize("name", ["plain", "autolock"])
+@pytest.mark.parametrize("name", STATES)
 async def test_the_clusters_objects_are_what_they_were(name: str, tmp_path: Path):
     """Log, snapshot and keys open; every object is shown as the version that wrote it did."""
     directory = unpacked(name, tmp_path)
@@ -84,6 +99,8 @@ async def test_the_clusters_objects_are_what_they_were(name: str, tmp_path: Path
     )
     try:
         found = cluster_of(membership.store.view())
+        if name.startswith("level"):
+            check_contents(membership.store.view(), name)
         credentials = membership.open_credentials(directory / "certificates", None)
         node = json.loads((directory / "node.json").read_text())
         assert credentials.identity.node_id == node["node_id"]
@@ -101,7 +118,7 @@ async def test_a_locked_manager_stays_locked(tmp_path: Path):
         )
 
 
-@pytest.mark.parametrize("name", ["plain", "autolock"])
+@pytest.mark.parametrize("name", STATES)
 def test_the_workers_assignments_are_what_they_were(name: str, tmp_path: Path):
     """The worker's database opens, with each task, its spec, its ports and its last status."""
     path = unpacked(name, tmp_path) / "worker" / "worker.db"
@@ -120,3 +137,11 @@ def test_the_workers_assignments_are_what_they_were(name: str, tmp_path: Path):
     finally:
         db.close()
     check(f"{name}.worker", found)
+
+
+@pytest.mark.parametrize("level", [level for level in LEVELS if level >= RESTORE_LEVEL])
+def test_earlier_backups_open(level: int):
+    """A backup may be needed years later."""
+    line, _, body = (HERE / f"level-{level}.backup").read_bytes().partition(b"\n")
+    key = backupfile.by_passphrase(backupfile.read_header(line), "sesame")
+    check_contents(open_backup(body, key).view, f"level-{level}")

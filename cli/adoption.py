@@ -1,0 +1,206 @@
+"""Plans how the objects of a running Docker Swarm are made in this one. Pure.
+
+Objects are matched by name, and nothing that exists here is changed, apart from labels that nodes
+get in addition. So a second run makes only what the first one could not.
+"""
+
+from __future__ import annotations
+
+import base64
+import copy
+import ipaddress
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Literal, NamedTuple
+
+from proto.marks import override
+
+Json = dict[str, Any]
+Kind = Literal["node", "network", "config", "secret", "service"]
+KINDS: tuple[Kind, ...] = ("node", "network", "config", "secret", "service")
+"""In the order in which they are made: services refer to all the others."""
+
+Inventory = Mapping[Kind, Sequence[Json]]
+"""The objects of a swarm, as its Engine API lists them."""
+
+_VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
+
+
+class Adoption(NamedTuple):
+    """What becomes of one object.
+
+    Attributes:
+        action: "make" creates it or adds labels to a node, "keep" uses what is here, and "cannot"
+            leaves it behind.
+        notes: why it is left behind, or what differs from Docker's.
+        body: the request that makes it; a service names its secrets and configs without IDs.
+    """
+
+    kind: Kind
+    name: str
+    action: Literal["make", "keep", "cannot"]
+    notes: tuple[str, ...] = ()
+    body: Mapping[str, Any] = {}
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the body, which may hold a secret."""
+        return f"Adoption({self.action} {self.kind} {self.name})"
+
+
+def name_of(kind: Kind, found: Json) -> str:
+    """Return the name by which an object is matched."""
+    if kind == "node":
+        return str(found.get("Description", {}).get("Hostname") or found["ID"])
+    return str(found["Name"] if kind == "network" else found["Spec"]["Name"])
+
+
+def by_name(kind: Kind, inventory: Inventory) -> dict[str, Json]:
+    """Return the objects of one kind in the order of their names.
+
+    Of nodes with the same host name it is the one that has joined last.
+    """
+    ordered = sorted(
+        inventory[kind], key=lambda one: (name_of(kind, one), one.get("CreatedAt", ""))
+    )
+    return {name_of(kind, one): one for one in ordered}
+
+
+def plan_adoption(
+    source: Inventory, here: Inventory, contents: Mapping[str, bytes], *, runs_jobs: bool = False
+) -> list[Adoption]:
+    """Return what becomes of each object, in the order in which they are made.
+
+    Args:
+        source: Docker's objects.
+        here: this swarm's.
+        contents: those of secrets, by name, since Docker tells them to nobody.
+        runs_jobs: whether jobs are made, which runs them once more.
+    """
+    nodes = by_name("node", here)
+    plan = [
+        _node(name, one, nodes.get(name))
+        for name, one in by_name("node", source).items()
+        if one["Spec"].get("Labels")
+    ]
+    for kind in KINDS[1:]:
+        existing = by_name(kind, here)
+        for name, one in by_name(kind, source).items():
+            if kind == "network" and (one["Scope"] != "swarm" or one.get("Ingress")):
+                continue
+            if name in existing:
+                plan.append(Adoption(kind, name, "keep", ("it exists here already",)))
+            elif kind == "network":
+                plan.append(_network(one, here))
+            elif kind == "service":
+                plan.append(_service(one, source, nodes, runs_jobs=runs_jobs))
+            else:
+                plan.append(_file(kind, one["Spec"], contents))
+    missing = {(one.kind, one.name) for one in plan if one.action == "cannot"}
+    # A network that gets any free subnet must not take the one that a later network keeps.
+    plan.sort(key=lambda one: (KINDS.index(one.kind), one.kind == "network" and bool(one.notes)))
+    return [without_missing(one, missing) for one in plan]
+
+
+def file_references(spec: Mapping[str, Any]) -> Iterator[tuple[Kind, Json]]:
+    """Yield a service's references to secrets and configs."""
+    container = spec["TaskTemplate"].get("ContainerSpec", {})
+    yield from (("secret", one) for one in container.get("Secrets") or ())
+    yield from (("config", one) for one in container.get("Configs") or ())
+
+
+def without_missing(step: Adoption, missing: set[tuple[Kind, str]]) -> Adoption:
+    """Leave a service behind if something that it needs is missing."""
+    if step.kind != "service" or step.action != "make":
+        return step
+    needed = {(kind, one[f"{kind.title()}Name"]) for kind, one in file_references(step.body)}
+    needed |= {("network", one["Target"]) for one in step.body["TaskTemplate"].get("Networks", ())}
+    notes = tuple(f"it needs the {kind} {name}" for kind, name in sorted(needed & missing))
+    return Adoption("service", step.name, "cannot", notes) if notes else step
+
+
+def _node(name: str, theirs: Json, ours: Json | None) -> Adoption:
+    labels = theirs["Spec"]["Labels"]
+    shown = ", ".join(f"{key}={value}" for key, value in sorted(labels.items()))
+    if ours is None:
+        note = f"no node here has this host name: join it, or give another one the labels {shown}"
+        return Adoption("node", name, "cannot", (note,))
+    if labels.keys() <= (ours["Spec"].get("Labels") or {}).keys():
+        return Adoption("node", name, "keep", ("it has labels of these names",))
+    return Adoption(
+        "node", name, "make", (f"labels {shown}",), {"ID": ours["ID"], "Labels": labels}
+    )
+
+
+def _ranges(network: Json) -> list[Json]:
+    return [one for one in (network.get("IPAM") or {}).get("Config") or () if one.get("Subnet")]
+
+
+def _network(theirs: Json, here: Inventory) -> Adoption:
+    name = theirs["Name"]
+    if theirs["Driver"] != "overlay":
+        note = f"the driver {theirs['Driver']} needs settings of each node: create it by hand"
+        return Adoption("network", name, "cannot", (note,))
+    taken = [
+        ipaddress.ip_network(one["Subnet"], strict=False)
+        for network in here["network"]
+        for one in _ranges(network)
+    ]
+    kept, notes = [], []
+    for one in _ranges(theirs):
+        if any(map(ipaddress.ip_network(one["Subnet"], strict=False).overlaps, taken)):
+            notes.append(f"it gets another subnet, as {one['Subnet']} is in use here")
+        else:
+            kept.append(one)
+    members = ("Name", "Driver", "Attachable", "Internal", "EnableIPv6", "Labels")
+    body = {member: theirs[member] for member in members if theirs.get(member)}
+    body["Options"] = {k: v for k, v in (theirs.get("Options") or {}).items() if k != _VNI_OPTION}
+    body["IPAM"] = {"Config": kept}
+    return Adoption("network", name, "make", tuple(notes), body)
+
+
+def _file(kind: Kind, spec: Json, contents: Mapping[str, bytes]) -> Adoption:
+    name = spec["Name"]
+    if kind == "config":
+        return Adoption(kind, name, "make", (), spec)
+    if name not in contents:
+        note = "Docker does not tell its content: give it with --secrets DIR, or create it here"
+        return Adoption(kind, name, "cannot", (note,))
+    body = {key: value for key, value in spec.items() if key != "Driver"}
+    return Adoption(
+        kind, name, "make", (), {**body, "Data": base64.b64encode(contents[name]).decode()}
+    )
+
+
+def _service(
+    theirs: Json, source: Inventory, nodes: Mapping[str, Json], *, runs_jobs: bool
+) -> Adoption:
+    spec = copy.deepcopy(theirs["Spec"])
+    name, task = spec["Name"], spec["TaskTemplate"]
+    if "ContainerSpec" not in task:
+        return Adoption("service", name, "cannot", ("it runs a plugin, not containers",))
+    if spec.get("Mode", {}).keys() & {"ReplicatedJob", "GlobalJob"} and not runs_jobs:
+        return Adoption("service", name, "cannot", ("a job would run again: allow it with --jobs",))
+    networks = {one["Id"]: one["Name"] for one in source["network"]}
+    # Clients of old versions have put the networks beside the task.
+    attachments = spec.pop("Networks", None)
+    if attachments := task.get("Networks") or attachments:
+        task["Networks"] = [
+            {**one, "Target": networks.get(one["Target"], one["Target"])} for one in attachments
+        ]
+    # Clients know the ports that Docker has chosen.
+    if ports := theirs.get("Endpoint", {}).get("Ports"):
+        spec.setdefault("EndpointSpec", {})["Ports"] = ports
+    constraints = (task.get("Placement") or {}).get("Constraints") or []
+    for node in source["node"]:
+        if any(node["ID"] in one for one in constraints):
+            host = name_of("node", node)
+            if host not in nodes:
+                note = f"a constraint names the ID of the node {host}: join that node first"
+                return Adoption("service", name, "cannot", (note,))
+            constraints[:] = [one.replace(node["ID"], nodes[host]["ID"]) for one in constraints]
+    uncopied = tuple(
+        f"the data in {one['Source']} is not copied"
+        for one in task["ContainerSpec"].get("Mounts") or ()
+        if one.get("Source")
+    )
+    return Adoption("service", name, "make", uncopied, spec)

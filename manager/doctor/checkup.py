@@ -1,0 +1,105 @@
+"""Lets all nodes check their machines, and adds the checks of the cluster. Works on the leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import msgspec
+
+from manager.doctor import cluster
+from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
+from manager.store import View
+from nodeport.claims import checked_text
+from proto.checks import Check, or_else_ok
+from proto.clock import Clock
+from proto.errors import NotLeaderError, SwarmError, reason_of
+from proto.examination import MachineExamination, MachineReport
+from proto.ids import NodeID
+from proto.levels import MACHINE_CHECKS_LEVEL
+from proto.objects import OVERLAY, Node
+
+CHECKS_MAX = 64
+"""How many checks of one node are shown; a hostile one could send any number."""
+
+ASKED_MAX = 200
+"""How many nodes check themselves at once, since each connects to all managers."""
+
+ANSWER_SECONDS_MAX = 20.0
+
+
+async def check_cluster(
+    view: View,
+    networks: NetworkDoctor,
+    *,
+    examine: Examine,
+    has_session: Callable[[NodeID], bool],
+    quorum: tuple[int, int],
+    clock: Clock,
+) -> list[Check]:
+    """Check a cluster and its nodes; what several nodes have in common is returned once.
+
+    Args:
+        view: the cluster's state.
+        networks: tests the overlay networks.
+        examine: lets a node examine something.
+        has_session: tells whether a node is connected.
+        quorum: how many managers with a vote are reachable, and how many there are.
+        clock: the leader's, to which the nodes' clocks are compared.
+
+    Raises:
+        NotLeaderError: another manager leads.
+    """
+    nodes, turns = list(view.nodes), asyncio.Semaphore(ASKED_MAX)
+
+    async def ask(node: Node) -> list[Check]:
+        if not has_session(node.id):
+            remedy = "Run swarm doctor on it; if it is gone for good, swarm node rm."
+            return [Check("node", "failure", "The node is not connected to the leader.", remedy)]
+        async with turns:
+            return await _of_node(node, examine, clock)
+
+    overlays = [one for one in view.networks if one.spec.driver == OVERLAY and not one.removed_at]
+    diagnosis, answers = await asyncio.gather(
+        networks.diagnose(overlays), asyncio.gather(*map(ask, nodes))
+    )
+    shared: dict[Check, list[Node]] = {}
+    for node, checks in zip(nodes, answers, strict=True):
+        for check in dict.fromkeys(checks):
+            shared.setdefault(check, []).append(node)
+    faults = (
+        Check("networks", "failure", one.problem, one.remedy, one.nodes)
+        for one in diagnosis.findings
+        if one.kind != "clock"
+    )
+    return [
+        *cluster.quorum_checks(*quorum),
+        *cluster.version_checks(view, has_session),
+        *cluster.root_checks(view.require_cluster(), clock.wall()),
+        *cluster.security_checks(view),
+        *or_else_ok("networks", faults, "Nodes that share an overlay network reach each other."),
+        *(msgspec.structs.replace(one, nodes=cluster.names_of(on)) for one, on in shared.items()),
+    ]
+
+
+async def _of_node(node: Node, examine: Examine, clock: Clock) -> list[Check]:
+    if node.description.engine.feature_level < MACHINE_CHECKS_LEVEL:
+        # It would end its session at a request that it cannot read.
+        return [Check("node", "warning", "Its swarmd is too old to check it.", "Upgrade swarmd.")]
+    begun = clock.wall()
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            report = await examine(node.id, MachineExamination())
+    except NotLeaderError:
+        raise
+    except (SwarmError, TimeoutError) as error:
+        what = f"The node has not checked itself: {reason_of(error)}."
+        return [Check("node", "failure", what, "Run swarm doctor --node on it.")]
+    assert isinstance(report, MachineReport)
+    return [
+        cluster.clock_check(seconds_ahead(report.wall, begun, clock.wall())),
+        *(
+            Check(one.topic, one.grade, checked_text(one.what), checked_text(one.remedy))
+            for one in report.checks[:CHECKS_MAX]
+        ),
+    ]

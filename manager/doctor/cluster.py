@@ -1,0 +1,123 @@
+"""Judges a cluster as a whole, for `swarm doctor`: quorum, versions, root and settings. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from manager.doctor.findings import CLOCK_SECONDS_MAX, TIME_SERVICE
+from manager.store import View
+from manager.store.levels import holding_back
+from pki.chain import load_certificates
+from proto.checks import Check, or_else_ok, some_of
+from proto.ids import NodeID
+from proto.levels import FEATURE_LEVEL
+from proto.objects import OVERLAY, Cluster, ClusterSpec, Node
+
+MANAGERS_MAX = 7
+"""More managers make each write slower, and hardly anything safer."""
+
+ROOT_DAYS_MIN = 180
+_DAY_SECONDS = 86_400
+
+
+def names_of(nodes: Iterable[Node]) -> tuple[str, ...]:
+    """Return what checks call some nodes, in order."""
+    return tuple(sorted(node.name or node.id for node in nodes))
+
+
+def quorum_checks(reachable: int, total: int) -> Iterator[Check]:
+    """Say how many more of the managers with a vote may fail."""
+    margin = reachable - (total // 2 + 1)
+    what = f"{reachable} of {total} managers are reachable"
+    left = f"{margin} more may fail" if margin > 0 else "the next failure stops all changes"
+    if reachable < total:
+        remedy = "Bring the others back, or demote them and promote other nodes (swarm node ls)."
+        yield Check("quorum", "warning" if margin > 0 else "failure", f"{what}; {left}.", remedy)
+    elif margin == 0:
+        remedy = "Have three managers (swarm node promote), and take backups (swarm backup)."
+        yield Check("quorum", "advice" if total == 1 else "warning", f"{what}; {left}.", remedy)
+    elif total % 2 == 0 or total > MANAGERS_MAX:
+        remedy = "Have 3, 5 or 7 managers: an even number bears no more failures than one fewer."
+        yield Check("quorum", "advice", f"{what}; {left}.", remedy)
+    else:
+        yield Check("quorum", "ok", f"{what}; {left}.")
+
+
+def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterator[Check]:
+    """Say whether an upgrade is unfinished, and which nodes it waits for."""
+    level = view.feature_level
+    if level < FEATURE_LEVEL:
+        yield Check(
+            "versions",
+            "warning",
+            f"The cluster stays at feature level {level}, until these nodes know the next one.",
+            "Upgrade, start or unlock swarmd on them, or remove them.",
+            names_of(holding_back(view.nodes, level + 1, has_session)),
+        )
+    versions: dict[tuple[str, int], list[Node]] = {}
+    for node in view.nodes:
+        engine = node.description.engine
+        if engine.version:
+            versions.setdefault((engine.version, engine.feature_level), []).append(node)
+    for (version, known), nodes in sorted(versions.items()):
+        what = f"swarmd {version} knows feature level {known}; the cluster has level {level}."
+        if len(versions) == 1:
+            yield Check("versions", "ok", what)
+        else:
+            remedy = "Bring all nodes to one version, the managers first."
+            yield Check("versions", "warning", what, remedy, names_of(nodes))
+
+
+def clock_check(seconds_ahead: float) -> Check:
+    """Judge how far a node's clock is ahead of the leader's at least; below 0 it is behind."""
+    if abs(seconds_ahead) < CLOCK_SECONDS_MAX:
+        return Check("clock", "ok", "The clock agrees with the leader's.")
+    word = "ahead of" if seconds_ahead > 0 else "behind"
+    what = f"The clock is at least {abs(seconds_ahead):.0f} s {word} the leader's."
+    return Check("clock", "warning", what, TIME_SERVICE)
+
+
+def root_checks(cluster: Cluster, now: float) -> Iterator[Check]:
+    """Judge the root certificate at the time `now`, in seconds since the epoch."""
+    root = load_certificates(cluster.root_ca_certificate_pem.encode(), "the root certificate")[0]
+    what = f"The root certificate is valid until {root.not_valid_after_utc:%Y-%m-%d}."
+    if cluster.root_rotation is not None:
+        remedy = "It waits for every node: start those that are down, or remove them."
+        yield Check("certificates", "warning", "The root certificate is being replaced.", remedy)
+    elif root.not_valid_after_utc.timestamp() - now < ROOT_DAYS_MIN * _DAY_SECONDS:
+        yield Check("certificates", "warning", what, "Replace it with swarm ca --rotate.")
+    else:
+        yield Check("certificates", "ok", what)
+
+
+def security_checks(view: View) -> list[Check]:
+    """Judge the cluster's settings. Source: CIS Docker Benchmark, section 7."""
+    spec = view.require_cluster().spec
+    plain = sorted(
+        one.spec.name
+        for one in view.networks
+        if one.spec.driver == OVERLAY
+        and not (one.spec.is_encrypted or one.spec.is_ingress or one.removed_at)
+    )
+    found = (
+        Check("security", "advice", f"{what} (CIS, section 7).", remedy)
+        for applies, what, remedy in (
+            (
+                not spec.auto_lock_managers,
+                "Whoever gets a manager's disk can read all secrets",
+                "Run swarm update --autolock=true, and store the key elsewhere.",
+            ),
+            (
+                bool(plain),
+                f"These networks are not encrypted between nodes: {some_of(plain)}",
+                "Create them anew with --opt encrypted, unless you trust the nodes' own network.",
+            ),
+            (
+                spec.node_cert_expiry_ns > ClusterSpec().node_cert_expiry_ns,
+                "Certificates of nodes are valid for longer than by default",
+                "Shorten that with swarm update --cert-expiry.",
+            ),
+        )
+        if applies
+    )
+    return or_else_ok("security", found, "The cluster is hardened.")

@@ -1,0 +1,269 @@
+"""Judges what `checkup` has read from a node, and names a remedy for each fault. Pure.
+
+The checks of security are those of the CIS Docker Benchmark that apply without dockerd. They name
+its sections, since the numbers of single items change with each edition.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from pki.renewal import LIFE_MAX
+from proto.checks import Check, Grade, or_else_ok, some_of
+from worker.runtime.api import ContainerConfig
+
+FREE_SHARE_MIN = 0.1
+FREE_BYTES_AMPLE = 20 << 30
+"""With this much room a disk is not nearly full, however large it is."""
+TRACKED_SHARE_MAX = 0.8
+STOPPED_MAX = 100
+
+_CONTROLLERS = {
+    "cpu": "limits of processor time",
+    "cpuset": "--cpuset-cpus",
+    "memory": "limits of memory",
+    "pids": "limits of processes",
+}
+KERNEL_MODULES = {
+    "bridge": "networks of containers",
+    "overlay": "images",
+    "veth": "networks of containers",
+    "vxlan": "overlay networks",
+}
+"""What a node needs of its kernel, and what for."""
+_SYSTEM_PATHS = frozenset({"/", "/boot", "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr"})
+
+
+class DiskRoom(msgspec.Struct, frozen=True):
+    """What is free on the file system of `path`; shares are from 0 to 1."""
+
+    path: str
+    free_bytes: int
+    free_share: float
+    free_files_share: float
+
+
+class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
+    """What was read from a node. The defaults are those of a node on which all is well.
+
+    Attributes:
+        is_locked: whether it is a manager that waits for the unlock key.
+        troubles: the error and the warnings that `info` shows.
+        is_clock_set: whether a time service has told the kernel that the clock is right.
+        controllers: those of its control groups.
+        missing_modules: those of `KERNEL_MODULES` that the kernel lacks.
+        tracked_share: how full the kernel's table of connections is, from 0 to 1.
+        closed_ports: addresses of managers that take no connection from it, with the reasons.
+        nftables_error: why its rules cannot be read.
+        dropping_chains: chains of other programs that drop containers' packets, with the remedy.
+        certificate_age: the share of its certificate's life that has passed; None without one.
+        strays: control groups and directories that belong to no container.
+        stopped: how many containers of users have ended and are kept.
+        modes: the permissions of the API's socket and the state directory, by path.
+        running: the containers that run.
+    """
+
+    is_locked: bool = False
+    troubles: tuple[str, ...] = ()
+    is_clock_set: bool = True
+    disks: tuple[DiskRoom, ...] = ()
+    controllers: frozenset[str] = frozenset(_CONTROLLERS)
+    missing_modules: tuple[str, ...] = ()
+    has_wireguard: bool = True
+    has_apparmor: bool = True
+    tracked_share: float = 0.0
+    closed_ports: Mapping[str, str] = {}
+    nftables_error: str = ""
+    is_forwarding: bool = True
+    dropping_chains: Mapping[str, str] = {}
+    certificate_age: float | None = None
+    strays: tuple[str, ...] = ()
+    stopped: int = 0
+    modes: Mapping[str, int] = {}
+    socket: str = ""
+    insecure_registries: tuple[str, ...] = ()
+    has_user_ranges: bool = True
+    is_bridge_open: bool = False
+    opens_ports_to_containers: bool = False
+    running: tuple[ContainerConfig, ...] = ()
+
+
+def checks_of(node: NodeReadings) -> list[Check]:
+    """Return at least one check for each topic that concerns a single node."""
+    return [
+        *or_else_ok("node", _state(node), "swarmd reports no trouble."),
+        *or_else_ok("clock", _clock(node), "A time service sets the clock."),
+        *or_else_ok("disk", _disks(node), "There is room for state, images and logs."),
+        *or_else_ok("cgroups", _cgroups(node), "Processors, memory and processes can be limited."),
+        *or_else_ok("kernel", _kernel(node), "It has what containers and networks need."),
+        *or_else_ok("ports", _ports(node), "No manager's port is closed to the node."),
+        *or_else_ok("firewall", _firewall(node), "No other program's policy drops packets."),
+        *or_else_ok("certificates", _certificate(node), "No renewal is overdue."),
+        *or_else_ok("leftovers", _leftovers(node), "Removed containers have left nothing."),
+        *or_else_ok("security", (*_daemon(node), *_containers(node)), "The node is hardened."),
+    ]
+
+
+def _state(node: NodeReadings) -> Iterator[Check]:
+    if node.is_locked:
+        yield Check("node", "failure", "This manager is locked.", "Run swarm unlock on it.")
+    for trouble in node.troubles:
+        remedy = "If that does not say what to do, read the log: journalctl -u swarmd."
+        yield Check("node", "failure", f"swarmd reports: {trouble.rstrip('.')}.", remedy)
+
+
+def _clock(node: NodeReadings) -> Iterator[Check]:
+    if not node.is_clock_set:
+        remedy = "Install chrony or systemd-timesyncd, unless a hypervisor sets the clock."
+        yield Check("clock", "advice", "No time service sets the clock.", remedy)
+
+
+def _disks(node: NodeReadings) -> Iterator[Check]:
+    remedy = "Remove what is unused (docker system df, docker system prune), or enlarge the disk."
+    for disk in node.disks:
+        if disk.free_share < FREE_SHARE_MIN and disk.free_bytes < FREE_BYTES_AMPLE:
+            what = f"The disk of {disk.path} has {disk.free_bytes >> 20} MiB left."
+            yield Check("disk", "warning", what, remedy)
+        elif disk.free_files_share < FREE_SHARE_MIN:
+            what = f"The disk of {disk.path} has {disk.free_files_share:.0%} of its inodes left."
+            yield Check("disk", "warning", what, remedy)
+
+
+def _cgroups(node: NodeReadings) -> Iterator[Check]:
+    for name, purpose in _CONTROLLERS.items():
+        if name not in node.controllers:
+            yield Check(
+                "cgroups",
+                "warning",
+                f"The controller {name} is missing, which is needed for {purpose}.",
+                f"Boot without cgroup_disable={name}; in a container, have it delegated.",
+            )
+
+
+def _kernel(node: NodeReadings) -> Iterator[Check]:
+    for name in node.missing_modules:
+        what = f"The kernel lacks {name}, which is needed for {KERNEL_MODULES[name]}."
+        yield Check("kernel", "failure", what, f"Run modprobe {name}, or boot another kernel.")
+    if not node.has_wireguard:
+        remedy = "Install wireguard-tools, and wireguard-go if the kernel lacks WireGuard."
+        yield Check("kernel", "advice", "The node cannot have encrypted networks.", remedy)
+    if node.tracked_share > TRACKED_SHARE_MAX:
+        yield Check(
+            "kernel",
+            "warning",
+            f"The table of connections is {node.tracked_share:.0%} full; then new ones fail.",
+            "Raise net.netfilter.nf_conntrack_max with sysctl.",
+        )
+
+
+def _ports(node: NodeReadings) -> Iterator[Check]:
+    for address, reason in sorted(node.closed_ports.items()):
+        yield Check(
+            "ports",
+            "failure",
+            f"The manager at {address} takes no connection: {reason}.",
+            "Start or unlock swarmd there, or open this TCP port in the firewalls on the way.",
+        )
+
+
+def _firewall(node: NodeReadings) -> Iterator[Check]:
+    if node.nftables_error:
+        what = f"nftables cannot be used: {node.nftables_error}."
+        yield Check("firewall", "failure", what, "Install nftables, and restart swarmd.")
+    if not node.is_forwarding:
+        yield Check(
+            "firewall",
+            "failure",
+            "The kernel forwards no packets, so containers reach nothing outside.",
+            "Run sysctl net.ipv4.ip_forward=1, and find what has switched it off.",
+        )
+    for chain, remedy in sorted(node.dropping_chains.items()):
+        what = f"The chain {chain} drops forwarded packets, and has no rule for containers."
+        yield Check("firewall", "warning", what, f"Let it {remedy}.")
+
+
+def _certificate(node: NodeReadings) -> Iterator[Check]:
+    # A renewal may be due as late as `LIFE_MAX`, and gets half of the remaining time.
+    if node.certificate_age is not None and node.certificate_age > (1 + LIFE_MAX) / 2:
+        grade: Grade = "failure" if node.certificate_age >= 1 else "warning"
+        yield Check(
+            "certificates",
+            grade,
+            "The node's certificate was not renewed in time.",
+            "Check the clock, the way to the leader, and an external authority. A worker whose "
+            "certificate has expired has to leave and join anew.",
+        )
+
+
+def _leftovers(node: NodeReadings) -> Iterator[Check]:
+    if node.strays:
+        yield Check(
+            "leftovers",
+            "warning",
+            f"These belong to no container: {some_of(node.strays)}.",
+            "Restart swarmd. Remove a control group that stays with rmdir, after its processes.",
+        )
+    if node.stopped > STOPPED_MAX:
+        what = f"{node.stopped} containers have ended and are kept."
+        yield Check("leftovers", "advice", what, "Run docker container prune.")
+
+
+def _daemon(node: NodeReadings) -> Iterator[Check]:
+    for path, permissions in sorted(node.modes.items()):
+        if permissions & stat.S_IRWXO:
+            what = f"Every user of the machine has access to {path} (CIS, section 3)."
+            yield Check("security", "failure", what, f"Run chmod o= {path}.")
+    for applies, what, remedy in (
+        (
+            bool(node.insecure_registries),
+            f"Images come unverified from {some_of(node.insecure_registries)} (CIS, section 2).",
+            "Give these registries certificates, and remove them from swarmd's options.",
+        ),
+        (
+            not node.has_user_ranges,
+            "Root in a container has the user ID of the node's root (CIS, section 2).",
+            "Start swarmd with --userns-remap default.",
+        ),
+        (
+            node.is_bridge_open,
+            "Containers on the default bridge reach each other (CIS, section 2).",
+            "Set icc = false in swarmd's configuration.",
+        ),
+        (
+            not node.has_apparmor,
+            "No AppArmor profile confines containers (CIS, section 5).",
+            "Install apparmor, and boot a kernel that has it.",
+        ),
+        (
+            node.opens_ports_to_containers,
+            "Containers reach the ports of managers.",
+            "Start swarmd without --open-ports-to-containers.",
+        ),
+    ):
+        if applies:
+            yield Check("security", "advice", what, remedy)
+
+
+def _containers(node: NodeReadings) -> Iterator[Check]:
+    found: dict[tuple[str, str], list[str]] = {}
+    for one in node.running:
+        sources = {mount.source for mount in one.mounts}
+        for applies, what, remedy in (
+            (one.is_privileged, "are privileged", "Give them single capabilities and devices."),
+            (one.seccomp == "unconfined", "have no seccomp profile", "Give them one."),
+            (
+                bool(one.shared_with_host),
+                "share namespaces with the node",
+                "Let them have their own.",
+            ),
+            (node.socket in sources, "have the API's socket", "Put a filtering proxy in between."),
+            (bool(sources & _SYSTEM_PATHS), "mount system directories", "Mount single files."),
+        ):
+            if applies:
+                found.setdefault((what, remedy), []).append(one.name)
+    for (what, remedy), names in found.items():
+        text = f"These containers {what}: {some_of(sorted(names))} (CIS, section 5)."
+        yield Check("security", "advice", text, remedy)

@@ -1,0 +1,189 @@
+"""Reads from the kernel, the disk and the network what `checks` judges. It changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import os
+import shutil
+import socket
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import msgspec
+
+from engine.backend import NodeInfo
+from node.checks import KERNEL_MODULES, DiskRoom, NodeReadings, checks_of
+from node.config import DaemonConfig
+from node.copies import CONNECT_SECONDS_MAX
+from overlay import rules
+from overlay.instance import is_node_link
+from overlay.links import has_link_kind
+from overlay.nft import open_nft
+from pki.clocks import BACKDATE_SECONDS
+from pki.credentials import NodeCredentials
+from proto.address import split_port
+from proto.checks import Check
+from proto.errors import SwarmError
+from proto.text import system_reason
+from worker.runtime import apparmor, cgroups
+from worker.runtime.directory import stored_configs
+from worker.summary import ContainerSummary
+
+SETTLE_SECONDS = 2.0
+"""How long something has to be without a container, since containers come and go meanwhile."""
+
+# Source: adjtimex(2). A request of zeros changes nothing, and `struct timex` is smaller than this.
+_TIMEX_BYTES = 512
+_TIME_ERROR = 5
+_CONTAINER_ID = "[0-9a-f]" * 64
+
+
+async def check_node(
+    config: DaemonConfig,
+    info: NodeInfo,
+    *,
+    containers: Callable[[], Sequence[ContainerSummary]],
+    credentials: NodeCredentials | None,
+    managers: Sequence[str],
+    now: float,
+) -> list[Check]:
+    """Check this node; it takes some seconds if a manager does not answer.
+
+    Args:
+        config: the daemon's settings.
+        info: what `docker info` shows.
+        containers: returns the node's containers.
+        credentials: the node's certificate, if it has one that is open.
+        managers: the addresses of the other managers' node ports.
+        now: seconds since the epoch.
+    """
+    # Other managers forward requests to the API port, so a manager needs both ports.
+    others = (peer.address for peer in info.swarm.remote_managers if peer.node_id != info.node_id)
+    addresses = sorted({*managers, *others})
+    read, strays, reasons = await asyncio.gather(
+        asyncio.to_thread(_read, config, containers()),
+        _strays(config, containers),
+        asyncio.gather(*map(_why_closed, addresses)),
+    )
+    age = None
+    if credentials is not None:
+        since = credentials.valid_from + BACKDATE_SECONDS
+        age = (now - since) / max(credentials.identity.valid_until - since, 1.0)
+    return checks_of(
+        msgspec.structs.replace(
+            read,
+            is_locked=info.swarm.local_node_state == "locked",
+            troubles=tuple(filter(None, (info.swarm.error, *info.warnings))),
+            closed_ports={one: why for one, why in zip(addresses, reasons, strict=True) if why},
+            certificate_age=age,
+            strays=strays,
+        )
+    )
+
+
+def _read(config: DaemonConfig, containers: Sequence[ContainerSummary]) -> NodeReadings:
+    running = {one.id for one in containers if one.pid}
+    try:
+        chains, nftables_error = _dropping_chains(config), ""
+    except SwarmError as error:
+        chains, nftables_error = {}, error.message
+    tracked_max = _setting("net/netfilter/nf_conntrack_max")
+    clock_state = ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
+    return NodeReadings(
+        is_clock_set=clock_state != _TIME_ERROR,
+        disks=(_room(config.state_dir), _room(config.run_dir)),
+        controllers=cgroups.controllers(cgroups.detect()),
+        missing_modules=tuple(name for name in KERNEL_MODULES if not _has_module(name)),
+        has_wireguard=bool(shutil.which("wg"))
+        and (bool(shutil.which("wireguard-go")) or has_link_kind("wireguard")),
+        has_apparmor=apparmor.is_enabled() and bool(shutil.which(apparmor.PARSER)),
+        tracked_share=tracked_max and _setting("net/netfilter/nf_conntrack_count") / tracked_max,
+        nftables_error=nftables_error,
+        # The daemon switches it on with the first container that has a network.
+        is_forwarding=bool(_setting("net/ipv4/ip_forward")) or not _has_bridge(),
+        dropping_chains=chains,
+        stopped=sum(one.state == "exited" and not one.task_id for one in containers),
+        modes={
+            str(path): path.stat().st_mode
+            for path in (config.socket, config.state_dir)
+            if path.exists()
+        },
+        socket=str(config.socket),
+        insecure_registries=config.insecure_registries,
+        has_user_ranges=bool(config.userns_remap),
+        is_bridge_open=config.is_bridge_open,
+        opens_ports_to_containers=config.opens_ports_to_containers,
+        running=tuple(one for one in stored_configs(config.containers_dir) if one.id in running),
+    )
+
+
+def _has_bridge() -> bool:
+    return any(is_node_link(name) for _, name in socket.if_nameindex())
+
+
+def _setting(name: str) -> int:
+    """Return a number of /proc/sys; 0 if the kernel does not have it."""
+    path = Path("/proc/sys", name)
+    return int(path.read_text()) if path.exists() else 0
+
+
+def _has_module(name: str) -> bool:
+    if name == "overlay":
+        return name in Path("/proc/filesystems").read_text().split()
+    return has_link_kind(name)
+
+
+def _room(path: Path) -> DiskRoom:
+    found = os.statvfs(path)
+    return DiskRoom(
+        str(path),
+        found.f_bavail * found.f_frsize,
+        found.f_bavail / found.f_blocks if found.f_blocks else 1.0,
+        found.f_ffree / found.f_files if found.f_files else 1.0,
+    )
+
+
+def _dropping_chains(config: DaemonConfig) -> dict[str, str]:
+    """Return the chains that drop forwarded packets, unless their table names the node's bridge."""
+    bridge = config.instance.bridge
+    with contextlib.closing(open_nft()) as nft:
+        return {
+            chain: rules.forward_remedy(bridge)
+            for chain in rules.forward_obstacles(nft.list_json("list chains"))
+            if f'"{bridge}' not in nft.list_json(f"list table {chain.rpartition(' ')[0]}")
+        }
+
+
+async def _why_closed(address: str) -> str:
+    try:
+        async with asyncio.timeout(CONNECT_SECONDS_MAX):
+            _, writer = await asyncio.open_connection(*split_port(address, "address"))
+    except TimeoutError:
+        return "nothing answers"
+    except OSError as error:
+        return os.strerror(error.errno).lower() if error.errno else system_reason(error)
+    writer.close()
+    return ""
+
+
+async def _strays(
+    config: DaemonConfig, containers: Callable[[], Sequence[ContainerSummary]]
+) -> tuple[str, ...]:
+    def listed() -> list[Path]:
+        parents = cgroups.directories(cgroups.detect(), config.cgroup_parent)
+        return [
+            path for one in (config.containers_dir, *parents) for path in one.glob(_CONTAINER_ID)
+        ]
+
+    async def look() -> set[str]:
+        paths = await asyncio.to_thread(listed)
+        known = {one.id for one in containers()}
+        return {str(path) for path in paths if path.name not in known}
+
+    found = await look()
+    if found:
+        await asyncio.sleep(SETTLE_SECONDS)
+        found &= await look()
+    return tuple(sorted(found))

@@ -1,0 +1,48 @@
+"""Records the state directory and a backup of a small cluster, once for each feature level.
+
+python -m tests.golden.state.record LEVEL
+"""
+
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+from lab.image import make_rootfs_tar
+from proto.levels import RESTORE_LEVEL
+from tests.integration.cluster.conftest import Cluster
+
+HERE = Path(__file__).parent
+
+
+def record(cluster, level):
+    """Fill the cluster, cut the power of its manager, and keep its files."""
+    with tempfile.NamedTemporaryFile() as image:
+        make_rootfs_tar(Path(image.name))
+        cluster.docker("m1", "import", image.name, "bb:1")
+    for line in (
+        "update --snapshot-interval 10",
+        "network create -d overlay back",
+        "secret create password -",
+        "service create --name web --init --network back --secret password -p 80 bb:1 sleep 999",
+        "service update --env-add A=b web",
+        "service create -d --name nightly --mode cron --schedule @daily bb:1 true",
+    ):
+        cluster.swarm("m1", *line.split(), data="sesame")
+    if level >= RESTORE_LEVEL:
+        backup = HERE / f"level-{level}.backup"
+        cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")
+    cluster.lab.kill("m1")
+    state = cluster.host("m1").state
+    with tarfile.open(HERE / f"level-{level}.tar.xz", "x:xz") as tar:
+        for pattern in ("node.json", "certificates", "raft", "worker/worker.db*"):
+            for path in state.glob(pattern):
+                tar.add(path, path.relative_to(state))
+
+
+if __name__ == "__main__":
+    made = Cluster("record", 1, 0, is_formed=True)
+    try:
+        record(made, int(sys.argv[1]))
+    finally:
+        made.lab.down()

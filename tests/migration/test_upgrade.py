@@ -1,0 +1,212 @@
+"""Three versions of swarmd in one lab. The tests build on each other.
+
+*Former* is the last commit of the feature level before this one. *Next* is a copy of this checkout
+with another level, which adds a field to containers and so concerns workers, too.
+"""
+
+import itertools
+import os
+import shutil
+import subprocess
+import threading
+from contextlib import contextmanager
+from unittest import mock
+
+import pytest
+
+from lab.engine import EngineRefusedError
+from proto.errors import SwarmError
+from proto.levels import FEATURE_LEVEL
+from tests.packages import PACKAGES, ROOT
+
+FORMER_COMMIT = "13cd2cf1"
+PRESENT = ROOT
+MANAGERS = ("m1", "m2", "m3")
+NEXT_LEVEL = FEATURE_LEVEL + 1
+COLOURED = {
+    "Name": "coloured",
+    "Mode": {"Replicated": {"Replicas": 0}},
+    "TaskTemplate": {"ContainerSpec": {"Image": "bb:1", "Colour": "red"}},
+}
+
+
+@pytest.fixture(scope="module")
+def former(tmp_path_factory):
+    """The code of the former version."""
+    folder = tmp_path_factory.mktemp("former")
+    archive = subprocess.check_output(["git", "archive", FORMER_COMMIT, *PACKAGES], cwd=ROOT)
+    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def coming(tmp_path_factory):
+    """The code of the next version."""
+    folder = tmp_path_factory.mktemp("next")
+    for package in PACKAGES:
+        shutil.copytree(ROOT / package, folder / package)
+    levels, specs = folder / "proto/levels.py", folder / "proto/objects/spec.py"
+    entry = f'    {NEXT_LEVEL}: FeatureLevel(("ContainerSpec.colour",), {NEXT_LEVEL}),\n'
+    levels.write_text(levels.read_text().replace("\n}\n", f"\n{entry}}}\n"))
+    before, name, rest = specs.read_text().partition("class ContainerSpec(")
+    specs.write_text(before + name + rest.replace("\n\n\n", '\n    colour: str = ""\n\n\n', 1))
+    return folder
+
+
+def using(code):
+    """Let the daemons that are started meanwhile run some version."""
+    return mock.patch.dict(os.environ, PYTHONPATH=str(code))
+
+
+@pytest.fixture(scope="module")
+def cluster(make_cluster, former, rootfs):
+    """A cluster of the former version, with a task on each node."""
+    with using(former):
+        cluster = make_cluster("upg", 3, 1, is_formed=True)
+    # On a busy machine a restart takes longer than three heartbeats.
+    cluster.swarm("m1", "update", "--dispatcher-heartbeat", "20s")
+    for name in (*MANAGERS, "w1"):
+        cluster.docker(name, "import", str(rootfs), "bb:1")
+    cluster.swarm("m1", "network", "create", "-d", "overlay", "back")
+    cluster.swarm("m1", "secret", "create", "password", "-", data="sesame")
+    create(cluster, "everywhere", "--mode", "global")
+    return cluster
+
+
+def create(cluster, name, *options):
+    """Create a service with a network and a secret, and wait until it runs."""
+    uses = ("--network", "back", "--secret", "password", "--init", "bb:1", "sleep", "10000")
+    cluster.swarm("m1", "service", "create", "--name", name, *options, *uses)
+
+
+@pytest.fixture(scope="module")
+def install(cluster, eventually):
+    """Restart the daemon of a host with some version, and wait until it has a session."""
+
+    def restart(name, code, *, works=True):
+        host = cluster.host(name)
+        if host.daemon is not None:
+            cluster.lab.kill_daemon(name, "TERM")
+        sessions = host.log.read_text().count("session_opened")
+        with using(code):
+            cluster.lab.start(name)
+        if works:
+            eventually(lambda: host.log.read_text().count("session_opened") > sessions)
+
+    return restart
+
+
+def has_risen(cluster, level):
+    """Tell whether the cluster has this level, by the words of `swarm doctor`."""
+    return f"the cluster has level {level}" in cluster.swarm("m1", "doctor", check=False).stdout
+
+
+@contextmanager
+def nothing_lost(cluster):
+    """Keep writing; then each manager has all that was acknowledged, and no task has ended."""
+    tasks, acknowledged, done = cluster.pids("m1"), set(), threading.Event()
+
+    def write():
+        for name in itertools.islice(itertools.cycle(MANAGERS), 10_000):
+            if done.wait(0.05):
+                return
+            config = {"Name": os.urandom(8).hex(), "Data": "eA=="}
+            try:
+                acknowledged.add(cluster.api(name, "POST", "/configs/create", config)["ID"])
+            except (SwarmError, OSError):
+                continue  # This manager is the one that restarts.
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        yield
+    finally:
+        done.set()
+        writer.join()
+    assert acknowledged
+    for name in MANAGERS:
+        assert acknowledged <= {one["ID"] for one in cluster.api(name, "GET", "/configs")}
+    assert tasks.items() <= cluster.pids("m1").items()
+
+
+def test_a_newer_worker_works_for_older_managers(cluster, install, former):
+    """And it may go back."""
+    with nothing_lost(cluster):
+        install("w1", PRESENT)
+        create(cluster, "on-newer", "--constraint", "node.hostname==w1")
+        install("w1", former)
+
+
+def test_managers_may_go_back_until_the_last_one_is_upgraded(cluster, install, former):
+    """The former version reads what a newer leader has written, snapshots included."""
+    cluster.swarm("m1", "update", "--snapshot-interval", "50")
+    with nothing_lost(cluster):
+        install("m1", PRESENT)
+        install("m2", PRESENT)
+        install("m3", former)  # From here on a newer manager leads.
+        create(cluster, "mixed", "--mode", "global")
+        said = cluster.swarm("m1", "doctor", check=False).stdout
+        assert f"m3: The cluster stays at feature level {FEATURE_LEVEL - 1}" in said
+        install("m2", former)
+        install("m2", PRESENT)
+
+
+def test_the_level_rises_with_the_last_manager(cluster, install, eventually):
+    """The older worker goes on and gets tasks, but cannot become a manager."""
+    with nothing_lost(cluster):
+        install("m3", PRESENT)
+        eventually(lambda: has_risen(cluster, FEATURE_LEVEL))
+        create(cluster, "on-older", "--constraint", "node.hostname==w1")
+    assert (
+        cluster.swarm("m2", "exec", "on-older", "cat", "/run/secrets/password").stdout == "sesame"
+    )
+    assert (
+        "upgrade swarmd on it" in cluster.swarm("m1", "node", "promote", "w1", check=False).stderr
+    )
+
+
+def test_an_older_machine_joins_as_a_worker_only(cluster, install):
+    """A join as a manager is refused, and leaves no node behind."""
+    cluster.swarm("w1", "leave")
+    cluster.swarm("m1", "node", "rm", "--force", "w1")
+    tokens = cluster.tokens("m1")
+    assert "upgrade swarmd on it" in cluster.join_refused("w1", "m1", tokens["Manager"])
+    assert "w1" not in cluster.nodes("m1")
+    cluster.join("w1", "m1", tokens["Worker"])
+    install("w1", PRESENT)
+
+
+def test_the_former_version_does_not_open_the_state_any_more(cluster, install, former):
+    """It has changed nothing, so the present one goes on."""
+    with nothing_lost(cluster):
+        install("m3", former, works=False)
+        assert cluster.state("m3") == "error"
+        install("m3", PRESENT)
+
+
+def test_nothing_newer_is_stored_while_a_node_would_lose_it(cluster, install, coming, eventually):
+    """A setting of containers waits for the workers. One that was down is refused afterwards."""
+    with nothing_lost(cluster):
+        for name in MANAGERS:
+            install(name, coming)
+    with pytest.raises(EngineRefusedError, match=f"colour needs feature level {NEXT_LEVEL}"):
+        cluster.api("m1", "POST", "/services/create", COLOURED)
+    cluster.swarm("m1", "update", "--dispatcher-heartbeat", "3s")
+    cluster.lab.kill_daemon("w1")
+    eventually(lambda: has_risen(cluster, NEXT_LEVEL))
+    cluster.api("m1", "POST", "/services/create", COLOURED)
+    install("w1", PRESENT, works=False)
+    eventually(lambda: "upgrade swarmd on it" in str(cluster.api("w1", "GET", "/info")["Warnings"]))
+    install("w1", coming)
+
+
+def test_a_downgrade_is_refused_with_a_sentence(cluster, install, coming):
+    """For the node's own files, and for the log if somebody removes the mark of those."""
+    with pytest.raises(SwarmError, match="a downgrade would lose data"):
+        install("m3", PRESENT)
+    (cluster.host("m3").state / "feature-level").unlink()
+    install("m3", PRESENT, works=False)
+    assert "a downgrade would lose data" in cluster.api("m3", "GET", "/info")["Swarm"]["Error"]
+    install("m3", coming)
+    spec = cluster.api("m3", "GET", "/services/coloured")["Spec"]
+    assert spec["TaskTemplate"]["ContainerSpec"]["Colour"] == "red"

@@ -1,0 +1,54 @@
+"""Each fault of a node or of the cluster is found under its topic, with a remedy."""
+
+import pytest
+
+from manager.authority.root import create_root
+from manager.doctor.cluster import clock_check, quorum_checks, root_checks
+from node.checks import DiskRoom, NodeReadings, checks_of
+from proto.objects import Cluster
+from worker.runtime.api import ContainerConfig
+
+
+@pytest.mark.parametrize(
+    ("readings", "topic", "grade"),
+    [
+        ({"is_locked": True}, "node", "failure"),
+        ({"troubles": ("the disk is full",)}, "node", "failure"),
+        ({"is_clock_set": False}, "clock", "advice"),
+        ({"disks": (DiskRoom("/x", 1 << 20, 0.01, 1.0),)}, "disk", "warning"),
+        ({"disks": (DiskRoom("/x", 1 << 40, 0.05, 0.01),)}, "disk", "warning"),
+        ({"controllers": frozenset({"cpu", "cpuset", "pids"})}, "cgroups", "warning"),
+        ({"missing_modules": ("vxlan",)}, "kernel", "failure"),
+        ({"tracked_share": 0.9}, "kernel", "warning"),
+        ({"is_forwarding": False}, "firewall", "failure"),
+        ({"certificate_age": 0.95}, "certificates", "warning"),
+        ({"certificate_age": 1.5}, "certificates", "failure"),
+        ({"stopped": 500}, "leftovers", "advice"),
+        ({"insecure_registries": ("registry:5000",)}, "security", "advice"),
+        ({"running": (ContainerConfig(id="c", is_privileged=True),)}, "security", "advice"),
+    ],
+)
+def test_one_fault_gives_one_finding(readings, topic, grade):
+    """All other topics are in order."""
+    (found,) = [one for one in checks_of(NodeReadings(**readings)) if one.grade != "ok"]
+    assert (found.topic, found.grade, bool(found.remedy)) == (topic, grade, True)
+
+
+def test_the_margin_of_the_quorum():
+    """It is a failure when a manager is missing and the next one would end the quorum."""
+    expected = {
+        (1, 1): "advice",
+        (2, 2): "warning",
+        (3, 3): "ok",
+        (2, 3): "failure",
+        (4, 4): "advice",
+        (4, 5): "warning",
+    }
+    assert {counts: next(quorum_checks(*counts)).grade for counts in expected} == expected
+
+
+def test_clocks_and_roots():
+    """A clock that is off, and a root near its end, are warned of."""
+    assert [clock_check(off).grade for off in (-90, 0.2, 90)] == ["warning", "ok", "warning"]
+    cluster = Cluster(id="c", root_ca_certificate_pem=create_root(1.8e9).certificate_pem)
+    assert [next(root_checks(cluster, now)).grade for now in (1.8e9, 3e9)] == ["ok", "warning"]
