@@ -66,6 +66,7 @@ TABLES: dict[str, dict[str, Entry]] = {
         ),
         "__complete": Entry("commands.completion", "COMPLETE", "Complete a word", hidden=True),
         "client": Entry("", "client", "Manage certificates for other machines"),
+        "cluster": Entry("", "cluster", "Make a swarm of other machines"),
         "context": Entry("", "context", "Manage contexts, the addresses of other swarms"),
         "cp": Entry("commands.copy", "CP", "Copy files between this machine and a running task"),
         "exec": Entry("commands.execute", "EXEC", "Run a command in a running task of any node"),
@@ -144,6 +145,9 @@ TABLES: dict[str, dict[str, Entry]] = {
         "ls": Entry(_CLIENT, "LIST", "List the clients that have certificates"),
         "list": Entry(_CLIENT, "LIST", "List the clients that have certificates", hidden=True),
         "revoke": Entry(_CLIENT, "REVOKE", "Revoke the certificates of one or more clients"),
+    },
+    "cluster": {
+        "up": Entry("commands.cluster_up", "UP", "Install over SSH, form a swarm, deploy a stack"),
     },
     "context": {
         "create": Entry(_CONTEXT, "CREATE", "Create a context"),

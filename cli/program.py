@@ -48,6 +48,13 @@ class Console:
             self._engine = Engine(chosen_endpoint(self.host, self.context, self.warn), self.warn)
         return self._engine
 
+    @classmethod
+    def at(cls, host: str) -> Self:
+        """Return a console for the daemon at an address, whatever the environment chooses."""
+        console = cls(host)
+        console._engine = Engine(host, console.warn)
+        return console
+
     def again(self) -> Self:
         """Return another console for the same daemon, with a connection of its own."""
         other = type(self)()

@@ -1,8 +1,9 @@
-"""Removes the control groups of a lab's containers, which the kernel keeps when a host ends."""
+"""Makes and removes the control groups of a lab, which the kernel keeps when a host ends."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from worker.files import tree
@@ -16,6 +17,26 @@ def hierarchies() -> list[Path]:
     if (CGROUP_ROOT / "cgroup.procs").exists():
         return [CGROUP_ROOT]
     return [path for path in CGROUP_ROOT.iterdir() if path.is_dir() and not path.is_symlink()]
+
+
+def make_cgroup(path: str) -> list[Path]:
+    """Make a control group in each hierarchy that a host sees; return its directories."""
+    made = [one / path.lstrip("/") for one in hierarchies() if one.name != "unified"]
+    for group in made:
+        if group.is_dir():
+            continue
+        group.mkdir()
+        # In version 1 a group takes no process before it has processors and memory.
+        for name in ("cpuset.cpus", "cpuset.mems") if (group / "tasks").exists() else ():
+            if (group / name).exists():
+                (group / name).write_text((group.parent / name).read_text())
+    return made
+
+
+def joining(groups: Sequence[Path], command: Sequence[str]) -> list[str]:
+    """Return the command line that runs `command` as a member of control groups."""
+    moves = "".join(f"echo 0 >{shlex.quote(str(group))}/cgroup.procs; " for group in groups)
+    return ["sh", "-ec", f'{moves}exec "$@"', "join", *command]
 
 
 def remove_cgroup(parent: str) -> bool:

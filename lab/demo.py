@@ -15,7 +15,6 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -23,7 +22,6 @@ from urllib.parse import quote
 from lab.engine import HostEngine
 from lab.footprint import Footprint, read_host_footprint, read_machine_footprint
 from lab.host import Host
-from lab.image import make_rootfs_tar
 from lab.lab import Lab
 from proto.errors import NotFoundError, RuntimeFailedError, SwarmError
 
@@ -34,7 +32,6 @@ _FETCH = (
     "import sys,urllib.request as r;"
     "sys.stdout.write(r.urlopen(sys.argv[1],timeout=5).read().decode())"
 )
-_CMD = 'CMD ["sh","-c","echo web $VERSION is up; exec httpd -f -p 80 -h /www"]'
 _LOCKED = "Swarm is encrypted and needs to be unlocked"
 _LOG_LINES_MAX = 10
 
@@ -168,7 +165,7 @@ def _run(
 
 
 def form(demo: Demo) -> dict[str, Footprint]:
-    """Make the cluster, and give it an image.
+    """Make the cluster, and show its image.
 
     Returns:
         The kernel objects on each host, by its name, before any service runs.
@@ -178,13 +175,8 @@ def form(demo: Demo) -> dict[str, Footprint]:
     demo.swarm("m1", "node", "ls")
 
     demo.say("An image from the machine's busybox", "no registry is needed, and no dockerd")
-    archive = demo.lab.data / "rootfs.tar"
-    make_rootfs_tar(archive)
-    command = ("image", "import", "--change", _CMD, str(archive), "web:1")
+    demo.swarm("m1", "image", "ls")
     hosts = [member.host for member in demo.lab.members()]
-    with ThreadPoolExecutor(2) as pool:
-        list(pool.map(lambda host: host.exec("swarm", *command), hosts[1:]))
-    demo.swarm("m1", *command)
     return {host.name: footprint_of(host) for host in hosts}
 
 

@@ -21,7 +21,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from lab.cgroups import CGROUP_PREFIX, remove_cgroup, remove_stale_cgroups
+from lab.cgroups import CGROUP_PREFIX, joining, make_cgroup, remove_cgroup, remove_stale_cgroups
 from lab.processes import (
     ProcessRef,
     bearing,
@@ -39,6 +39,7 @@ __all__ = ["CLIENT_ADDRESS", "HOST_ADDRESS", "Host"]
 
 HOST_ADDRESS = "10.77.0.1"
 _INIT = "tini"
+_SYSTEMD = "systemd"
 _PING_SECONDS_MAX = 5.0
 # These variables of the user's shell choose another daemon than that of the host.
 _OTHER_DAEMONS = frozenset(
@@ -67,29 +68,51 @@ exec {_INIT} -s -- sleep infinity
 """
 # The same for a host with a root file system of its own: an overlay over the tree "$4", which stays
 # as it is. The lab's directories are mounted where a daemon that is installed there has its files.
+# The host sees its own control group "$7" as the root, so that each daemon may call its group
+# `swarm`. The kernel's settings are read-only but for those of its network, since the scripts of
+# packages would change them for the whole machine. A host that has systemd boots with it.
 _SETUP_WHOLE = f"""
 set -e
 hostname "$1"
-{_ONE_HIERARCHY}
 mkdir -p "$5/changes" "$5/work" "$5/root"
 mount -t overlay -o "lowerdir=$4,upperdir=$5/changes,workdir=$5/work" overlay "$5/root"
 cd "$5/root"
 mkdir -p var/lib/swarm .machine
 mount -t proc proc proc
-mount -t sysfs sysfs sys
-mount --rbind /sys/fs/cgroup sys/fs/cgroup
-mount --rbind /dev dev
+mount -t sysfs -o ro sysfs sys
+mount --bind proc/sys proc/sys
+mount --bind proc/sys/net proc/sys/net
+mount -o remount,bind,ro "$PWD/proc/sys"
+if [ -e /sys/fs/cgroup/cgroup.procs ]; then
+    mount --bind "/sys/fs/cgroup$7" sys/fs/cgroup
+else
+    mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
+    for top in /sys/fs/cgroup/*; do
+        if [ -L "$top" ]; then cp -P "$top" ".$top"; continue; fi
+        mkdir ".$top"
+        if [ -d "$top$7" ]; then mount --bind "$top$7" ".$top"; fi
+    done
+fi
+mount -t tmpfs -o mode=755 tmpfs dev
+cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/fd /dev/std* dev/
+if [ -d /dev/net ]; then cp -a /dev/net dev/; fi
+mkdir -m 1777 dev/pts dev/shm
+mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts dev/pts
+ln -s pts/ptmx dev/ptmx
 mount -t tmpfs -o mode=755 tmpfs run
 mkdir run/swarm run/lock
 cp "$(command -v {_INIT}-static)" run/{_INIT}
 mount --bind "$(dirname "$2")" run/swarm
 mount --bind "$6" var/lib/swarm
-if [ -n "$3" ]; then mount --bind "$3" etc/hosts; fi
+if [ -n "$3" ]; then cp --remove-destination "$3" etc/hosts; fi
 ip link set lo up
 pivot_root . .machine
 cd /
 umount --lazy .machine
 rmdir .machine
+if [ -x /sbin/init ] && [ -x /lib/systemd/{_SYSTEMD} ]; then
+    container=swarm-lab exec /lib/systemd/{_SYSTEMD}
+fi
 exec /run/{_INIT} -s -- sleep infinity
 """
 
@@ -132,7 +155,7 @@ class Host:
         self.address = address
         self.state = root / "state"
         self.run = root / "run"
-        self.log = root / "swarmd.log"
+        self.log = (root if system is None else root / "system/changes/var/log") / "swarmd.log"
         self.cgroup_parent = cgroup_parent or f"/{CGROUP_PREFIX}{name}-{os.getpid()}"
         self.init = init
         self._owns_switch = switch is None
@@ -166,16 +189,39 @@ class Host:
         with self._own_log.open("ab") as output:
             self._holder = spawn(
                 [
+                    *self._own_cgroups(),
                     *("unshare", "--net", "--mount", "--pid", "--uts", "--ipc", "--fork"),
                     *("--kill-child", "--propagation", "private", "--mount-proc"),
                     *("sh", "-c", _SETUP if self._system is None else _SETUP_WHOLE, "setup"),
                     *(self.name, str(self.socket), str(self._hosts_file or "")),
                     *(str(self._system or ""), str(self.root / "system"), str(self.state)),
+                    self.cgroup_parent,
                 ],
                 mark=self._mark,
                 dies_with_us=self._dies_with_us,
                 output=output,
             )
+
+    def _own_cgroups(self) -> list[str]:
+        """Return the start of a command line by which a whole machine gets its control groups."""
+        if self._system is None:
+            return []
+        top = make_cgroup(self.cgroup_parent)
+        return joining(top, ["unshare", "--cgroup", *self._as_member([])])
+
+    def _as_member(self, command: Sequence[str]) -> list[str]:
+        # In version 2 a group has either processes or controllers for its children.
+        return joining(make_cgroup(f"{self.cgroup_parent}/init.scope"), command)
+
+    @property
+    def has_systemd(self) -> bool:
+        """Whether the first process of the running host is systemd."""
+        return command_name(self.init_pid) == _SYSTEMD
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the host has a root file system of its own."""
+        return self._system is not None
 
     @property
     def _own_log(self) -> Path:
@@ -191,7 +237,7 @@ class Host:
                 said = self._own_log.read_text(errors="replace").strip()
                 raise RuntimeFailedError(f"host {self.name} did not start: {said[-1000:]}")
             pid = first_child(holder.pid)
-            return pid is not None and command_name(pid) == _INIT
+            return pid is not None and command_name(pid) in {_INIT, _SYSTEMD}
 
         wait_for(is_ready, f"host {self.name} did not start in time")
         pid = first_child(holder.pid)
@@ -254,6 +300,8 @@ class Host:
     def enter(self, command: Sequence[str], *options: str) -> list[str]:
         """Return the command line that runs `command` inside the host."""
         enter = ["nsenter", "-t", str(self.init_pid), "-m", "-u", "-i", "-n", "-p"]
+        if self.is_whole:
+            enter = self._as_member([*enter, "--cgroup"])
         return [*enter, *options, "--", *command]
 
     def enter_client(self, command: Sequence[str]) -> list[str]:

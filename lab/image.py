@@ -1,15 +1,25 @@
-"""Makes a small image from the machine's static busybox, so that the demo needs no registry."""
+"""Makes a small image from the machine's busybox, so that a lab needs no registry."""
 
 from __future__ import annotations
 
+import hashlib
 import io
+import json
+import platform
+import re
 import subprocess
 import tarfile
+import tempfile
+from datetime import UTC, datetime
 from pathlib import Path
 
 from proto.errors import RuntimeFailedError
 
 BUSYBOX = Path("/bin/busybox")
+WEB_IMAGE = "web:1"
+# As a container's first process the server itself would ignore the signal to end.
+_SERVE = "trap 'exit 0' TERM INT; echo web $VERSION is up; httpd -f -p 80 -h /www & wait $!"
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 WHO = """#!/bin/sh
 echo
 echo $REMOTE_ADDR
@@ -34,7 +44,7 @@ def make_rootfs_tar(target: Path, *, page: str = "hello from swarm\n") -> None:
         page: the text of /www/index.html.
 
     Raises:
-        RuntimeFailedError: there is no static busybox on this machine.
+        RuntimeFailedError: there is no busybox on this machine.
     """
     if not BUSYBOX.exists():
         raise RuntimeFailedError(f"{BUSYBOX} is missing: apt-get install busybox-static")
@@ -48,6 +58,8 @@ def make_rootfs_tar(target: Path, *, page: str = "hello from swarm\n") -> None:
             directory.mode = 0o1777 if name == "tmp" else 0o755
             tar.addfile(directory)
         tar.add(BUSYBOX, "bin/busybox", filter=_as_root)
+        for library in _libraries():
+            tar.add(Path(library).resolve(), library, filter=_as_root)
         for applet in sorted(set(listed.stdout.split()) - {"busybox"}):
             link = tarfile.TarInfo(f"bin/{applet}")
             link.type = tarfile.SYMTYPE
@@ -60,6 +72,38 @@ def make_rootfs_tar(target: Path, *, page: str = "hello from swarm\n") -> None:
         _add_text(tar, "www/index.html", page)
         _add_text(tar, "www/cgi-bin/who", WHO, mode=0o755)
         _add_text(tar, "bin/ask", ASK, mode=0o755)
+
+
+def make_web_archive(target: Path) -> None:
+    """Write the image `web:1`, a web server on port 80, in the format of `docker save`.
+
+    Raises:
+        RuntimeFailedError: there is no busybox on this machine.
+    """
+    with tempfile.TemporaryDirectory() as directory:
+        layer = Path(directory) / "layer.tar"
+        make_rootfs_tar(layer)
+        digest = hashlib.sha256(layer.read_bytes()).hexdigest()
+        config = {
+            "architecture": _ARCHITECTURES.get(platform.machine(), platform.machine()),
+            "os": "linux",
+            "created": datetime.fromtimestamp(BUSYBOX.stat().st_mtime, UTC).isoformat(),
+            "config": {"Cmd": ["sh", "-c", _SERVE], "ExposedPorts": {"80/tcp": {}}},
+            "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
+        }
+        manifest = [{"Config": "config.json", "RepoTags": [WEB_IMAGE], "Layers": [layer.name]}]
+        with tarfile.open(target, "w") as tar:
+            tar.add(layer, layer.name)
+            _add_text(tar, "config.json", json.dumps(config))
+            _add_text(tar, "manifest.json", json.dumps(manifest))
+
+
+def _libraries() -> list[str]:
+    """Return the shared libraries that busybox needs; a static one needs none."""
+    listed = subprocess.run(
+        ["ldd", str(BUSYBOX)], capture_output=True, text=True, check=False, timeout=30
+    )
+    return re.findall(r"(/\S+) \(0x", listed.stdout)
 
 
 def _as_root(info: tarfile.TarInfo) -> tarfile.TarInfo:

@@ -11,13 +11,16 @@ import contextlib
 import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
 
+from lab import machines
 from lab.cgroups import named, remove_cgroup
 from lab.formation import ClusterHost, form
 from lab.host import Host, path_inside
+from lab.image import WEB_IMAGE, make_web_archive
 from lab.processes import ProcessRef, marked, marks, wait_for
 from lab.state import LabFiles, LabState, check_name, plan
 from lab.switch import Switch
@@ -35,9 +38,13 @@ _TOOLS = {
     "skopeo": "skopeo",
 }
 _RUNTIMES = ("crun", "runc")
+_LOAD_SECONDS_MAX = 900.0
+_LOADS_MAX = 8
 
 
-def check_machine(*, is_root: bool, find: Callable[[str], str | None]) -> None:
+def check_machine(
+    *, is_root: bool, find: Callable[[str], str | None], is_whole: bool = False
+) -> None:
     """Check that a lab can run on this machine.
 
     Raises:
@@ -48,7 +55,8 @@ def check_machine(*, is_root: bool, find: Callable[[str], str | None]) -> None:
         raise UnavailableError("only root can make namespaces; run swarm lab as root (sudo)")
     if find("swarmd") is None:
         raise UnavailableError("swarmd is not installed beside swarm; install the whole package")
-    absent = {package for tool, package in _TOOLS.items() if find(tool) is None}
+    tools = _TOOLS | machines.TOOLS if is_whole else _TOOLS
+    absent = {package for tool, package in tools.items() if find(tool) is None}
     if all(find(tool) is None for tool in _RUNTIMES):
         absent.add(_RUNTIMES[0])
     if absent:
@@ -124,6 +132,7 @@ class Lab:
                 hosts_file=self.data / "hosts",
                 mark=f"{self._mark}{name}",
                 dies_with_us=False,
+                system=Path(state.system) if state.system else None,
             )
         return self._own[name]
 
@@ -140,6 +149,10 @@ class Lab:
                 f"host {name} is off; bring it back with: swarm lab start {name} --name {self.name}"
             )
         return host
+
+    def outside(self, command: Sequence[str]) -> list[str]:
+        """Return the command line that runs `command` as on a machine beside the hosts."""
+        return machines.outside(self.data, self.switch(), command)
 
     def members(self) -> list[ClusterHost]:
         """Return the hosts with their roles, managers first."""
@@ -164,6 +177,10 @@ class Lab:
         is_formed: bool = True,
         spec: dict[str, object] | None = None,
         daemon_options: Sequence[str] = (),
+        has_web_image: bool = False,
+        images: Sequence[Path] = (),
+        system: Path | None = None,
+        packages: Sequence[Path] = (),
         say: Callable[[str], object] = lambda _line: None,
     ) -> None:
         """Make the lab. On return, all nodes of its cluster are ready.
@@ -174,6 +191,11 @@ class Lab:
             is_formed: whether to make one cluster of the hosts. If not, no daemon is in a cluster.
             spec: the cluster's spec in the Engine API's form.
             daemon_options: options for every `swarmd`, also when one is started again later.
+            has_web_image: whether every host gets `web:1`, whose archive is `web.tar` in `data`.
+            images: archives of further images for every host.
+            system: the tree of a Debian. With it the hosts are bare machines with an SSH server,
+                without daemons and cluster, and the archives of images lie in their /root/images.
+            packages: what the mirror of such machines serves: packages, or directories of them.
             say: called with a line of text after each step.
 
         Raises:
@@ -181,9 +203,17 @@ class Lab:
             SwarmError: the lab could not be made. Everything made so far has been removed.
         """
         state = msgspec.structs.replace(
-            plan(self.name, managers, workers), daemon_options=tuple(daemon_options)
+            plan(self.name, managers, workers),
+            daemon_options=tuple(daemon_options),
+            system=str(system.resolve()) if system else "",
         )
-        check_machine(is_root=os.geteuid() == 0, find=find_tool)
+        check_machine(is_root=os.geteuid() == 0, find=find_tool, is_whole=system is not None)
+        if state.system:
+            machines.check_system(Path(state.system))
+        served = machines.packages_in(packages)
+        for image in images:
+            if not image.is_file():
+                raise InvalidError(f"{image} is no file; --image takes what `docker save` writes")
         with self._files.locked(self.name):
             known = self._files.load(self.name)
             if known is not None and known.is_alive:
@@ -193,7 +223,20 @@ class Lab:
                 )
             self._remove()
             try:
-                self._build(state, say)
+                hosts = self._build(state, say)
+                archives = {str(image): image for image in images}
+                if has_web_image:
+                    make_web_archive(self.data / "web.tar")
+                    archives = {WEB_IMAGE: self.data / "web.tar", **archives}
+                if state.system:
+                    self._boot(hosts, served, list(archives.values()))
+                    say(f"{len(hosts)} SSH servers, and a mirror with {len(served)} packages")
+                    return
+                _start_daemons(hosts, state.daemon_options)
+                say(f"{len(hosts)} daemons")
+                for name, archive in archives.items():
+                    _load(hosts, archive)
+                    say(f"The image {name} on every host")
                 if is_formed:
                     form(self.members(), spec)
                     say(f"One swarm of {managers} managers and {workers} workers")
@@ -202,7 +245,7 @@ class Lab:
                 self._files.forget(self.name)
                 raise
 
-    def _build(self, state: LabState, say: Callable[[str], object]) -> None:
+    def _build(self, state: LabState, say: Callable[[str], object]) -> list[Host]:
         self.data.mkdir(mode=0o755, parents=True)
         names = "".join(f"{host.address}\t{host.name}\n" for host in state.hosts)
         (self.data / "hosts").write_text(f"127.0.0.1\tlocalhost\n{names}")
@@ -216,11 +259,13 @@ class Lab:
             host.connect()
         self._note(state)
         say(f"{len(hosts)} hosts on a switch: {', '.join(host.name for host in hosts)}")
+        return hosts
+
+    def _boot(self, hosts: list[Host], packages: list[Path], images: list[Path]) -> None:
+        machines.serve_mirror(self.data, packages, self.switch(), f"{self._mark}mirror")
+        machines.prepare(self.data, hosts, images)
         for host in hosts:
-            host.begin_daemon(*state.daemon_options)
-        for host in hosts:
-            host.wait_daemon()
-        say(f"{len(hosts)} daemons")
+            machines.boot(host)
 
     def _note(self, state: LabState) -> None:
         """Save which processes hold the hosts and the switch now."""
@@ -305,7 +350,10 @@ class Lab:
                 self._note(state)
             elif host.daemon is not None:
                 raise ConflictError(f"host {name} is up, and so is its daemon")
-            host.start_daemon(*state.daemon_options)
+            if host.is_whole:
+                machines.boot(host)
+            else:
+                host.start_daemon(*state.daemon_options)
 
     def cut(self, one: str, others: Sequence[str] = ()) -> list[tuple[str, str]]:
         """Drop all traffic between a host and some others, or all others if none is named.
@@ -322,6 +370,22 @@ class Lab:
         """Undo cuts between a host and some others, all cuts of a host, or all cuts."""
         with self.changing() as state:
             self.switch(state).heal(_pairs(state, one, others) if one else None)
+
+
+def _start_daemons(hosts: Sequence[Host], options: Sequence[str]) -> None:
+    for host in hosts:
+        host.begin_daemon(*options)
+    for host in hosts:
+        host.wait_daemon()
+
+
+def _load(hosts: Sequence[Host], archive: Path) -> None:
+    def load(host: Host) -> None:
+        command = ("swarm", "image", "load", "--input", str(archive.absolute()))
+        host.exec(*command, timeout=_LOAD_SECONDS_MAX)
+
+    with ThreadPoolExecutor(_LOADS_MAX) as pool:
+        list(pool.map(load, hosts))
 
 
 def _pairs(state: LabState, one: str, others: Sequence[str]) -> list[tuple[str, str]]:

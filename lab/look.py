@@ -38,7 +38,7 @@ def _place(host: Host) -> tuple[str, str]:
     if not host.is_up:
         return "off", ""
     if host.daemon is None:
-        return "daemon stopped", ""
+        return "daemon stopped" if host.log.exists() else "no daemon", ""
     try:
         swarm = HostEngine(host.socket, seconds=_ANSWER_SECONDS_MAX)("GET", "/info")["Swarm"]
     except SwarmError:

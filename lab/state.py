@@ -30,12 +30,16 @@ class HostState(msgspec.Struct, frozen=True):
 
 
 class LabState(msgspec.Struct, frozen=True):
-    """One lab. `daemon_options` are the options with which every `swarmd` is started."""
+    """One lab. `daemon_options` are the options with which every `swarmd` is started.
+
+    `system` is the tree of which the hosts are overlays; "" if they share the machine's files.
+    """
 
     name: str
     hosts: tuple[HostState, ...]
     switch: ProcessRef | None = None
     daemon_options: tuple[str, ...] = ()
+    system: str = ""
 
     def host(self, name: str) -> HostState:
         """Return the host with a name.

@@ -35,6 +35,25 @@ def expiry(text: str) -> float:
     return min(float(days["days"]), _DAYS_MAX) * _DAY_SECONDS + rest
 
 
+def issued(
+    console: Console, name: str, seconds: float | None = None, *, is_renewal: bool = False
+) -> tuple[str, dict[str, bytes]]:
+    """Make a key, and have a manager certify it; return the client's ID and its files by name."""
+    key, request = new_key_and_csr(name)
+    body = {
+        "Name": name,
+        "CertificateRequest": request.decode(),
+        "ExpirySeconds": expiry(EXPIRY_DEFAULT) if seconds is None else seconds,
+        "Renew": is_renewal,
+    }
+    answer = console.engine.post("/clients/v1", body)
+    return answer["ID"], {
+        "ca.pem": answer["Roots"].encode(),
+        "cert.pem": answer["Certificate"].encode(),
+        "key.pem": key,
+    }
+
+
 def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     (name,) = arguments
     context = flags.text("context")
@@ -45,23 +64,11 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     folder = Path(flags.text("output") or name).absolute()
     if is_in_folder:
         _make_folder(folder, is_renewal=is_renewal)
-    answer: dict[str, str] = {}
+    client_id = ""
     # Now, as a client that renews its own certificate is cut off afterwards.
     host = _address(console)
     try:
-        key, request = new_key_and_csr(name)
-        body = {
-            "Name": name,
-            "CertificateRequest": request.decode(),
-            "ExpirySeconds": flags.get("expiry", expiry(EXPIRY_DEFAULT)),
-            "Renew": is_renewal,
-        }
-        answer = console.engine.post("/clients/v1", body)
-        files = {
-            "ca.pem": answer["Roots"].encode(),
-            "cert.pem": answer["Certificate"].encode(),
-            "key.pem": key,
-        }
+        client_id, files = issued(console, name, flags.get("expiry"), is_renewal=is_renewal)
         if is_in_folder:
             _save(folder, files)
         if context:
@@ -69,11 +76,11 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     except BaseException:
         if is_in_folder and not is_renewal:
             rmtree(folder)
-        if answer and not is_renewal:  # Nobody has the key, so the certificate is of no use.
-            console.engine.delete(f"/clients/v1/{answer['ID']}")
+        if client_id and not is_renewal:  # Nobody has the key, so the certificate is of no use.
+            console.engine.delete(f"/clients/v1/{client_id}")
         raise
     if flags.is_on("quiet"):
-        console.line(answer["ID"])
+        console.line(client_id)
         return
     console.write(_advice(name, host, context, str(folder) if is_in_folder else ""))
 

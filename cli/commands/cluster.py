@@ -6,7 +6,7 @@ import sys
 from typing import Any
 
 from cli.clusterspec import availability, external_ca, merged
-from cli.contentfile import given_text
+from cli.contentfile import STDIN, given_text
 from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags, boolean, signed, unsigned
 from cli.parse_values import listen_address, subnet
@@ -98,12 +98,13 @@ def _print_unlock(console: Console, key: str) -> None:
 
 
 def _join(console: Console, flags: Flags, arguments: list[str]) -> None:
+    token = flags.text("token")
     body = {
         "ListenAddr": flags.get("listen-addr", LISTEN_DEFAULT),
         "AdvertiseAddr": flags.text("advertise-addr"),
         "DataPathAddr": flags.text("data-path-addr"),
         "RemoteAddrs": arguments,
-        "JoinToken": flags.text("token"),
+        "JoinToken": _read_secret("join token") if token == STDIN else token,
         "Availability": availability(flags),
     }
     console.engine.post("/swarm/join", body)
@@ -151,16 +152,16 @@ def _unlock(console: Console, _flags: Flags, _arguments: list[str]) -> None:
         raise CommandError("Error: this node is not part of a swarm")
     if state != "locked":
         raise CommandError("Error: swarm is not locked")
-    console.engine.post("/swarm/unlock", {"UnlockKey": _read_key()})
+    console.engine.post("/swarm/unlock", {"UnlockKey": _read_secret("unlock key")})
 
 
-def _read_key() -> str:
-    """Read the unlock key: from a terminal without showing it, otherwise from standard input."""
+def _read_secret(what: str) -> str:
+    """Read a key or token: from a terminal without showing it, otherwise from standard input."""
     if sys.stdin.isatty():
         from getpass import getpass  # noqa: PLC0415 -- only here
 
         try:
-            return getpass("Enter unlock key: ").strip()
+            return getpass(f"Enter {what}: ").strip()
         except EOFError:
             return ""
     return sys.stdin.readline().strip()
@@ -317,7 +318,10 @@ INIT = Spec(
 )
 JOIN = Spec(
     _join,
-    (*ADDRESSES, Flag("token", "string", "Token for entry into the swarm")),
+    (
+        *ADDRESSES,
+        Flag("token", "string", 'Token for entry into the swarm, or "-" to read it from stdin'),
+    ),
     "[OPTIONS] HOST:PORT",
     least=1,
     most=1,

@@ -7,17 +7,20 @@ from __future__ import annotations
 
 import os
 import sys
+from pathlib import Path
 
 from cli.errors import CommandError
 from cli.flags import Flag, Flags, parse, unsigned
 from cli.program import Console, Spec
 from cli.tables import layout
-from lab.host import Host
+from lab.host import path_inside
 from lab.lab import Lab, choose, choose_any, known_names, labs
 from lab.look import rows
 
 DEFAULT_NAME = "lab"
 NAME = Flag("name", "string", "Name of the lab (default the only one there is)")
+OUTSIDE = "outside"
+"""In the place of a host: this machine's files, on the network of the lab."""
 _SBIN = "/usr/sbin:/sbin"
 
 
@@ -46,15 +49,27 @@ def _up(console: Console, flags: Flags, _arguments: list[str]) -> None:
             console.line(f"[{console.monotonic - started:4.1f} s] {line}")
             console.flush()
 
+    system = Path(flags.text("root")).resolve() if flags.text("root") else None
+    packages = [Path(path) for path in flags.many("packages")]
+    if packages and system is None:
+        raise CommandError("only hosts with a system of their own install --packages; add --root")
+    if system is not None and (beside := Path(f"{system}.packages")).is_dir():
+        packages.insert(0, beside)
     Lab(name).up(
         flags.get("managers", 3),
         flags.get("workers", 2),
         is_formed=not flags.is_on("no-form"),
+        has_web_image=True,
+        images=[Path(path) for path in flags.many("image")],
+        system=system,
+        packages=packages,
         say=say,
     )
     if not flags.is_on("quiet"):
         option = "" if name == DEFAULT_NAME else f" --name {name}"
         console.line(f"Lab {name} is up. Look around with: swarm lab shell m1{option}")
+        if system is not None:
+            console.line(f"Reach its bare machines by SSH from: swarm lab shell {OUTSIDE}{option}")
         console.line(f"End it with: swarm lab down --name {name}")
 
 
@@ -81,12 +96,16 @@ def _down(console: Console, flags: Flags, _arguments: list[str]) -> None:
         console.line(name)
 
 
-def _enter(host: Host, command: list[str]) -> None:
+def _enter(lab: Lab, name: str, command: list[str]) -> None:
     """Replace this program by a command inside a host. Never returns."""
-    where = f"--wdns={_directory()}"
-    line = host.enter(command, where)
+    if name == OUTSIDE:
+        line, environment = lab.outside(command), {**os.environ, "PATH": path_inside()}
+    else:
+        host = lab.running(name)
+        line = host.enter(command, f"--wdns={'/root' if host.is_whole else _directory()}")
+        environment = {"TERM": os.environ.get("TERM", "dumb"), **host.environment}
     sys.stdout.flush()
-    os.execvpe(line[0], line, host.environment)  # noqa: S606 -- no shell is meant
+    os.execvpe(line[0], line, environment)  # noqa: S606 -- no shell is meant
 
 
 def _directory() -> str:
@@ -110,19 +129,23 @@ def _exec(_console: Console, flags: Flags, arguments: list[str]) -> None:
         flags.update(more)
     if not command:
         raise CommandError("say what to run: swarm lab exec HOST -- COMMAND [ARG...]")
-    _enter(_chosen(flags).running(host), command)
+    _enter(_chosen(flags), host, command)
 
 
 def _shell(console: Console, flags: Flags, arguments: list[str]) -> None:
     _need_root()
-    host = _chosen(flags).running(arguments[0])
-    if console.is_terminal:
-        console.line(f"Host {host.name} ({host.address}); swarm and docker speak to its daemon.")
+    lab, name = _chosen(flags), arguments[0]
     shell = os.environ.get("SHELL") or "/bin/sh"
+    if name != OUTSIDE:
+        host = lab.running(name)
+        if host.is_whole:
+            shell = "/bin/bash"  # The user's own may not be installed there.
+        elif console.is_terminal:
+            console.line(f"Host {name} ({host.address}); swarm and docker speak to its daemon.")
     # A simple shell gives the terminal back to the process group that had it before. That group is
     # not in the host's PID namespace, so the shell cannot name it.
     has_jobs = os.path.basename(shell) not in {"sh", "dash", "ash"}  # noqa: PTH119 -- no pathlib here
-    _enter(host, [shell] if has_jobs else [shell, "+m"])
+    _enter(lab, name, [shell] if has_jobs else [shell, "+m"])
 
 
 def _cut(_console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -169,6 +192,14 @@ UP = Spec(
         Flag("managers", "uint", "Number of managers, m1 and so on (default 3)", parse=unsigned),
         Flag("workers", "uint", "Number of workers, w1 and so on (default 2)", parse=unsigned),
         Flag("name", "string", f'Name of the lab (default "{DEFAULT_NAME}")'),
+        Flag("image", "file", "Archive of an image for every host, besides web:1", many=True),
+        Flag("root", "dir", "Tree of a Debian: hosts are bare machines made of it, with SSH"),
+        Flag(
+            "packages",
+            "path",
+            "Package, or directory of them, for the mirror of such machines, besides ROOT.packages",
+            many=True,
+        ),
         Flag("no-form", "", "Start the daemons, but make no swarm of them"),
         Flag("quiet", "", "Print nothing", "q"),
     ),

@@ -87,6 +87,13 @@ def config(console: Console, flags: Flags) -> None:
             console.warn(fault)
 
 
+def check(console: Console, flags: Flags, stack: str) -> None:
+    """Refuse files that no cluster would take, without asking one."""
+    manifest, _ = _manifest(console, flags)
+    if faults := list(Conversion(checked_name(stack), manifest).faults()):
+        raise CommandError("\n".join(faults))
+
+
 class _Deployment:
     """Brings a cluster to where a manifest wants it, one object after the other."""
 

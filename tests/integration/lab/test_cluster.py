@@ -101,3 +101,9 @@ def test_options_for_daemons_last(make_command):
     daemon = command.lab.host("m1").daemon
     words = Path(f"/proc/{daemon.pid}/cmdline").read_text().split("\0")
     assert words[words.index("--raft-tick") + 1] == "0.2"
+
+
+def test_every_host_has_the_same_web_image(cluster):
+    """A service of `web:1` needs no registry."""
+    found = [member.engine("GET", "/images/web:1/json") for member in cluster.lab.members()]
+    assert len({image["Id"] for image in found}) == 1
