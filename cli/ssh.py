@@ -53,9 +53,9 @@ class SshConnection:
     def daemon(self) -> str:
         """Return an address on this machine that leads to the daemon of the other one."""
         here = self._place.with_suffix(".api")
-        there = DEFAULT_HOST.removeprefix("unix://")
+        remote = DEFAULT_HOST.removeprefix("unix://")
         self.run("true")
-        self._call(["-O", "forward", "-L", f"{here}:{there}", f"ssh://{self.target}"])
+        self._call(["-O", "forward", "-L", f"{here}:{remote}", f"ssh://{self.target}"])
         return f"unix://{here}"
 
     def close(self) -> None:

@@ -20,8 +20,8 @@ def hierarchies() -> list[Path]:
 
 
 def make_cgroup(path: str) -> list[Path]:
-    """Make a control group in each hierarchy that a host sees; return its directories."""
-    made = [one / path.lstrip("/") for one in hierarchies() if one.name != "unified"]
+    """Make a control group in every hierarchy; return its directories."""
+    made = [one / path.lstrip("/") for one in hierarchies()]
     for group in made:
         if group.is_dir():
             continue

@@ -89,9 +89,10 @@ else
     mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
     for top in /sys/fs/cgroup/*; do
         if [ -L "$top" ]; then cp -P "$top" ".$top"; continue; fi
-        mkdir ".$top"
-        if [ -d "$top$7" ]; then mount --bind "$top$7" ".$top"; fi
+        if [ "$top" != /sys/fs/cgroup/unified ]; then mount --bind --mkdir "$top$7" ".$top"; fi
     done
+    export SYSTEMD_PROC_CMDLINE="systemd.unified_cgroup_hierarchy=0 \
+        systemd.legacy_systemd_cgroup_controller=1 SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1"
 fi
 mount -t tmpfs -o mode=755 tmpfs dev
 cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/fd /dev/std* dev/
