@@ -85,6 +85,11 @@ machines: setup
 	@command -v debootstrap >/dev/null || apt-get install -y -q --no-install-recommends debootstrap
 	$(PY) -m pytest -rs tests/machines
 
+# The documentation as a static site, in dist/site.
+docs: setup
+	@test -x .venv/bin/mkdocs || $(PY) -m pip install --quiet --disable-pip-version-check --editable '.[docs]'
+	.venv/bin/mkdocs build
+
 # A cluster that is upgraded from an earlier commit while it works, and one that moves in from Docker Swarm.
 migration: setup
 	$(PY) -m pytest -rs tests/migration

@@ -15,7 +15,7 @@ from node.membership import node_port_address
 from node.parts import Parts
 from pki.contexts import client_context
 from pki.identity import CertificateIdentity, read_identity
-from proto.address import join_port, split_port
+from proto.address import ip_of, join_port, split_port
 from proto.errors import ConflictError, DeniedError, UnavailableError
 from proto.ids import ClusterID
 from proto.managers import ManagerPeer
@@ -35,7 +35,7 @@ async def rejoin(parts: Parts, text: str) -> None:
         ConflictError: the node works with other managers.
         UnavailableError: the node is in no cluster, or the manager does not answer.
     """
-    address = join_port(*split_port(text, "the manager's address"))
+    address = await _resolved(text)
     identity, agent = parts.life.identity, parts.resources.agent
     if identity is None or agent is None:
         raise UnavailableError("this node is in no swarm: use swarm join")
@@ -53,6 +53,17 @@ async def rejoin(parts: Parts, text: str) -> None:
         )
     parts.link.learn([ManagerPeer(manager.node_id, node_port_address(address))])
     await _session_opened(agent)
+
+
+async def _resolved(text: str) -> str:
+    """Return `IP:port`, since the addresses of managers also go into the firewall's rules."""
+    host, port = split_port(text, "the manager's address")
+    if ip_of(host) is None:
+        try:
+            host = str((await asyncio.get_running_loop().getaddrinfo(host, port))[0][4][0])
+        except (OSError, UnicodeError) as error:
+            raise UnavailableError(f"the name {host} is not known: give an IP address") from error
+    return join_port(host, port)
 
 
 async def _manager_at(address: str, cluster_id: ClusterID, roots_pem: bytes) -> CertificateIdentity:

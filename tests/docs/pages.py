@@ -1,0 +1,63 @@
+"""Follows the commands in a page of the documentation, and compares what they print.
+
+Commands stand in blocks of the language `console`, after `$ ` for the reader's machine or `HOST# `
+for a host of the lab. What the reader does not type, such as a failure, stands in a comment. Each
+line that is shown below a command has to be part of its output; `…` stands for anything.
+"""
+
+import re
+import shlex
+import time
+from typing import NamedTuple
+
+from tests.packages import ROOT
+
+WITHIN_SECONDS = 120
+_PARTS = re.compile(r"^```console\n(.*?)^```|^<!-- (.*?) -->", re.MULTILINE | re.DOTALL)
+_PROMPT = re.compile(r"^(?:\$|(\w+)#) ", re.MULTILINE)
+# A person repeats these until the cluster has settled. All others have one attempt.
+_LOOKS = re.compile(r"curl|swarm (doctor|info|exec|\w+ (ls|logs))")
+
+
+class Step(NamedTuple):
+    """A command, the host that it is typed on, and the lines that the page shows for it."""
+
+    host: str | None
+    command: str
+    shown: list[str]
+
+
+def steps_of(page):
+    """Yield the commands of a page in `docs`."""
+    for block, comment in _PARTS.findall((ROOT / "docs" / page).read_text()):
+        before, *pairs = _PROMPT.split(block or comment)
+        assert not before, f"{page}: this has no prompt: {before}"
+        for host, text in zip(pairs[::2], pairs[1::2], strict=True):
+            command, *shown = [text] if "<<END" in text else text.splitlines()
+            yield Step(host, command, shown)
+
+
+def is_shown(line, output):
+    """Tell whether a line of a page is in an output, whatever the widths of its columns."""
+    pattern = ".*".join(re.escape(" ".join(part.split())) for part in line.split("…"))
+    return any(re.search(pattern, " ".join(found.split())) for found in output.splitlines())
+
+
+def follow(steps, run, lab="lab"):
+    """Carry out steps in a lab of this name.
+
+    `run` takes a line for the shell of the reader's machine, runs it without input and always in
+    the same directory, and returns a `CompletedProcess` with text.
+    """
+    for host, command, shown in steps:
+        line = f"swarm lab exec {host} -- sh -c {shlex.quote(command)}" if host else command
+        line = re.sub(r"^swarm lab \w+", rf"\g<0> --name {lab}", line)
+        print(time.strftime("%X"), line)
+        deadline = time.monotonic() + (WITHIN_SECONDS if _LOOKS.match(command) else 0)
+        codes = {0, 2} if command == "swarm doctor" else {0}
+        while True:
+            done = run(line)
+            if done.returncode in codes and all(is_shown(one, done.stdout) for one in shown):
+                break
+            assert time.monotonic() < deadline, f"{command}\n{done.stdout}{done.stderr}"
+            time.sleep(0.5)
