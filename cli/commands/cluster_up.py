@@ -47,7 +47,7 @@ echo "release=$VERSION_CODENAME"
 echo "architecture=$(dpkg --print-architecture)"
 echo "package=$(dpkg-query -W -f '${{db:Status-Status}}' {PACKAGE})"
 echo "state=$($root ls /var/lib/swarm | head -n 1)"
-echo "swarm=$($root swarm --context default info --format '{{{{json .Swarm}}}}')"
+printf 'swarm=%s\\n' "$($root swarm --context default info --format '{{{{json .Swarm}}}}')"
 """
 # The recommendations of WireGuard's tools would bring a kernel, so ours are named here.
 _INSTALL = f"""
