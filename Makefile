@@ -80,10 +80,10 @@ cycles: setup
 deb: setup
 	tools/deb $(SUITE)
 
-# What can only be tried on machines of their own: packages, in bare Debian systems. Fetches those.
+# What can only be tried on machines of their own: packages, units, playbooks, `swarm cluster up`.
+# It fetches bare Debian systems and Ansible once, into `dist`.
 machines: setup
-	@command -v debootstrap >/dev/null || apt-get install -y -q --no-install-recommends debootstrap
-	$(PY) -m pytest -rs tests/machines
+	$(PY) -m pytest -rsfEP tests/machines
 
 # The documentation as a static site, in dist/site.
 docs: setup

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import filecmp
+import os
+from functools import partial
+
 import pytest
 
-from lab.host import HOST_ADDRESS, Host
-from lab.image import make_rootfs_tar
+from tests.machines.whole import APT, package_of, run, successor_of, whole_lab
+from tests.packages import ROOT
 
 pytestmark = pytest.mark.integration
-APT = "DEBIAN_FRONTEND=noninteractive apt-get -qy --no-install-recommends"
 # What the package may have left: processes, files, links, rules, control groups.
 REMAINS = """
 pgrep -a 'conmon|swarmd' || true
@@ -20,41 +23,62 @@ nft list tables
 """
 
 
-def _shell(host: Host, text: str) -> str:
-    return host.exec("sh", "-ec", text, timeout=600.0).stdout
+@pytest.fixture
+def lab(suite, tmp_path):
+    """One bare machine, whose mirror has the package."""
+    size = ("--managers", 1, "--workers", 0, "--packages", package_of(suite))
+    with whole_lab("deb", tmp_path, *size, suite=suite) as made:
+        yield made
 
 
-def test_the_life_of_an_installation(bare: Host) -> None:
+def test_the_same_commit_gives_the_same_bytes(suite, tmp_path):
+    """The second build has another time, place, mask, time zone and terminal."""
+    first = package_of(suite)
+    other = {"TZ": "Asia/Tokyo", "LC_ALL": "C", "COLUMNS": "200", "TMPDIR": str(tmp_path)}
+    run("git", "clone", "--quiet", ROOT, tmp_path / "clone")
+    (tmp_path / "clone/.venv").symlink_to(ROOT / ".venv")
+    run(tmp_path / "clone/tools/deb", suite, tmp_path, env=os.environ | other, umask=0o077)
+    (wheel,) = tmp_path.glob("*.whl")
+    assert filecmp.cmp(first.with_name(wheel.name), wheel, shallow=False)
+    assert filecmp.cmp(first, tmp_path / first.name, shallow=False)
+
+
+def test_lintian_finds_no_error(suite):
+    """The overrides in the package have their reasons beside them."""
+    run("tools/need", "lintian")
+    run("lintian", "--fail-on", "error", package_of(suite))
+
+
+def test_the_life_of_an_installation(lab, suite):
     """A service runs after the installation and through an upgrade, and is gone after a purge.
 
     The host has no init system that would start and restart the daemon, so the test does.
     """
-    _shell(bare, f"{APT} install /root/new.deb && service swarmd start")
-    assert "the configuration is valid" in _shell(bare, "swarmd --check")
-    assert "Git commit" in _shell(bare, "swarm version")
-    _shell(bare, f"swarm init --advertise-addr {HOST_ADDRESS}")
-    make_rootfs_tar(bare.run / "image.tar")
-    _shell(bare, "swarm image import /run/swarm/image.tar web:1; rm /run/swarm/image.tar")
-    _shell(bare, "swarm service create --detach=false --name web web:1 sleep 12345")
-    (process,) = _shell(bare, "pgrep -f '^sleep 12345'").split()
+    shell = partial(lab.on, "m1")
+    shell(f"{APT} update; {APT} install swarm-orchestrator && service swarmd start")
+    assert "the configuration is valid" in shell("swarmd --check")
+    assert "Git commit" in shell("swarm version")
+    shell("swarm init")
+    shell("swarm image load -i /root/images/web.tar")
+    shell("swarm service create --detach=false --name web web:1 sleep 12345")
+    (process,) = shell("pgrep -f '^sleep 12345'").split()
 
-    _shell(
-        bare,
-        "cd /root; dpkg-deb -R new.deb next; sed -i 's/^Version: .*/&+next/' next/DEBIAN/control;"
-        "dpkg-deb -Znone -b next next.deb",
-    )
-    _shell(bare, f"{APT} install /root/next.deb && service swarmd restart")
-    assert "+next" in _shell(bare, "dpkg-query -W swarm-orchestrator")
-    assert _shell(bare, "pgrep -f '^sleep 12345'").split() == [process]
-    assert "1/1" in _shell(bare, "swarm service ls")
+    shell("service swarmd start")
+    lab.lab.kill_daemon("m1")
+    shell("! service swarmd status && service swarmd start && service swarmd status")
+
+    successor_of(package_of(suite), lab.lab.host("m1").run / "next")
+    shell(f"{APT} install /run/swarm/next/*.deb && service swarmd restart")
+    assert "next" in shell("swarm version --format '{{json .Server}}'")
+    assert shell("pgrep -f '^sleep 12345'").split() == [process]
+    assert "1/1" in shell("swarm service ls")
 
     # Somebody's own files, mounted among those that are deleted.
-    _shell(
-        bare,
+    shell(
         'mkdir -p "/srv/my 1"; echo mine >"/srv/my 1/file"; mkdir "/var/lib/swarm/worker/my 1";'
         'mount --bind "/srv/my 1" "/var/lib/swarm/worker/my 1"',
     )
     question = "swarm-orchestrator swarm-orchestrator/remove-state boolean true"
-    _shell(bare, f"echo {question} | debconf-set-selections; {APT} purge swarm-orchestrator")
-    assert _shell(bare, REMAINS) == ""
-    assert _shell(bare, 'cat "/srv/my 1/file"') == "mine\n"
+    shell(f"echo {question} | debconf-set-selections; {APT} purge swarm-orchestrator")
+    assert shell(REMAINS) == ""
+    assert shell('cat "/srv/my 1/file"') == "mine\n"

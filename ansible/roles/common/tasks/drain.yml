@@ -1,0 +1,13 @@
+---
+- name: Drain the node
+  block:
+    - name: Move its tasks elsewhere
+      ansible.builtin.import_tasks: change.yml
+      vars:
+        common_command: node drain --wait --start-first={{ common_drain_order == 'start-first' }} {{ common_node.NodeID }}
+  rescue:
+    - name: Say what can be done
+      ansible.builtin.fail:
+        msg: >-
+          {{ inventory_hostname }} is not drained yet; swarm node ps shows the tasks that stay. If they
+          can run nowhere else and may pause, run the playbook again with -e swarm_drain_order=stop-first.

@@ -1,0 +1,21 @@
+---
+- name: Ask apt for the versions
+  ansible.builtin.command: env LC_ALL=C apt-cache policy swarm-orchestrator
+  register: common_policy
+  check_mode: false
+  changed_when: false
+
+- name: Check that there is a package
+  ansible.builtin.assert:
+    that: (common_package_files | length == 1) if common_packages else (common_policy.stdout is search('Candidate. [0-9]'))
+    fail_msg: >-
+      Set swarm_packages to a directory with exactly one package for {{ ansible_facts.distribution_release }},
+      which `make deb SUITE={{ ansible_facts.distribution_release }}` builds, or offer it in the node's apt sources.
+    quiet: true
+
+- name: Note the versions
+  ansible.builtin.set_fact:
+    common_installed: "{{ common_policy.stdout | regex_search('(?<=Installed: ).*') }}"
+    common_version: >-
+      {{ (common_package_files[0] | basename).split('_')[1] if common_packages
+         else common_policy.stdout | regex_search('(?<=Candidate: ).*') }}

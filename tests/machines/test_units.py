@@ -1,0 +1,85 @@
+"""The units: as systemd's analyzer sees them, under systemd, and under a test that plays it."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.machines.whole import APT, eventually, package_of, successor_of, whole_lab
+from tests.packages import ROOT
+
+pytestmark = pytest.mark.integration
+SLEEPER = "pgrep -f '^sleep 12345'"
+BACKUP = "systemctl start swarm-backup || { journalctl -u swarm-backup; false; }"
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory):
+    """One machine with systemd, on which the installation has started the daemon."""
+    size = ("--managers", 1, "--workers", 0, "--packages", package_of("bookworm"))
+    with whole_lab("units", tmp_path_factory.mktemp("units"), *size) as made:
+        made.give_systemd("m1")
+        made.on("m1", f"{APT} install swarm-orchestrator; systemctl is-active swarmd")
+        made.on("m1", "swarm init; swarm image load -i /root/images/web.tar")
+        made.on("m1", "timeout 120 swarm service create --name web web:1 sleep 12345")
+        yield made
+
+
+def test_the_analyzer_agrees_with_the_documents(lab):
+    """It finds no fault, and the exposure that `docs/install.md` states."""
+    assert lab.on("m1", "systemd-analyze verify --man=no /usr/lib/systemd/system/swarm*") == ""
+    for unit in ("swarmd.service", "swarm-backup.service"):
+        said = lab.on("m1", f"systemd-analyze security --offline=true /lib/systemd/system/{unit}")
+        figure = re.search(rf"exposure level for {unit}: (\S+)", said)[1]
+        assert f"| `{unit}` | {figure} |" in (ROOT / "docs/install.md").read_text()
+
+
+def test_containers_outlive_whatever_happens_to_the_daemon(lab):
+    """It is reloaded, killed, stopped and woken by a client, and upgraded."""
+    process = lab.on("m1", SLEEPER)
+    lab.on("m1", "systemctl reload swarmd; systemctl kill --kill-who=main -s KILL swarmd")
+    assert "web" in lab.on("m1", "swarm service ls")
+    assert "web" in lab.on("m1", "systemctl stop swarmd; swarm service ls")
+    successor_of(package_of("bookworm"), lab.lab.host("m1").run / "next")
+    lab.on("m1", f"{APT} install /run/swarm/next/*.deb")
+    assert "next" in lab.on("m1", "swarm version --format '{{json .Server}}'")
+    assert lab.on("m1", SLEEPER) == process
+    assert "NOTIFY_SOCKET" not in lab.on("m1", "swarm exec web env")
+
+
+def test_the_hardening_leaves_a_privileged_container_its_rights(lab):
+    """It may mount, and make namespaces."""
+    lab.on("m1", "swarm update --allow privileged")
+    job = "--mode replicated-job --privileged web:1 unshare -mn mount -t tmpfs x /tmp"
+    lab.on("m1", f"timeout 120 swarm service create --name job {job}")
+    assert "1/1 completed" in lab.on("m1", "swarm service ls")
+
+
+def test_services_come_back_after_a_reboot(lab):
+    """The package has enabled the daemon."""
+    lab.reboot("m1")
+    eventually(lambda: lab.on("m1", f"{SLEEPER} || true"), "the task runs")
+
+
+def test_a_client_waits_for_the_daemon_which_says_when_it_is_ready(lab):
+    """The protocols of LISTEN_FDS and NOTIFY_SOCKET, seen from systemd's side."""
+    lab.on("m1", "systemctl stop swarmd.socket swarmd")
+    said = lab.on("m1", "python3 -", input=Path(__file__).with_name("activating.py").read_text())
+    lab.on("m1", "systemctl start swarmd")
+    assert said.splitlines() == ["READY=1", "HTTP/1.0 200 OK", "STOPPING=1", "0"] * 2
+
+
+def test_scheduled_backups_keep_the_last_ones(lab):
+    """A failure deletes none, other files stay, and what is kept can be restored."""
+    assert lab.on("m1", "systemctl is-enabled swarm-backup.timer", fails=True) == "disabled\n"
+    lab.on("m1", "swarm backup-key /root/key; cp /root/key.pub /etc/swarm/backup.pub")
+    lab.on("m1", "sed -i s/KEEP=14/KEEP=2/ /etc/default/swarm-backup")
+    listed = "ls /var/backups/swarm"
+    script = f"{BACKUP}; touch /var/backups/swarm/mine; {listed}"
+    made = [lab.on("m1", script).split()[-1] for _ in range(3)]
+    assert lab.on("m1", listed).split() == ["mine", *made[1:]]
+    lab.on("m1", "swarm leave --force")
+    lab.on("m1", BACKUP, fails=True)
+    assert lab.on("m1", listed).split() == ["mine", *made[1:]]
+    lab.on("m1", f"swarm restore --identity /root/key /var/backups/swarm/{made[-1]}")
+    assert "web" in lab.on("m1", "swarm service ls")
