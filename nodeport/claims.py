@@ -175,7 +175,7 @@ def checked_status(status: TaskStatus, *, since: float, now: float) -> TaskStatu
     Args:
         status: the status as the node reported it.
         since: when the task was created, in seconds since the epoch. Earlier times in the status
-            are set to this one, as the node's clock may be wrong.
+            are set to `now`, as the node's clock may be wrong.
         now: seconds since the epoch. Later times in the status are set to this one, since a restart
             delay may be counted from them.
 
@@ -243,13 +243,12 @@ def checked_text(text: str) -> str:
 
 
 def moment_between(since: float, moment: float, now: float) -> float:
-    """Return a time from a node, limited to the range from `since` to `now`.
+    """Return a time from a node if it lies between `since` and `now`; otherwise `now`.
 
-    If it is not a number, the result is `now`. All times are seconds since the epoch.
+    Delays and times of monitoring are counted from it, which a node whose clock is behind must not
+    shorten. All times are seconds since the epoch.
     """
-    if not moment < now:  # This is also true if `moment` is NaN.
-        return now
-    return max(moment, min(since, now))
+    return moment if since <= moment < now else now
 
 
 def checked_instance(instance: str) -> str:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import grpc
 from grpc import aio
 
+from nodeport.wakeups import prompt_wakeups
 from pki.identity import Credentials
 from raft.limits import Limits
 
@@ -75,6 +76,9 @@ def server_options(limits: Limits) -> Options:
         ("grpc.server_handshake_timeout_ms", _milliseconds(limits.handshake_seconds_max)),
         ("grpc.max_connection_idle_ms", _milliseconds(limits.idle_seconds_max)),
         ("grpc.max_concurrent_streams", 256),
+        # gRPC hands over one new call in a turn of the event loop, the oldest. With its default of
+        # 30 s a busy manager would only get calls that their nodes have given up already.
+        ("grpc.server_max_unrequested_time_in_server", 5),
     ]
 
 
@@ -82,15 +86,16 @@ def secure_channel(
     address: str, server_name: str, credentials: Credentials, limits: Limits
 ) -> aio.Channel:
     """Open a channel; it connects with the first call."""
-    return aio.secure_channel(
-        address,
-        grpc.ssl_channel_credentials(
-            root_certificates=credentials.roots_pem,
-            private_key=credentials.key_pem,
-            certificate_chain=credentials.certificate_pem,
-        ),
-        options=client_options(limits, server_name),
-    )
+    with prompt_wakeups():
+        return aio.secure_channel(
+            address,
+            grpc.ssl_channel_credentials(
+                root_certificates=credentials.roots_pem,
+                private_key=credentials.key_pem,
+                certificate_chain=credentials.certificate_pem,
+            ),
+            options=client_options(limits, server_name),
+        )
 
 
 def server_credentials(credentials: Credentials) -> grpc.ServerCredentials:
@@ -137,4 +142,5 @@ class Services:
 
 def secure_server(limits: Limits, interceptors: Sequence[Interceptor] = ()) -> aio.Server:
     """Create a server that has no services and no ports yet."""
-    return aio.server(interceptors=tuple(interceptors), options=server_options(limits))
+    with prompt_wakeups():
+        return aio.server(interceptors=tuple(interceptors), options=server_options(limits))

@@ -28,7 +28,7 @@ from pki.identity import CredentialsSource
 from proto.assignments import Chain, Orders, SessionInfo, StatusUpdate
 from proto.clock import Clock
 from proto.connections import TaskRequest
-from proto.errors import DuplicateNodeError, SwarmError, UnavailableError
+from proto.errors import DuplicateNodeError, NotLeaderError, SwarmError, UnavailableError
 from proto.examination import ExaminationAnswer, ExaminationRequest
 from proto.ids import ClusterID, NodeID, new_id
 from proto.managers import ManagerPeer
@@ -45,6 +45,9 @@ REGISTER_SECONDS = 4.0
 REGISTER_SECONDS_MAX = 16.0
 """The upper limit of that time, which doubles after each time-out: a node that gives up and tries
 again only adds to the load of a busy manager."""
+
+RETURN_SECONDS = 1.0
+"""Within so many seconds a node asks the manager of its last session for another one."""
 
 CUT_SECONDS_MAX = 30.0
 """How many seconds `register` waits if no manager can be reached at all."""
@@ -109,6 +112,8 @@ class DispatcherClient:
         self._instance = new_id(rng)
         self._is_closed = False
         self._spread_seconds = 0.0
+        # The manager of the last session, unless that has said that it leads no more.
+        self._leader: ManagerPeer | None = None
         self._register_seconds = REGISTER_SECONDS
 
     async def close(self, *, is_goodbye: bool = False) -> None:
@@ -153,35 +158,46 @@ class DispatcherClient:
 
     async def _find_leader(self, description: NodeDescription) -> Node:
         """Open a session with the first manager that accepts it, which is the leader."""
-        await asyncio.sleep(self._rng.uniform(0, self._spread_seconds))
+        pause = self._rng.uniform(0, self._spread_seconds)
+        former, self._leader = self._leader, None
+        if former is not None and pause > RETURN_SECONDS:
+            # If only this node has lost its session, it would be taken for dead during the pause.
+            turn_at = self._clock.monotonic() + pause
+            await asyncio.sleep(self._rng.uniform(0, RETURN_SECONDS))
+            try:
+                return await self._open(former, description, timeout=2 * RETURN_SECONDS)
+            except (TimeoutError, UnavailableError):
+                pause = turn_at - self._clock.monotonic()
+        await asyncio.sleep(pause)
         search = LeaderSearch(self._remotes, self._rng)
         reason = "this node knows no manager"
         while (peer := search.next()) is not None:
-            session = self._new_session(peer)
             try:
-                info = await session.open(
-                    description, self._address, timeout=self._register_seconds
-                )
+                return await self._open(peer, description, timeout=self._register_seconds)
             except TimeoutError:
                 seconds = self._register_seconds
                 self._register_seconds = min(seconds * 2, REGISTER_SECONDS_MAX)
                 search.failed(peer, UnavailableError("the manager did not answer in time"))
                 reason = f"{peer.address} did not answer within {seconds:g} s"
-                continue
             except DuplicateNodeError:
                 raise
             except UnavailableError as error:
                 search.failed(peer, error)
                 reason = f"{peer.address}: {error.message}"
-                continue
-            self._remotes.observe(peer.address, is_good=True)
-            self._session = session
-            self._register_seconds = REGISTER_SECONDS
-            self._take(info)
-            session.start(description)
-            log.info("dispatcher_found", address=peer.address, session_id=info.session_id)
-            return info.node
         raise UnavailableError(f"no manager lets this node in ({reason})")
+
+    async def _open(
+        self, peer: ManagerPeer, description: NodeDescription, *, timeout: float
+    ) -> Node:
+        session = self._new_session(peer)
+        info = await session.open(description, self._address, timeout=timeout)
+        self._remotes.observe(peer.address, is_good=True)
+        self._session, self._leader = session, peer
+        self._register_seconds = REGISTER_SECONDS
+        self._take(info)
+        session.start(description)
+        log.info("dispatcher_found", address=peer.address, session_id=info.session_id)
+        return info.node
 
     def _new_session(self, peer: ManagerPeer) -> _ClientSession:
         channel = open_channel(peer, self._cluster_id, self._credentials(), self._limits)
@@ -212,6 +228,9 @@ class DispatcherClient:
         try:
             while True:
                 yield await session.next()
+        except NotLeaderError:
+            self._leader = None
+            raise
         finally:
             if self._session is session:
                 self._session = None

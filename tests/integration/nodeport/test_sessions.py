@@ -355,3 +355,16 @@ async def test_usage_comes_with_heartbeats_while_a_service_is_scaled_by_it(
     await eventually(lambda: latest.of("t1", now()) == usages[0], what="the leader knows")
     assert latest.of("t2", now()) is None
     assert manager.log.last_index == index
+
+
+async def test_a_node_of_a_large_cluster_returns_to_its_leader_without_waiting_for_its_turn(
+    manager, client, monkeypatch
+):
+    """As after a new certificate: it would be taken for dead meanwhile."""
+    monkeypatch.setattr("manager.dispatcher.machine.spread_seconds", lambda _nodes: 1e6)
+    told = []
+    one = client("w1", manager, told=told)
+    async with asyncio.timeout(60):
+        for _ in range(2):
+            await one.register("w1", NodeDescription())
+    assert len({info.session_id for info in told}) == 2

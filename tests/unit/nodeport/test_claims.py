@@ -200,7 +200,7 @@ def test_a_status_out_of_range_is_refused(status):
 def test_a_moment_lies_between_two():
     """Also when the manager's own clock went back between them."""
     assert moment_between(10.0, 15.0, 20.0) == 15.0
-    assert moment_between(10.0, 5.0, 20.0) == 10.0
+    assert moment_between(10.0, 5.0, 20.0) == 20.0
     assert moment_between(10.0, 25.0, 20.0) == 20.0
     assert moment_between(30.0, 5.0, 20.0) == 20.0
 
