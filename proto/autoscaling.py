@@ -43,6 +43,10 @@ class ScalingRule(NamedTuple):
     up_seconds: float = UP_SECONDS
     down_seconds: float = DOWN_SECONDS
 
+    def within(self, replicas: int) -> int:
+        """Return the number between the limits that is nearest to this one."""
+        return min(max(replicas, self.least), self.most)
+
 
 def scaling_rule(labels: Mapping[str, str]) -> ScalingRule | None:
     """Return the rule in a service's labels; None if a person scales the service.

@@ -8,10 +8,16 @@ and its tasks are replaced elsewhere.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
+
+from proto.clock import SystemClock
 
 PIECES_MAX = 16
 """How many pieces of data that are only copied are handled in one turn of the event loop."""
+WORK_SECONDS = 0.004
+"""For how long a thread computes before it takes a break."""
+_ROWS_MIN, _ROW_SECONDS = 200, 0.0001
 
 
 class Pace:
@@ -42,3 +48,29 @@ class Pace:
                 self._left -= 1
         if self._left < self._pieces_max:
             asyncio.get_running_loop().call_soon(self._renew)
+
+
+class Breaks:
+    """Has a thread that computes for long leave Python's lock to the event loop half of the time.
+
+    The loop gives that lock up for each system call, and gets it back from such a thread only after
+    5 ms. So it would read some fifty heartbeats a second.
+    """
+
+    def __init__(self) -> None:
+        """Begin with work."""
+        self._clock = SystemClock()
+        self._since = self._clock.monotonic()
+
+    def __call__(self) -> None:
+        """Take a break if one is due; the thread calls this between two steps of its work."""
+        worked = self._clock.monotonic() - self._since
+        if worked >= WORK_SECONDS:
+            time.sleep(worked)
+            self._since = self._clock.monotonic()
+
+
+async def rest_after(rows: int) -> None:
+    """Pause after a look at many rows, so that a change of each does not lead to another look."""
+    if rows >= _ROWS_MIN:
+        await asyncio.sleep(rows * _ROW_SECONDS)

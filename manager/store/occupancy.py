@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from manager.store.tables import View
@@ -11,7 +11,7 @@ from proto.ids import NodeID, ServiceID
 from proto.names import task_name
 from proto.objects import RestartCondition, Task, spec_version_id
 from proto.states import TaskState
-from scheduler import Needs, Resident, Residents, needs_of
+from scheduler import Needs, Resident, Residents, Usage, needs_of
 
 
 def most_important_first(view: View, services: Iterable[ServiceID]) -> list[ServiceID]:
@@ -31,6 +31,15 @@ def needs_in(view: View, task: Task) -> Needs:
     """Return what a task takes of its node, by the version of the spec that it was made from."""
     row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
     return needs_of(row.spec) if row is not None else Needs()
+
+
+def usage_in(view: View, checkpoint: Callable[[], None]) -> Usage:
+    """Count what all tasks take of their nodes; `checkpoint` is called again and again."""
+    usage = Usage((), partial(needs_in, view))
+    for task in view.tasks:
+        checkpoint()
+        usage.apply(None, task)
+    return usage
 
 
 def residents_in(view: View) -> Residents | None:

@@ -175,6 +175,10 @@ class Store:
         """
         return self._head
 
+    def uncommitted(self) -> Iterator[Change]:
+        """Iterate over the changes that lead from the committed state to the head."""
+        return (change for proposed in self._queue for change in proposed.changes)
+
     async def newest(self) -> View:
         """Return a state that holds everything committed before this call; only on the leader.
 

@@ -79,6 +79,8 @@ class TableSpec(msgspec.Struct, Generic[T], frozen=True):
         noun: what a message calls one of its objects.
         kind: the type of its objects.
         indexes: the indexes by which its objects are found.
+        key_source: for a table that changes often, returns all of a row that its keys depend on.
+            While that stays the same, no key is computed.
     """
 
     number: int
@@ -86,6 +88,7 @@ class TableSpec(msgspec.Struct, Generic[T], frozen=True):
     noun: str
     kind: type[T]
     indexes: tuple[Index[T], ...] = ()
+    key_source: Callable[[T], object] | None = None
 
 
 def _node_names(node: Node) -> tuple[Hashable, ...]:
@@ -217,6 +220,13 @@ TASKS = TableSpec(
         Index("spec_version", lambda task: (spec_version_id(task.service_id, task.spec_version),)),
         Index("address", _task_addresses),
     ),
+    lambda task: (
+        task.service_id,
+        task.node_id,
+        task.slot,
+        task.spec_version,
+        _task_addresses(task),
+    ),
 )
 NETWORKS = TableSpec(
     6,
@@ -341,6 +351,11 @@ class TableView(Generic[T]):
                 return self._indexes[position].get(key, ())
         raise InvariantViolationError(f"table {self.spec.name} has no index {index!r}")
 
+    def keys(self, index: str) -> Iterable[Any]:
+        """Return the keys that any row has in the index of this name."""
+        names = [declared.name for declared in self.spec.indexes]
+        return self._indexes[names.index(index)].keys()
+
     def count(self, index: str, key: Hashable) -> int:
         """Return how many rows `find` returns, without visiting them."""
         ids = self.find_ids(index, key)
@@ -349,7 +364,9 @@ class TableView(Generic[T]):
 
     def with_row(self, row: T) -> TableView[T]:
         """Return this table with `row` added, or in the place of the row with the same ID."""
-        old = self._rows.get(row.id)
+        old, key_source = self._rows.get(row.id), self.spec.key_source
+        if old is not None and key_source is not None and key_source(old) == key_source(row):
+            return TableView(self.spec, self._rows.set(row.id, row), self._indexes)
         indexes = tuple(
             _reindexed(index, entries, old, row)
             for index, entries in zip(self.spec.indexes, self._indexes, strict=True)

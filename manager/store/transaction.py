@@ -32,8 +32,7 @@ class Savepoint(msgspec.Struct, frozen=True):
     """What a transaction had done at one moment, so that it can go back to that."""
 
     tables: tuple[TableView[Any], ...]
-    before: dict[_Key, Any]
-    operations: dict[_Key, bytes]
+    step_count: int
     operation_bytes: int
 
 
@@ -49,7 +48,7 @@ class Transaction(View):
         base: the version of the state that it runs on; `version` is that of the state it leads to.
     """
 
-    __slots__ = ("_before", "_level", "_operation_bytes", "_operations", "base", "now")
+    __slots__ = ("_before", "_level", "_operation_bytes", "_operations", "_steps", "base", "now")
 
     def __init__(self, view: View, now: float) -> None:
         super().__init__(view.version + 1, view.tables)
@@ -59,6 +58,8 @@ class Transaction(View):
         self._before: dict[_Key, Any] = {}
         self._operations: dict[_Key, bytes] = {}
         self._operation_bytes = 0
+        # Each change with its operation, from which `roll_back` finds those before a savepoint.
+        self._steps: list[tuple[_Key, bytes]] = []
 
     @property
     def change_count(self) -> int:
@@ -164,21 +165,24 @@ class Transaction(View):
         table = table.without_row(row_id) if new is None else table.with_row(new)
         self._before.setdefault(key, old)
         self._operation_bytes += len(operation) - len(self._operations.pop(key, b""))
+        self._steps.append((key, operation))
         if not gone:
             self._operations[key] = operation
         self._tables = (*self._tables[:position], table, *self._tables[position + 1 :])
 
     def savepoint(self) -> Savepoint:
         """Return what the transaction has done so far, for `roll_back`."""
-        return Savepoint(
-            self._tables, dict(self._before), dict(self._operations), self._operation_bytes
-        )
+        return Savepoint(self._tables, len(self._steps), self._operation_bytes)
 
     def roll_back(self, savepoint: Savepoint) -> None:
         """Undo all changes made since the savepoint."""
         self._tables = savepoint.tables
-        self._before = dict(savepoint.before)
-        self._operations = dict(savepoint.operations)
+        del self._steps[savepoint.step_count :]
+        self._operations = {}
+        for key, operation in self._steps:
+            self._operations.pop(key, None)
+            if operation:
+                self._operations[key] = operation
         self._operation_bytes = savepoint.operation_bytes
 
     def to_view(self) -> View:

@@ -16,7 +16,7 @@ from typing import Self
 
 import msgspec
 
-from manager.store.tables import View, table_position
+from manager.store.tables import TABLES, View, table_position
 from proto.objects import Object
 from proto.waiting import Changes
 
@@ -73,7 +73,7 @@ class Watch:
         leave: Callable[[Watch], None],
     ) -> None:
         self.view = committed()
-        self._kinds = frozenset(table_position(kind) for kind in kinds)
+        self._kinds = frozenset(TABLES[table_position(kind)].kind for kind in kinds)
         self._committed = committed
         self._enter = enter
         self._leave = leave
@@ -134,7 +134,8 @@ class Watch:
         if self._must_resync:
             return
         if self._kinds:
-            changes = tuple(change for change in changes if _position_of(change) in self._kinds)
+            kinds = self._kinds
+            changes = tuple([one for one in changes if type(one.new or one.old) in kinds])
         if not changes:
             return
         if self._event_count + len(changes) > WATCH_EVENTS_MAX:
@@ -191,7 +192,3 @@ class RowChanges:
 
     def close(self) -> None:
         """Do nothing: no object changes any more, so the futures stay as they are."""
-
-
-def _position_of(change: Change) -> int:
-    return table_position(type(change.old if change.new is None else change.new))
