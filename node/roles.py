@@ -20,6 +20,7 @@ from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError
 from proto.ids import NodeID
 from proto.objects import Node, NodeRole
+from proto.pacing import rest_after
 from raft.node import MemberStatus, RaftNode
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -98,6 +99,7 @@ class RoleManager:
         async with self._store.watch(Node) as watch:
             while True:
                 await self.reconcile()
+                await rest_after(len(self._store.view().nodes))
                 is_alone = len(self._store.view().nodes) == len(self._raft.membership.members) == 1
                 try:
                     async with asyncio.timeout(None if is_alone else RECONCILE_SECONDS):

@@ -1,5 +1,8 @@
 """Sends the statuses of tasks to the manager: at once, or in batches if a report is running.
 
+Statuses on the way to RUNNING wait for a moment, since the next one mostly follows at once, and
+each report is a write on all managers.
+
 Only the newest status of each task is sent. If a report fails, its statuses are sent again. If a
 status is lost all the same, the task table notices this by the `CompleteAssignments` of the next
 session, and reports it again.
@@ -8,6 +11,7 @@ session, and reports it again.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 
 import structlog
@@ -16,6 +20,7 @@ from proto.clock import Clock
 from proto.errors import ResourceExhaustedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID, TaskID
 from proto.objects import TaskStatus
+from proto.states import TaskState
 from proto.text import time_of_day
 from worker.api import DispatcherAccess, StatusUpdate
 from worker.backoff import Backoff
@@ -25,6 +30,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # Source: swarmkit manager/dispatcher (10,000 updates in a batch).
 BATCH_UPDATES_MAX = 10_000
 CALL_SECONDS_MAX = 5.0
+PASSING_SECONDS = 0.25
 
 
 class Reporter:
@@ -42,6 +48,7 @@ class Reporter:
         self._failing_since = 0.0
         self._reason = ""
         self._wake = asyncio.Event()
+        self._is_urgent = asyncio.Event()
         self._has_session = asyncio.Event()
 
     @property
@@ -58,6 +65,8 @@ class Reporter:
         assert older is None or older.state <= status.state
         self._pending[task_id] = status
         self._wake.set()
+        if status.state >= TaskState.RUNNING:
+            self._is_urgent.set()
 
     def forget(self, task_id: TaskID) -> None:
         """Remove the status of a task that the manager does not know any more."""
@@ -76,8 +85,12 @@ class Reporter:
         """Send statuses until cancelled."""
         while True:
             await self._wake.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PASSING_SECONDS):
+                    await self._is_urgent.wait()
             await self._has_session.wait()
             self._wake.clear()
+            self._is_urgent.clear()
             await self._send()
 
     async def _send(self) -> None:

@@ -8,8 +8,8 @@ container can be on them any more; until then their subnets and VNIs stay alloca
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import random
+import socket
 
 import msgspec
 import structlog
@@ -20,6 +20,7 @@ from proto.errors import ConflictError, ResourceExhaustedError, SwarmError
 from proto.ids import NetworkID, NodeID, new_id
 from proto.networks import mesh_network
 from proto.objects import DATA_PATH_PORT, INGRESS_NAME, Cluster, Network, NetworkSpec, Node
+from proto.pacing import rest_after
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -49,6 +50,7 @@ class NetworkKeeper:
                     log.warning("networks_not_put_in_order", reason=error.message)
                     await asyncio.sleep(RETRY_SECONDS)
                     continue
+                await rest_after(len(self._store.view().nodes))
                 is_removing = any(row.removed_at for row in self._store.head().networks)
                 try:
                     async with asyncio.timeout(LOOK_SECONDS if is_removing else None):
@@ -99,12 +101,14 @@ def missing_mesh_addresses(view: View) -> list[tuple[NodeID, str]]:
     """
     cluster = view.cluster
     pool = mesh_network(cluster.data_path_port if cluster is not None else DATA_PATH_PORT)
+    # This runs after each change of a node, and `ipaddress` would take 5 ms for a thousand.
+    first, last = pool.network_address.packed, pool.broadcast_address.packed
     without = sorted(
         node.id
         for node in view.nodes
         # After `swarm init --force-new-cluster` the data-path port may differ, and with it the
         # network of the mesh.
-        if not node.mesh_address or ipaddress.IPv4Address(node.mesh_address) not in pool
+        if not node.mesh_address or not first <= socket.inet_aton(node.mesh_address) <= last
     )[:CHANGES_MAX]
     if not without:
         return []

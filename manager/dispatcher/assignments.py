@@ -11,6 +11,7 @@ them.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
 
 from manager.store.tables import View
 from manager.store.watch import Change
@@ -31,6 +32,14 @@ GATHER_SECONDS_PER_NODE = 0.0005
 
 That is about as long as the last messages took to send, so that sending takes half of the time at
 most."""
+
+SENT_NODES_MAX, SENT_CHANGES_MAX = 40, 1000
+"""How much is sent at a time. Other nodes wait for their turn, and their changes gather meanwhile:
+ten tasks in one message cost little more than one."""
+
+FLOOD_CHANGES_MIN, FLOOD_SECONDS = 200, 0.15
+"""While so many changes come between two turns, and nodes queue, more are about to follow. The
+turns are then further apart, so that a node gets its share of a large service in few messages."""
 
 
 def is_visible(task: Task | None, node_id: NodeID) -> bool:
@@ -93,19 +102,16 @@ def assignment_changes(view: View, node_id: NodeID, touched: Iterable[TaskID]) -
     return AssignmentChanges(tuple(updated), tuple(removed))
 
 
-def flush_at(now: float, last_flush: float, told: int, waiting: int) -> float:
+def flush_at(now: float, last_flush: float, told: int) -> float:
     """Return when to send the changes that wait.
 
-    The first change after a pause is sent at once, and so are enough changes to fill a message.
+    The first change after a pause is sent at once.
 
     Args:
         now: seconds, monotonic.
         last_flush: when changes were sent last.
         told: how many nodes they were sent to.
-        waiting: how many changes wait now.
     """
-    if waiting >= CHANGES_MAX:
-        return now
     return max(now, last_flush + min(told * GATHER_SECONDS_PER_NODE, GATHER_SECONDS_MAX))
 
 
@@ -114,28 +120,38 @@ class PendingChanges:
 
     def __init__(self) -> None:
         """Begin without any change."""
-        self._nodes: dict[NodeID, None] = {}
-        self._change_count = 0
+        # How many changes each node has, the one that has waited longest first.
+        self._nodes: dict[NodeID, int] = {}
+        self._added = 0
         self._last_at = 0.0
         self._last_node_count = 0
 
-    def add(self, node_id: NodeID) -> None:
-        """Add a change that a node has to be sent."""
-        self._nodes[node_id] = None
-        self._change_count += 1
+    def add(self, node_id: NodeID, *, is_awaited: bool) -> None:
+        """Add a change that a node has to be sent; no more follow one that is awaited till then."""
+        self._nodes[node_id] = self._nodes.get(node_id, 0) + 1
+        self._added += not is_awaited
+
+    def add_all(self, node_ids: AbstractSet[NodeID]) -> None:
+        """Give nodes a turn, unless they wait for one."""
+        self._nodes |= dict.fromkeys(sorted(node_ids - self._nodes.keys()), 1)
 
     def due_at(self, now: float) -> float | None:
         """Return when to send the changes that wait; None if there are none."""
         if not self._nodes:
             return None
-        return flush_at(now, self._last_at, self._last_node_count, self._change_count)
+        if self._added >= FLOOD_CHANGES_MIN and len(self._nodes) > SENT_NODES_MAX:
+            return max(now, self._last_at + FLOOD_SECONDS)
+        return flush_at(now, self._last_at, self._last_node_count)
 
     def take(self, now: float) -> list[NodeID]:
-        """Return the nodes that have changes, which are to be sent now."""
-        nodes = list(self._nodes)
+        """Return the nodes whose changes are to be sent now."""
+        nodes: list[NodeID] = []
+        changes = 0
+        while self._nodes and len(nodes) < SENT_NODES_MAX and changes < SENT_CHANGES_MAX:
+            nodes.append(next(iter(self._nodes)))
+            changes += min(self._nodes.pop(nodes[-1]), CHANGES_MAX)
         self._last_at, self._last_node_count = now, len(nodes)
-        self._nodes.clear()
-        self._change_count = 0
+        self._added //= 2
         return nodes
 
 
@@ -144,6 +160,9 @@ def _assignment(view: View, task: Task) -> Assignment:
     assert row is not None, "a spec version is kept while a task names it"
     service = view.services.get(task.service_id)
     allocated = service.endpoint.ports if service is not None else ()
+    is_present = service is not None and service.spec_version == task.spec_version
+    if service and is_present and not (service.spec.endpoint and service.spec.endpoint.ports):
+        return Assignment(task, row.spec, ())  # Most are so, and comparing specs takes long.
     ports = _ports_for(row.spec, service)
     return Assignment(task, row.spec, with_allocated_numbers(ports, allocated, is_kind_enough=True))
 

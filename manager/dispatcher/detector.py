@@ -93,7 +93,7 @@ class FailureDetector:
         """
         self._timeouts = Timeouts(timeout_seconds)
         self.heartbeat = self._timeouts.restart
-        self._grace = Grace(now, timeout_seconds)
+        self._grace = Grace(now, timeout_seconds, len(view.nodes))
         self._presence: dict[NodeID, Presence] = {}
         self._orphan_at: dict[NodeID, float] = {}
         # No later than the first time in `_orphan_at`, which would take too long to find at each
@@ -218,9 +218,10 @@ class FailureDetector:
         missing: list[NodeID] = []
         for node_id in self._timeouts.expired(now):
             is_expected = self._presence[node_id] is Presence.EXPECTED
+            has_grace = (is_expected or self._grace.is_for_all) and now < self._grace.until
             if node_id in registering:
                 self._timeouts.extend(node_id, now + RETRY_SECONDS)
-            elif is_expected and now < self._grace.until and node_id not in unreachable:
+            elif has_grace and node_id not in unreachable:
                 # The time to register was extended meanwhile, or the node is a manager that is up.
                 self._timeouts.extend(node_id, self._grace.until)
             else:

@@ -163,13 +163,20 @@ class Grace:
 
     It is twice the timeout of heartbeats, and is extended while nodes keep registering. So a leader
     with which thousands of nodes register does not mark the last of them as failed.
+    Nodes of a large cluster spread their attempts, so it has room for two of those besides.
+
+    Attributes:
+        is_for_all: whether it holds for nodes that have registered, too. While hundreds of others
+            do so, a first heartbeat may be late, and each node taken for dead adds to the load.
     """
 
-    def __init__(self, now: float, timeout_seconds: float) -> None:
-        """Begin at the start of a leadership."""
-        self._timeout_seconds = timeout_seconds
-        self._latest = now + max(GRACE_SECONDS_MAX, GRACE_FACTOR * timeout_seconds)
-        self.until = now + GRACE_FACTOR * timeout_seconds
+    def __init__(self, now: float, timeout_seconds: float, nodes: int = 0) -> None:
+        """Begin at the start of a leadership over so many nodes."""
+        attempts = 2 * spread_seconds(nodes)
+        self.is_for_all = bool(attempts)
+        self._timeout_seconds = timeout_seconds + attempts
+        self._latest = now + max(GRACE_SECONDS_MAX, GRACE_FACTOR * timeout_seconds) + 4 * attempts
+        self.until = now + GRACE_FACTOR * timeout_seconds + attempts
 
     def returned(self, now: float) -> None:
         """Record that a node has registered; the others have at least one timeout more from now."""

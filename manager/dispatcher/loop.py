@@ -88,7 +88,7 @@ TIMER_SECONDS = 0.000_001
 """How much too early a timer of the event loop may come."""
 
 GC_SESSIONS_MIN = 100
-GC_THRESHOLDS = (20_000, 20, 100)
+GC_THRESHOLDS = (10_000, 3, 1_000)
 """The thresholds of the garbage collector from `GC_SESSIONS_MIN` sessions on.
 
 Each session consists of some fifty objects with a long life. With Python's default thresholds the
@@ -324,6 +324,7 @@ class _Leadership:
             if seconds <= TIMER_SECONDS:
                 self._wake_at = float("inf")
                 self.handle(TimerExpired(self.facts), max(at, self._clock.monotonic()))
+                await asyncio.sleep(0)
                 continue
             self._is_sooner.clear()
             with contextlib.suppress(TimeoutError):

@@ -17,11 +17,13 @@ from __future__ import annotations
 import heapq
 import random
 from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
 from typing import assert_never
 
 import msgspec
 
 from manager.dispatcher.assignments import (
+    SENT_NODES_MAX,
     PendingChanges,
     is_visible,
     republished,
@@ -91,7 +93,7 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.examination import ExaminationRequest
-from proto.ids import NodeID, TaskID, new_id
+from proto.ids import NodeID, ServiceID, TaskID, new_id
 from proto.managers import ManagerPeer
 from proto.objects import Cluster, Node, Task, root_certificates_pem
 from proto.states import TaskState
@@ -162,6 +164,8 @@ class DispatcherMachine:
         self._ignored = IgnoredStatuses()
         self._subscriptions = LogSubscriptions()
         self._pending = PendingChanges()
+        # The nodes that are sent changes of networks when it is their turn.
+        self._unaware: set[NodeID] = set()
         self._networks = NetworkDirectory(facts.view)
         self._draining = DrainingTasks()
         self._next_review = now + REVIEW_SECONDS
@@ -417,6 +421,7 @@ class DispatcherMachine:
     def _close(self, session: Session, reason: SwarmError) -> None:
         del self._sessions[session.id]
         del self._of_node[session.node_id]
+        self._unaware.discard(session.node_id)
         self._out.append(Close(session.id, session.node_id, reason))
         for call in session.unanswered:
             error = UnavailableError(f"node {session.node_id} has lost its connection")
@@ -511,7 +516,7 @@ class DispatcherMachine:
 
     def _store_changed(self, events: Iterable[Change | Resync], now: float) -> None:
         changes: list[Change] = []
-        stopping: list[tuple[Task, NodeID]] = []
+        stopping: list[Task] = []
         for event in events:
             if isinstance(event, Resync):
                 changes.clear()
@@ -529,22 +534,32 @@ class DispatcherMachine:
                     pass
         self._tell_of_measuring(now)
         concerned = self._networks.apply(self._view, changes) & self._of_node.keys()
-        for node_id in concerned:
-            session = self._of_node.get(node_id)
-            if session is not None:
-                session.networks_changed()
-                self._send(session)
-        for task, node_id in stopping:
-            others = (self._networks.nodes_routing_to(task) & concerned) - {node_id}
-            service = self._view.services.get(task.service_id)
-            timeout = DRAIN_TIMEOUT.of({} if service is None else service.spec.labels)
-            version = self._networks.version
-            if not self._draining.begin(
-                task.id, node_id, others, version=version, until=now + timeout
-            ):
-                self._task_due(task.id, node_id)
+        if len(concerned) > SENT_NODES_MAX:
+            self._pending.add_all(concerned)
+            self._unaware |= concerned
+        else:
+            for node_id in sorted(concerned):
+                self._of_node[node_id].networks_changed()
+                self._send(self._of_node[node_id])
+        self._drain(stopping, concerned, now)
         self._ports_changed(changes)
         self._send_pending(now)
+
+    def _drain(self, tasks: Iterable[Task], told: AbstractSet[NodeID], now: float) -> None:
+        """Have tasks stopped when those nodes of `told` that send clients to them do so no more."""
+        alike: dict[tuple[ServiceID, int], list[Task]] = {}
+        for task in tasks:
+            alike.setdefault((task.service_id, task.spec_version), []).append(task)
+        for (service_id, _), some in alike.items():
+            service = self._view.services.get(service_id)
+            timeout = DRAIN_TIMEOUT.of({} if service is None else service.spec.labels)
+            for task_id, node_id in self._draining.begin(
+                {task.id: task.node_id for task in some},
+                self._networks.nodes_routing_to(some[0]) & told,
+                version=self._networks.version,
+                until=now + timeout,
+            ):
+                self._task_due(task_id, node_id)
 
     def _ports_changed(self, changes: Iterable[Change]) -> None:
         """Prepare messages with the changed ports of services for the nodes of their tasks.
@@ -556,11 +571,11 @@ class DispatcherMachine:
                 if is_visible(task, task.node_id) and task.id not in self._draining:
                     self._task_due(task.id, task.node_id)
 
-    def _task_changed(self, change: Change) -> list[tuple[Task, NodeID]]:
+    def _task_changed(self, change: Change) -> list[Task]:
         """Prepare the messages that follow from a change of a task.
 
         Returns:
-            The task with its node if it has to be drained before the node is sent the change.
+            The task if it has to be drained before its node is sent the change.
         """
         old, new = change.old, change.new
         old_node = old.node_id if isinstance(old, Task) else None
@@ -570,12 +585,12 @@ class DispatcherMachine:
             assert isinstance(row, Task)
             for request in self._subscriptions.of_task(row.id):
                 self._pass_on(request)
-        held: list[tuple[Task, NodeID]] = []
+        held: list[Task] = []
         for node_id, task_id in touched_nodes(change):
             if task_id in self._draining:
                 continue
             if isinstance(old, Task) and _is_stopped(old, new):
-                held.append((old, node_id))
+                held.append(old)
             else:
                 self._task_due(task_id, node_id)
         return held
@@ -583,8 +598,11 @@ class DispatcherMachine:
     def _task_due(self, task_id: TaskID, node_id: NodeID) -> None:
         session = self._of_node.get(node_id)
         if session is not None:
+            if session.has_tasks_to_send:
+                # This task goes with them, before the node's next turn, and needs its networks.
+                session.networks_changed()
             session.task_changed(task_id)
-            self._pending.add(node_id)
+            self._pending.add(node_id, is_awaited=_is_being_updated(self._view, task_id))
 
     def _stop(self, drained: Iterable[tuple[TaskID, NodeID]], now: float) -> None:
         """Send nodes the change of tasks that are drained, and so may be stopped."""
@@ -599,6 +617,9 @@ class DispatcherMachine:
         for node_id in self._pending.take(now):
             session = self._of_node.get(node_id)
             if session is not None:
+                if node_id in self._unaware:
+                    self._unaware.remove(node_id)
+                    session.networks_changed()
                 session.release()
                 self._send(session)
 
@@ -637,7 +658,7 @@ class DispatcherMachine:
             self._pass_on(request)
         for session in self._sessions.values():
             session.resync()
-            self._send(session)
+        self._pending.add_all(self._of_node.keys())
 
     # --- what managers request of the nodes of tasks ---
 
@@ -779,6 +800,12 @@ def _is_stopped(old: Task, new: object) -> bool:
     """Tell whether a change stops a task to which clients may be sent."""
     is_served = old.status.state is TaskState.RUNNING and old.desired_state is TaskState.RUNNING
     return is_served and not (isinstance(new, Task) and new.desired_state is TaskState.RUNNING)
+
+
+def _is_being_updated(view: View, task_id: TaskID) -> bool:
+    task = view.tasks.get(task_id)
+    service = None if task is None else view.services.get(task.service_id)
+    return bool(service and service.update_status and service.update_status.state.is_active)
 
 
 def _heartbeats_of(view: View) -> HeartbeatSettings:

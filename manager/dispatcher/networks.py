@@ -100,6 +100,10 @@ class NetworkDirectory:
         self._view = view
         self._contents: dict[NetworkID, _Contents] = {}
         self._everywhere: frozenset[NetworkID] = frozenset()
+        # All nodes, and what `_peers` has made of them.
+        self._peer_of = {node.id: _peer_of(node) for node in view.nodes}
+        self._all_peers: frozenset[OverlayPeer] | None = None
+        self._peers_on: dict[frozenset[NetworkID], frozenset[OverlayPeer]] = {}
         for network in view.networks:
             self._put_network(network, is_gone=False)
         self._mesh = MeshPorts(view, self.version)
@@ -127,15 +131,17 @@ class NetworkDirectory:
         touched: set[NetworkID] = set()
         concerned: set[NodeID] = set()
         is_peer_new = False
+        self._peers_on.clear()
         everywhere = self._everywhere
         for change in changes:
             row = change.old if change.new is None else change.new
             concerned |= self._nodes_of(change.old)
-            is_peer_new |= _peer_of(change.old) != _peer_of(change.new)
+            if isinstance(row, Node):
+                is_peer_new |= self._put_peer(row, is_gone=change.new is None)
             touched |= self._record(row, is_gone=change.new is None)
         are_all_concerned = self._mesh.settle(self.version) or everywhere != self._everywhere
         if are_all_concerned or (is_peer_new and self._mesh.ports.current):
-            return frozenset(node.id for node in view.nodes)
+            return frozenset(self._peer_of)
         # A network may have been removed right after its last task: both changes can come together.
         for network_id in self._contents if is_peer_new else touched & self._contents.keys():
             concerned |= self._contents[network_id].nodes.keys()
@@ -171,7 +177,7 @@ class NetworkDirectory:
     def nodes_routing_to(self, task: Task) -> frozenset[NodeID]:
         """Return the nodes that may send clients to a task."""
         if task.service_id in self._mesh:
-            return frozenset(node.id for node in self._view.nodes)
+            return frozenset(self._peer_of)
         contents = (self._contents.get(place.network_id) for place in task.networks)
         return frozenset(node for one in contents if one is not None for node in one.nodes)
 
@@ -216,7 +222,9 @@ class NetworkDirectory:
                     gone.append((network_id, key[1]))
         new_ports = tuple(ports.since(known.version))
         peers = self._peers(here)
-        present = {peer.node_id for peer in peers}
+        changed = frozenset() if peers is known.peers else peers ^ known.peers
+        new_peers = sorted(changed & peers, key=lambda peer: peer.node_id)
+        gone_peers = {one.node_id for one in changed} - {one.node_id for one in new_peers}
         cluster = self._view.cluster
         update = NetworkUpdate(
             version=self.version,
@@ -224,14 +232,12 @@ class NetworkDirectory:
             networks=tuple(networks),
             endpoints=tuple(endpoints),
             services=tuple(services),
-            peers=tuple(sorted(peers - known.peers, key=lambda peer: peer.node_id)),
+            peers=tuple(new_peers),
             ports=tuple(port for _, port in new_ports if port is not None),
             removed_networks=tuple(sorted(known.networks - here)),
             removed_endpoints=tuple(removed_endpoints),
             removed_services=tuple(removed_services),
-            removed_peers=tuple(
-                sorted(one.node_id for one in known.peers if one.node_id not in present)
-            ),
+            removed_peers=tuple(sorted(gone_peers)),
             removed_ports=tuple(key for key, port in new_ports if port is None and known.version),
             data_path_port=cluster.data_path_port if cluster is not None else DATA_PATH_PORT,
         )
@@ -257,13 +263,29 @@ class NetworkDirectory:
             config_from=row.spec.config_from,
         )
 
-    def _peers(self, networks: Iterable[NetworkID]) -> frozenset[OverlayPeer]:
-        """Return the nodes that have endpoints on these networks; all nodes if there is a mesh."""
+    def _peers(self, networks: frozenset[NetworkID]) -> frozenset[OverlayPeer]:
+        """Return the nodes that have endpoints on these networks; all nodes if there is a mesh.
+
+        Nodes share the answers, or time and memory would grow with the square of their number.
+        """
         if self._mesh.ports.current:
-            return frozenset(peer for peer in map(_peer_of, self._view.nodes) if peer is not None)
-        nodes = {node_id for one in networks for node_id in self._contents[one].nodes}
-        rows = map(self._view.nodes.get, nodes)
-        return frozenset(peer for peer in map(_peer_of, rows) if peer is not None)
+            if self._all_peers is None:
+                self._all_peers = frozenset(filter(None, self._peer_of.values()))
+            return self._all_peers
+        if networks not in self._peers_on:
+            nodes = set[NodeID]().union(*(self._contents[one].nodes for one in networks))
+            self._peers_on[networks] = frozenset(filter(None, map(self._peer_of.get, nodes)))
+        return self._peers_on[networks]
+
+    def _put_peer(self, node: Node, *, is_gone: bool) -> bool:
+        """Record how others reach a node; return whether that has changed."""
+        peer = None if is_gone else _peer_of(node)
+        is_new = peer != self._peer_of.get(node.id)
+        if is_new or node.id not in self._peer_of:
+            self._peer_of[node.id], self._all_peers = peer, None
+        if is_gone:
+            del self._peer_of[node.id]
+        return is_new
 
     def _nodes_of(self, row: object) -> frozenset[NodeID]:
         if isinstance(row, Task) and row.networks and row.node_id:
@@ -385,13 +407,8 @@ def _guest_id(node_id: NodeID, container_id: str) -> str:
     return f"{node_id}/{container_id}"
 
 
-def _peer_of(row: object) -> OverlayPeer | None:
-    """Return the addresses at which other nodes reach a node.
-
-    None if `row` is not a node, or if no address of it is known.
-    """
-    if not isinstance(row, Node):
-        return None
+def _peer_of(row: Node) -> OverlayPeer | None:
+    """Return the addresses at which other nodes reach a node; None if none is known."""
     address = row.data_path_address
     if not address:
         return None

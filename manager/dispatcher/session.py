@@ -108,6 +108,11 @@ class Session:
         self._needs_complete = True
         self._changed_tasks.clear()
 
+    @property
+    def has_tasks_to_send(self) -> bool:
+        """Whether a message about the node's tasks is due."""
+        return self._needs_complete or (bool(self._changed_tasks) and self._is_released)
+
     def next_message(self, view: View, networks: NetworkDirectory) -> Outgoing | None:
         """Return the next message, made from the present state; None if the node is up to date."""
         if self._has_new_info:
@@ -120,7 +125,7 @@ class Session:
             if update is not None:
                 message, self._known_networks = update
                 return message
-        if self._needs_complete or (self._changed_tasks and self._is_released):
+        if self.has_tasks_to_send:
             return self._next_tasks(view)
         if self._task_requests:
             # Requests of managers come after tasks, because the node must know the task.

@@ -163,13 +163,13 @@ def test_a_return_is_spread_as_far_as_it_must(nodes):
 # --- what a node is sent ---
 
 
-@given(st.floats(0, 1e6), st.floats(0, 1e6), st.integers(0, 5000), st.integers(0, 200))
-def test_a_change_waits_for_others_only_shortly(now, last, told, waiting):
-    """Never in the past, never longer than the gathering, and a full message goes at once."""
-    at = flush_at(now, min(last, now), told, waiting)
+@given(st.floats(0, 1e6), st.floats(0, 1e6), st.integers(0, 5000))
+def test_a_change_waits_for_others_only_shortly(now, last, told):
+    """Never in the past, never longer than the gathering, and after a pause at once."""
+    at = flush_at(now, min(last, now), told)
 
     assert now <= at <= now + GATHER_SECONDS_MAX
-    if waiting >= CHANGES_MAX or last <= now - GATHER_SECONDS_MAX:
+    if last <= now - GATHER_SECONDS_MAX:
         assert at == now
 
 

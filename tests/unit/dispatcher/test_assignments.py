@@ -3,9 +3,10 @@
 import pytest
 
 from manager.dispatcher.assignments import (
-    CHANGES_MAX,
     GATHER_SECONDS_MAX,
     GATHER_SECONDS_PER_NODE,
+    SENT_NODES_MAX,
+    PendingChanges,
     assignment_changes,
     complete_assignments,
     flush_at,
@@ -132,12 +133,22 @@ def test_a_task_has_the_newest_ports_of_its_template():
 
 
 def test_the_first_change_goes_at_once_and_the_next_gather():
-    """A lone change waits for nothing; a hundred wait no longer either."""
-    assert flush_at(10.0, 5.0, 1000, 1) == 10.0
-    assert flush_at(10.0, 9.99, 1000, 1) == 9.99 + GATHER_SECONDS_MAX
-    assert flush_at(10.0, 9.999, 4, 1) == 9.999 + 4 * GATHER_SECONDS_PER_NODE
-    assert flush_at(10.0, 9.999, 1, 1) == 10.0
-    assert flush_at(10.0, 9.99, 1000, CHANGES_MAX) == 10.0
+    """A lone change waits for nothing."""
+    assert flush_at(10.0, 5.0, 1000) == 10.0
+    assert flush_at(10.0, 9.99, 1000) == 9.99 + GATHER_SECONDS_MAX
+    assert flush_at(10.0, 9.999, 4) == 9.999 + 4 * GATHER_SECONDS_PER_NODE
+    assert flush_at(10.0, 9.999, 1) == 10.0
+
+
+def test_many_nodes_take_turns():
+    """Nodes whose tasks keep changing go behind those that have waited."""
+    pending, nodes = PendingChanges(), [f"n{number:03}" for number in range(3 * SENT_NODES_MAX)]
+    taken = []
+    for now in range(3):
+        pending.add_all(set(nodes))
+        taken += pending.take(now)
+
+    assert nodes == taken
 
 
 def test_a_gap_in_the_chain_ends_it():

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
 from manager.store import Deleted, Updated
 from manager.store.tables import View
 from manager.store.transaction import Transaction
@@ -52,3 +52,13 @@ def test_a_network_is_removed_together_with_its_last_task():
     assert directory.apply(view_of(ENDED), together) == {"n1"}
     directory.apply(view_of(), (Deleted(old=ENDED),))
     assert directory._contents == {}
+
+
+def test_nodes_share_what_is_kept_about_their_peers():
+    """A copy for each would grow with the square of their number."""
+    other = msgspec.structs.replace(RUNNING, id="u", node_id="n2")
+    node = Node(id="n2", status=NodeStatus(addr="192.0.2.2"))
+    directory = NetworkDirectory(view_of(Network(id="net"), node, RUNNING, other))
+    first, second = (directory.update_for(one, KnownNetworks())[1] for one in ("n1", "n2"))
+    assert len(first.peers) == 2
+    assert first.peers is second.peers

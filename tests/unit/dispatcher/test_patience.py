@@ -33,3 +33,13 @@ def test_a_manager_that_is_always_late_finds_failures_all_the_same():
     for _ in range(10):
         hold_up(driver, 1.0)
     assert driver.sessions == {}
+
+
+def test_nobody_is_taken_for_dead_while_a_large_cluster_comes_back():
+    """Neither a node that needs a second attempt, nor one whose first heartbeat is late."""
+    driver = Driver(*(node(f"n{number}") for number in range(400)))
+    driver.open("n0")
+    driver.pass_time(9.0)
+    assert not any(one.down_since for one in driver.view.nodes)
+    driver.pass_time(3.0)
+    assert all(one.down_since for one in driver.view.nodes)
