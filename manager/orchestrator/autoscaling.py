@@ -71,7 +71,7 @@ class ScalingWindow:
             now: seconds on a clock that is never set.
         """
         rule = self.rule
-        within = min(max(replicas, rule.least), rule.most)
+        within = rule.within(replicas)
         if within != replicas:
             return Verdict(within, f"it has between {rule.least} and {rule.most} tasks")
         known = [share for share in shares if share is not None]
@@ -84,7 +84,7 @@ class ScalingWindow:
         has_all = len(known) == len(shares) == replicas
         if not has_all:
             need = max(need, replicas)
-        need = min(max(need, rule.least), rule.most)
+        need = rule.within(need)
         self._note(need, now)
         use = f"its tasks use {mean:.0%} of what they are to use"
         if not has_all:

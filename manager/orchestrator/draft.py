@@ -12,9 +12,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain, islice
 
 import msgspec
 
+from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import (
     NO_NODE,
@@ -25,7 +27,7 @@ from manager.orchestrator.plan import (
     number_of,
     slot_of,
 )
-from manager.orchestrator.quiet import Versions, partition, partition_of_job
+from manager.orchestrator.quiet import Partition, Versions, leftovers, partition, partition_of_job
 from manager.orchestrator.restart import attempts_after, policy_of_job
 from manager.orchestrator.rules import ModeRules
 from manager.orchestrator.times import Times
@@ -49,6 +51,8 @@ from scheduler import Difference, Resident, Residents
 CREATED_MAX = 200
 PLACED_MAX = 200
 REMOVED_MAX = 200
+# How many tasks of a removed service it looks at.
+LEFTOVERS_MAX = 1000
 
 
 class Draft:
@@ -66,6 +70,7 @@ class Draft:
         is_thorough: bool = False,
         times: Times | None = None,
         cluster_labels: Mapping[str, str] | None = None,
+        kept: KeptSlots | None = None,
     ) -> None:
         """Begin a pass with the tasks as the store has them.
 
@@ -79,7 +84,9 @@ class Draft:
             is_thorough: whether all slots are open from the start; tests compare the plans.
             times: what is known about the clock; None if nobody has set it.
             cluster_labels: those of the cluster, which has defaults for its services.
+            kept: the same tasks as those of `state`, as earlier passes have divided them.
         """
+        self.is_partial = False
         self.cluster_labels = cluster_labels or {}
         self._rules = rules
         self.state = state
@@ -91,16 +98,23 @@ class Draft:
         self.versions = Versions(state, nodes, rules)
         # Slots of a job that have completed.
         self.finished: frozenset[Slot] = frozenset()
-        if rules is not None and rules.is_job and not is_thorough:
+        if rules is None:
+            parts = Partition(open=list(islice(leftovers(state, nodes), LEFTOVERS_MAX)))
+            self.is_partial = len(parts.open) == LEFTOVERS_MAX
+        elif rules.is_job and not is_thorough:
             parts, self.finished = partition_of_job(
                 state, nodes, self.versions, history_limit=history_limit
             )
+        elif kept is not None and not is_thorough:
+            kept.divide(state, nodes, rules, history_limit=history_limit)
+            parts = kept.partition(state, nodes)
         else:
             parts = partition(
                 state, nodes, self.versions, history_limit=history_limit, is_thorough=is_thorough
             )
         self.quiet = parts.quiet
         self.stale = parts.stale
+        self.deferred = parts.deferred
         self._history = parts.history
         self._unplaced = parts.unplaced
         self._before: dict[TaskID, Task] = {}
@@ -123,7 +137,6 @@ class Draft:
         self.residents: Residents | None = None
         self._evicted: dict[TaskID, tuple[Task, Task]] = {}
         self.is_short = False
-        self.is_partial = False
 
     def _take_in(self, task: Task) -> None:
         self._before[task.id] = task
@@ -150,7 +163,7 @@ class Draft:
 
     def history(self) -> Iterator[Task]:
         """Iterate over the ended tasks of quiet and stale slots."""
-        return (task for tasks in self._history.values() for task in tasks)
+        return chain.from_iterable(self._history.values())
 
     def unplaced(self) -> list[Task]:
         """Return the tasks of quiet slots that wait for a node."""
@@ -196,7 +209,7 @@ class Draft:
     def has_slot(self, slot: Slot) -> bool:
         """Tell whether a slot of any kind has a task that is not being removed."""
         is_closed = slot in self.finished or slot in self.quiet or slot in self.stale
-        return is_closed or bool(self.rows(slot))
+        return is_closed or slot in self.deferred or bool(self.rows(slot))
 
     def removed_slots(self) -> list[Slot]:
         """Return the slots that had a task, and have none any more but those being removed."""

@@ -5,6 +5,10 @@ a view of the store: on its head, since the plan's transaction will run on the h
 for the committed state would be refused as long as any change of the same objects waits for the
 disk. A plan's transaction first checks that all objects are still those that the plan was made for.
 If not, the plan is discarded, and the service gets another pass.
+
+The next pass does not wait until a plan is committed: after the failure of a node hundreds of
+services have one each. Meanwhile the loop takes no events, since they would be older than the plans
+that it has counted already. If a plan is not committed, it counts everything anew.
 """
 
 from __future__ import annotations
@@ -12,13 +16,16 @@ from __future__ import annotations
 import asyncio
 import random
 from functools import partial
+from itertools import islice
 
+import msgspec
 import structlog
 
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
 from manager.orchestrator.dependencies import Dependents, obstacle_of, update_obstacle_of
 from manager.orchestrator.former import has_former_contents, renew_former
+from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
@@ -40,8 +47,8 @@ from manager.store.tables import View
 from manager.store.watch import Change, Event, Resync, Watch
 from proto.clock import Clock
 from proto.errors import InvalidError, NotFoundError, PreconditionError, SwarmError
-from proto.ids import NodeID, ServiceID
-from proto.objects import Cluster, Node, Service, Task
+from proto.ids import NodeID, ServiceID, TaskID
+from proto.objects import Cluster, Node, Service, Task, is_job
 from scheduler import Usage
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -60,6 +67,23 @@ CLOCK_UNREAD_SECONDS_MAX = 60.0
 # and with a pass for each change the manager would do little else. Small services need no rest.
 REST_FACTOR = 9
 REST_SECONDS_MIN, REST_SECONDS_MAX = 0.01, 0.5
+# For how many seconds passes follow one another before other asyncio tasks get their turn.
+TURN_SECONDS = 0.01
+# How late the end of that turn may be on a manager that keeps up with its nodes.
+LATE_SECONDS_MAX = 0.05
+# How many plans wait for the log at a time.
+PROPOSED_MAX = 64
+# From so many tasks on, a service's slots are kept from pass to pass (`kept.py`).
+KEPT_TASKS_MIN = 1000
+# How many tasks are counted or divided between two turns of other asyncio tasks.
+COUNTED_MAX = 2000
+
+
+class _Large(msgspec.Struct):
+    """The slots of a large service, and the tasks that may have changed since they were put."""
+
+    slots: KeptSlots
+    touched: dict[TaskID, None]
 
 
 class Orchestrator:
@@ -77,7 +101,8 @@ class Orchestrator:
         self._latencies = latencies or TaskLatencies()
         self._store = store
         self._clock = clock
-        self._watch = ClockWatch(clock.wall(), clock.monotonic())
+        self._known_since = clock.wall()
+        self._watch = ClockWatch(self._known_since, clock.monotonic())
         self._rng = rng
         self._dirty: dict[ServiceID, None] = {}
         self._wakes: dict[ServiceID, float] = {}
@@ -88,25 +113,30 @@ class Orchestrator:
         self._has_room = False
         self._global: dict[ServiceID, None] = {}
         self._dependents = Dependents()
+        # None while it has to be counted anew.
         self._usage: Usage | None = None
+        self._large: dict[ServiceID, _Large] = {}
+        # Plans that are in the store's head and in `_usage`, but not committed yet.
+        self._proposed: list[asyncio.Future[bool]] = []
+        self._turn_at = 0.0
         self._nodes: tuple[object, Nodes] | None = None
 
     async def run(self) -> None:
         """Run until cancelled."""
         async with self._store.watch(Service, Task, Node, Cluster) as watch:
-            self._start_over(watch.view)
+            self._usage = None
             while True:
                 try:
                     await self._work(watch)
                 except SwarmError as error:
                     log.warning("orchestrator_write_failed", error=error.message)
-                    self._mark_all(self._store.view())
+                    self._usage = None
                     await asyncio.sleep(RETRY_SECONDS)
                 await self._wait(watch)
 
     async def _wait(self, watch: Watch) -> None:
         """Wait for an event, or until a service may have a pass that it needs; take all events."""
-        if not self._ready():
+        if self._usage is not None and not self._ready():
             try:
                 async with asyncio.timeout(self._seconds_to_wake()):
                     for event in await anext(watch):
@@ -136,19 +166,34 @@ class Orchestrator:
         now = self._clock.monotonic()
         return [one for one in self._dirty if self._rests.get(one, now) <= now]
 
-    def _start_over(self, view: View) -> None:
-        """Compute anew, from a view, all that the loop has derived from events."""
-        self._usage = Usage(view.tasks, lambda task: needs_in(self._store.head(), task))
+    async def _start_over(self, watch: Watch) -> None:
+        """Compute anew all that the loop derives from events.
+
+        With 100,000 tasks that takes half a second, in which heartbeats must go on.
+        """
+        watch.drain()
+        view = self._store.view()
+        usage = Usage((), lambda task: needs_in(self._store.head(), task))
+        later: list[Event] = []
+        for number, task in enumerate(view.tasks, 1):
+            usage.apply(None, task)
+            if not number % COUNTED_MAX:
+                await self._take_turns()
+                later += watch.drain()
+        self._usage = usage
+        self._large.clear()
         self._global = {
             service.id: None
             for service in sorted(view.services, key=lambda service: service.id)
             if mode_of(service.spec.mode).is_bound_to_nodes
         }
         self._mark_all(view)
+        for event in later:
+            self._take(event)
 
     def _mark_all(self, view: View) -> None:
         marked = {service.id for service in view.services}
-        marked |= {task.service_id for task in view.tasks}
+        marked |= set(view.tasks.keys("service_id"))
         # If the manager stopped while a service was removed, only its spec versions may be left.
         marked |= {row.service_id for row in view.spec_versions}
         # Sorted, so that a simulation with the same seed takes the same course.
@@ -156,8 +201,8 @@ class Orchestrator:
             self._dirty[service_id] = None
 
     def _take(self, event: Event | Resync) -> None:
-        if isinstance(event, Resync):
-            self._start_over(event.view)
+        if isinstance(event, Resync) or self._usage is None:
+            self._usage = None
             return
         changed = event.new or event.old
         match changed:
@@ -194,6 +239,8 @@ class Orchestrator:
         if self._usage.apply(old, new):
             self._has_room = True
         self._dirty[changed.service_id] = None
+        if (large := self._large.get(changed.service_id)) is not None:
+            large.touched[changed.id] = None
         if self._dependents:
             service = self._store.head().services.get(changed.service_id)
             if service is not None:
@@ -211,36 +258,106 @@ class Orchestrator:
 
     async def _work(self, watch: Watch) -> None:
         """Run a pass for each service that needs one."""
-        times = self._times()
-        for service_id, at in list(self._wakes.items()):
-            # If the clock has just been set, the times of all waits have changed.
-            if at <= times.now or (times.is_set and times.known_since == times.now):
+        self._turn_at = self._clock.monotonic()
+        while True:
+            await self._catch_up(watch)
+            now = self._times().now
+            for service_id in [one for one, at in self._wakes.items() if at <= now]:
+                del self._wakes[service_id]
                 self._dirty[service_id] = None
-        # The usage of nodes must include the tasks that the previous pass has placed.
-        self._take_all(watch)
-        while ready := self._ready():
+            if not (ready := self._ready()):
+                return
             # Each service has one pass in a round, so that none keeps the others waiting.
             for service_id in most_important_first(self._store.head(), ready):
+                if not 0 < len(self._proposed) < PROPOSED_MAX or self._proposed[0].done():
+                    await self._catch_up(watch)
                 del self._dirty[service_id]
                 self._wakes.pop(service_id, None)
                 self._rests.pop(service_id, None)
-                await self._attempt(service_id)
-                # A pass of a large service takes milliseconds. Other asyncio tasks get their turn.
-                await asyncio.sleep(0)
-                self._take_all(watch)
+                await self._attempt(service_id, watch)
+                await self._take_turns()
+            began = self._clock.monotonic()
+            await asyncio.sleep(0)
+            self._turn_at += self._clock.monotonic() - began
 
-    async def _attempt(self, service_id: ServiceID) -> None:
+    async def _take_turns(self) -> None:
+        """After a stretch of work, leave the event loop to others for as long.
+
+        One turn of it would not do: a heartbeat takes several, and a registration a dozen. While
+        the pause ends late, the manager is behind with the nodes, and more tasks would add to that.
+        """
+        now = self._clock.monotonic()
+        seconds, until = now - self._turn_at, now + REST_SECONDS_MAX
+        while seconds >= TURN_SECONDS and now < until:
+            due = min(now + seconds, until)
+            await asyncio.sleep(due - now)
+            self._turn_at = now = self._clock.monotonic()
+            seconds = now - due - LATE_SECONDS_MAX
+
+    async def _catch_up(self, watch: Watch) -> None:
+        """Wait until all plans are committed, and take all events."""
+        proposed, self._proposed = self._proposed, []
+        began = self._clock.monotonic()
+        for one in proposed:
+            await one
+        self._turn_at += self._clock.monotonic() - began
+        self._take_all(watch)
+        while self._usage is None:
+            await self._start_over(watch)
+
+    async def _kept_slots(self, service_id: ServiceID, watch: Watch) -> KeptSlots | None:
+        """Return the slots of a large service with the tasks of the store's head; else None."""
+        # As many turns as all tasks would take; tasks may change faster than they are looked at.
+        turns = 2 * self._store.head().tasks.count("service_id", service_id) // COUNTED_MAX
+        while _is_large(self._store.head(), service_id):
+            await self._catch_up(watch)
+            view = self._store.head()
+            large = self._large.get(service_id)
+            if large is None:
+                task_ids = map(TaskID, view.tasks.find_ids("service_id", service_id))
+                large = self._large[service_id] = _Large(KeptSlots(), dict.fromkeys(task_ids))
+            # No event has told of these yet, and none will if their transactions fail.
+            early = {
+                row.id: None
+                for change in self._store.uncommitted()
+                if isinstance(row := change.new or change.old, Task)
+                and row.service_id == service_id
+            }
+            limit = COUNTED_MAX if turns > 0 else None
+            for task_id in (*islice(large.touched, limit), *early):
+                large.slots.put(task_id, view.tasks.get(task_id))
+                large.touched.pop(task_id, None)
+            is_complete = not large.touched
+            large.touched |= early
+            state = state_of(view, service_id, ())
+            if is_complete and (
+                state.service is None
+                or large.slots.divide(
+                    state,
+                    self._nodes_of(view),
+                    mode_of(state.service.spec.mode),
+                    history_limit=history_limit_of(view),
+                    slots_max=limit,
+                )
+            ):
+                return large.slots
+            turns -= 1
+            await self._take_turns()
+        self._large.pop(service_id, None)
+        return None
+
+    async def _attempt(self, service_id: ServiceID, watch: Watch) -> None:
         """Run a pass. A bug that only one service meets keeps no other from its passes."""
         try:
-            await self._step(service_id)
+            await self._step(service_id, watch)
         except Exception as error:
             if isinstance(error, SwarmError) and not isinstance(error, _REFUSED):
                 raise  # The store takes no writes now, of any service.
             log.exception("pass_crashed", service_id=service_id)
+            self._large.pop(service_id, None)
             self._wakes[service_id] = self._clock.wall() + CRASHED_SECONDS
 
-    async def _step(self, service_id: ServiceID) -> None:
-        assert self._usage is not None
+    async def _step(self, service_id: ServiceID, watch: Watch) -> None:
         # First, since the pass may roll the service back.
         while has_former_contents(self._store.head(), service_id):
             await self._store.update_without_barrier(partial(renew_former, service_id=service_id))
@@ -250,13 +367,24 @@ class Orchestrator:
             await self._store.update_without_barrier(
                 partial(write_runs, service_id=service_id, nodes=nodes, now=times.now)
             )
-        began = self._clock.monotonic()
+        kept = await self._kept_slots(service_id, watch)
+        self._short.pop(service_id, None)
+        await self._pass(service_id, kept, watch)
+        while kept is not None and kept.is_sweeping and service_id in self._store.head().services:
+            await self._take_turns()
+            kept = await self._kept_slots(service_id, watch)
+            await self._pass(service_id, kept, watch)
+        await self._prune_specs(service_id)
+
+    async def _pass(self, service_id: ServiceID, kept: KeptSlots | None, watch: Watch) -> None:
+        assert self._usage is not None
+        began, times = self._clock.monotonic(), self._times()
         view = self._store.head()
         obstacle = obstacle_of(view, service_id, times.now)
         update_obstacle = update_obstacle_of(view, service_id)
         self._dependents.set(service_id, obstacle or update_obstacle)
         plan = step(
-            state_of(view, service_id),
+            state_of(view, service_id, None if kept is None else kept.tasks),
             nodes=self._nodes_of(view),
             usage=self._usage,
             history_limit=history_limit_of(view),
@@ -268,18 +396,17 @@ class Orchestrator:
             times=times,
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
             residents=residents_in(view),
+            kept=kept,
         )
         took = self._clock.monotonic() - began
-        wakes = [at for at in (plan.wake_at, next_run(view, service_id)) if at is not None]
-        if wakes:
+        asked = (self._wakes.get(service_id), plan.wake_at, next_run(view, service_id))
+        if wakes := [at for at in asked if at is not None]:
             self._wakes[service_id] = min(wakes)
-        self._short.pop(service_id, None)
         if plan.is_short:
             self._short[service_id] = None
         for part in split(plan):
-            await asyncio.sleep(0)  # The others get their turn between a decision and its storing.
-            apply = partial(write, plan=part)
-            if not await self._store.update_without_barrier(apply):
+            await self._take_turns()
+            if not await self._propose(part, watch):
                 log.debug("plan_dropped", service_id=service_id)
                 self._dirty[service_id] = None
                 return
@@ -288,7 +415,21 @@ class Orchestrator:
             self._dirty[service_id] = None
         else:
             self._rest(service_id, took)
-        await self._prune_specs(service_id)
+
+    async def _propose(self, plan: ServicePlan, watch: Watch) -> bool:
+        """Propose a plan and count its tasks; tell whether it was still fit to be stored."""
+        if len(self._proposed) >= PROPOSED_MAX:
+            await self._catch_up(watch)
+        assert self._usage is not None
+        stored = self._store.update_without_barrier(partial(write, plan=plan))
+        if stored.done():
+            return stored.result()
+        # All fail with the first, whose error `_catch_up` raises, or when the leadership ends.
+        stored.add_done_callback(lambda done: done.cancelled() or done.exception())
+        self._proposed.append(stored)
+        for old, new in (*plan.updated, *((None, task) for task in plan.created)):
+            self._has_room |= self._usage.apply(old, new)
+        return True
 
     def _rest(self, service_id: ServiceID, took: float) -> None:
         """Have a service rest after a pass that took so many seconds, unless that is little."""
@@ -299,7 +440,12 @@ class Orchestrator:
             self._rests[service_id] = now + seconds
 
     def _times(self) -> Times:
-        return self._watch.read(self._clock.wall(), self._clock.monotonic())
+        times = self._watch.read(self._clock.wall(), self._clock.monotonic())
+        if times.known_since != self._known_since:
+            self._known_since = times.known_since
+            # The clock has just been set, so the times of all waits have changed.
+            self._dirty |= dict.fromkeys(self._wakes)
+        return times
 
     def _nodes_of(self, view: View) -> Nodes:
         """Return the nodes of a view, classified; computed again only after a node has changed."""
@@ -312,6 +458,13 @@ class Orchestrator:
         if unused_specs(self._store.head(), service_id):
             delete = partial(delete_unused_specs, service_id=service_id)
             await self._store.update_without_barrier(delete)
+
+
+def _is_large(view: View, service_id: ServiceID) -> bool:
+    if view.tasks.count("service_id", service_id) < KEPT_TASKS_MIN:
+        return False
+    service = view.services.get(service_id)
+    return service is None or not is_job(service.spec.mode)
 
 
 def _log_plan(service_id: ServiceID, plan: ServicePlan) -> None:

@@ -38,6 +38,9 @@ from proto.objects import NANOSECONDS, Rebalance, Task
 from proto.states import TaskState
 from scheduler import Usage, group_of, moved, next_move
 
+RANKED_MAX = 20_000
+"""How many tasks and nodes a pass looks at for its moves; the search for each looks at all."""
+
 _AN_UPDATE = "an update began, which places its tasks anew"
 
 
@@ -118,10 +121,11 @@ def _room(draft: Draft, slots: dict[Slot, list[Task]]) -> int:
             busy += 1
             continue
         for task in tasks:
-            # A clock that was set back does not make a delay longer than it is.
-            since = draft.now - task.status.running_at
-            if task.moved_from and 0 <= since < delay:
-                draft.wake(task.status.running_at + delay)
+            if not task.moved_from or not task.status.running_at:
+                continue
+            until = draft.times.begin(task.status.running_at) + delay
+            if until > draft.now:
+                draft.wake(until)
                 busy += 1
     return (config.parallelism or count) - busy
 
@@ -141,8 +145,9 @@ def _replace(draft: Draft, slot: Slot, old: Task) -> int:
         policy = draft.policy_of(newest)
         if not is_replaced(newest, policy):
             return 0
-        next_at = newest.status.timestamp + restart_delay_seconds(newest, policy, draft.rng)
-        if newest.status.timestamp <= draft.now < next_at:
+        delay = restart_delay_seconds(newest, policy, draft.rng)
+        next_at = draft.times.begin(newest.status.timestamp) + delay
+        if next_at > draft.now:
             draft.wake(next_at)
             return 1
     version = version_after(draft, old)
@@ -205,6 +210,9 @@ def _begin(
             for task in tasks[:-1]:
                 usage.apply(task, None)  # It stops as soon as its successor runs.
         while begun < limit and draft.has_room():
+            if begun * (len(movable) + len(draft.nodes.all)) > RANKED_MAX:
+                draft.is_partial = True
+                break
             one = next_move(group, draft.nodes.fleet, usage, movable.values())
             if one is None:
                 return begun, True

@@ -6,7 +6,7 @@ each node is a slot.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -32,7 +32,7 @@ class ServiceState(msgspec.Struct, frozen=True):
 
     service_id: str
     service: Service | None
-    tasks: tuple[Task, ...]
+    tasks: Collection[Task]
     specs: Mapping[int, ServiceSpec]
 
 

@@ -14,7 +14,7 @@ looks at each of their tasks. The result is the same as with all slots open, whi
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterable
+from collections.abc import Collection, Container, Iterable, Iterator
 
 import msgspec
 
@@ -40,6 +40,7 @@ class Partition(msgspec.Struct):
         stale: the wanted task of each stale slot.
         history: the other tasks of quiet and stale slots.
         unplaced: the quiet slots whose task waits for a node.
+        deferred: open slots that are left to other passes, and only counted (`kept.py`).
     """
 
     open: list[Task] = []
@@ -47,6 +48,7 @@ class Partition(msgspec.Struct):
     stale: dict[Slot, Task] = {}
     history: dict[Slot, list[Task]] = {}
     unplaced: list[Slot] = []
+    deferred: Collection[Slot] = ()
 
 
 class Versions:
@@ -120,7 +122,7 @@ def partition(
         history_limit: how many tasks a slot keeps; below 0 all.
         is_thorough: whether all slots are to be open.
     """
-    if state.service is None or is_thorough:
+    if is_thorough:
         return Partition(open=list(state.tasks), quiet={}, stale={}, history={}, unplaced=[])
     quiet: dict[Slot, Task] = {}
     stale: dict[Slot, Task] = {}
@@ -163,6 +165,15 @@ def partition(
     rest.extend([quiet.pop(slot) for slot in opened if slot in quiet])
     rest.extend([stale.pop(slot) for slot in opened if slot in stale])
     return Partition(open=rest, quiet=quiet, stale=stale, history=history, unplaced=unplaced)
+
+
+def leftovers(state: ServiceState, nodes: Nodes) -> Iterator[Task]:
+    """Yield the tasks of a removed service, except those that their nodes are stopping."""
+    known = nodes.by_id
+    for task in state.tasks:
+        is_alive = _ASSIGNED <= task.status.state <= _RUNNING and task.node_id in known
+        if task.desired_state is not _REMOVE or not is_alive:
+            yield task
 
 
 def partition_of_job(

@@ -20,7 +20,7 @@ import msgspec
 
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
-from manager.orchestrator.dependencies import obstacle_of
+from manager.orchestrator.dependencies import Dependents, obstacle_of, update_obstacle_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
 from manager.orchestrator.step import step
@@ -97,12 +97,13 @@ class Simulation:
         self.view = view
         self._began = self._now = now
         self._rng = rng
-        self._usage = Usage(view.tasks, lambda task: needs_in(self.view, task))
+        self._usage = Usage((), lambda task: needs_in(self.view, task))
         self._nodes = Nodes(view.nodes)
         self._silent: frozenset[NodeID] = frozenset()
         self._dirty: dict[ServiceID, None] = {}
         self._round: deque[ServiceID] = deque()
         self._short: dict[ServiceID, None] = {}
+        self._dependents = Dependents()
         self._paces: dict[ServiceID, tuple[float, float]] = {}
         self._queue: list[tuple[float, int, TaskID | ServiceID | NodeID]] = []
         self._count = 0
@@ -127,6 +128,8 @@ class Simulation:
             self._later(self._began + silence / NANOSECONDS, node_id)
         self._mark_all()
         for task in sorted(self.view.tasks, key=lambda task: task.id):
+            checkpoint()
+            self._usage.apply(None, task)
             self._react(task)
         passes = 0
         while passes < PASSES_MAX:
@@ -178,6 +181,9 @@ class Simulation:
     def _pass(self, service_id: ServiceID) -> None:
         """Run a pass of the orchestrator, store its plan, and let the nodes begin."""
         view = self.view
+        obstacle = obstacle_of(view, service_id, self._now)
+        update_obstacle = update_obstacle_of(view, service_id)
+        self._dependents.set(service_id, obstacle or update_obstacle)
         plan = step(
             state_of(view, service_id),
             nodes=self._nodes,
@@ -186,7 +192,8 @@ class Simulation:
             now=self._now,
             rng=self._rng,
             addresses=partial(allocate_places, view, AddressAllocator(view)),
-            obstacle=obstacle_of(view, service_id, self._now),
+            obstacle=obstacle,
+            update_obstacle=update_obstacle,
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
             residents=residents_in(view),
         )
@@ -203,6 +210,12 @@ class Simulation:
             assert is_stored  # Nobody else changes this state.
             self.view = tx.to_view()
             self._follow(part)
+        if not plan.is_empty:
+            self._mark_dependents(service_id)
+
+    def _mark_dependents(self, service_id: ServiceID) -> None:
+        if (service := self.view.services.get(service_id)) is not None:
+            self._dirty |= dict.fromkeys(self._dependents.of(service.spec.name))
 
     def _follow(self, plan: ServicePlan) -> None:
         changes = [(None, task) for task in plan.created] + list(plan.updated)
@@ -263,6 +276,7 @@ class Simulation:
         if self._usage.apply(task, changed):
             self._dirty.update(self._short)
         self._dirty[task.service_id] = None
+        self._mark_dependents(task.service_id)
 
     def _pace(self, service_id: ServiceID) -> tuple[float, float]:
         """Return how long tasks of a service take to start and to stop, as far as is known."""

@@ -9,8 +9,10 @@ status.
 from __future__ import annotations
 
 import random
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from operator import attrgetter
 
 import msgspec
 
@@ -18,6 +20,7 @@ from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.draft import PLACED_MAX, Draft
 from manager.orchestrator.giving_way import give_way
 from manager.orchestrator.homes import home_of, is_bound, remember_homes, stay
+from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.moving import move
 from manager.orchestrator.nodes import Nodes
@@ -54,6 +57,7 @@ Raises `ResourceExhaustedError` if a network is full, `NotFoundError` if it does
 `ConflictError` if the address that a user has chosen for the task is still in use, and
 `InvalidError` if there is none for the task's slot, as a service that scales itself can have more.
 """
+_COUNTS = re.compile(r"[0-9]+ node(s are| is|s)?")
 _NO_ADDRESS = (ConflictError, InvalidError, NotFoundError, ResourceExhaustedError)
 
 
@@ -78,6 +82,7 @@ def step(
     residents: Residents | None = None,
     is_thorough: bool = False,
     times: Times | None = None,
+    kept: KeptSlots | None = None,
 ) -> ServicePlan:
     """Return all changes that one service needs.
 
@@ -97,6 +102,7 @@ def step(
             room of less important ones.
         is_thorough: whether to look at each task; the plan is the same (see `quiet`).
         times: what is known about the clock; None if nobody has set it.
+        kept: the tasks of a large service as earlier passes have divided them; the same plan.
     """
     mode = mode_of(state.service.spec.mode) if state.service is not None else None
     draft = Draft(
@@ -109,6 +115,7 @@ def step(
         is_thorough=is_thorough,
         times=times,
         cluster_labels=cluster_labels,
+        kept=kept,
     )
     draft.residents = residents
     if update_obstacle is not None:
@@ -168,7 +175,7 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage, obstacle: Obstacle | Non
             draft.wake(obstacle.until)
         return
     waiting: dict[tuple[int, str], list[Task]] = {}
-    for task in sorted(pending, key=lambda t: (t.slot, t.node_id, t.created_at, t.id)):
+    for task in sorted(pending, key=attrgetter("slot", "node_id", "created_at", "id")):
         # A task that is moved to one node is decided on alone, since the others are not like it.
         # Those with data on the same node are alike.
         own = task.id if (task.slot and task.node_id) or task.has_claim else task.home
@@ -212,8 +219,7 @@ def _place(  # noqa: PLR0917 -- all that a decision depends on
     others = tasks[len(chosen) :]
     if reason:
         # The other tasks are alike, so there is no room for them either.
-        for task in others:
-            _explain(draft, task, reason)
+        _explain_many(draft, others, reason)
     elif others:
         draft.is_partial = True
     if refused:
@@ -246,6 +252,19 @@ def _explain(draft: Draft, task: Task, reason: str) -> None:
     if task.status.err != reason:
         draft.open(slot_of(task))
         draft.explain(task, reason)
+
+
+def _explain_many(draft: Draft, tasks: list[Task], reason: str) -> None:
+    """Give a reason to the tasks beyond the first hundreds, unless only its numbers are new.
+
+    Otherwise thousands of rows would be written whenever a node comes or goes.
+    """
+    words = _COUNTS.sub("", reason)
+    told = {text: _COUNTS.sub("", text) == words for text in {task.status.err for task in tasks}}
+    others = [task for task in tasks if not told[task.status.err]]
+    for task in others[:PLACED_MAX]:
+        _explain(draft, task, reason)
+    draft.is_partial |= len(others) > PLACED_MAX
 
 
 def _decide(

@@ -7,7 +7,7 @@ simulation use the same functions.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import partial
 from typing import TypeVar
 
@@ -47,12 +47,14 @@ CHANGES_MAX = 200
 HISTORY_LIMIT_DEFAULT = 5
 
 
-def state_of(view: View, service_id: ServiceID) -> ServiceState:
-    """Return a service with its tasks and spec versions, as a pass needs them."""
+def state_of(
+    view: View, service_id: ServiceID, tasks: Collection[Task] | None = None
+) -> ServiceState:
+    """Return a service with its tasks, which the caller may have at hand, and spec versions."""
     return ServiceState(
         service_id=service_id,
         service=view.services.get(service_id),
-        tasks=tuple(view.tasks.find("service_id", service_id)),
+        tasks=tuple(view.tasks.find("service_id", service_id)) if tasks is None else tasks,
         specs={
             row.spec_version: row.spec
             for row in view.spec_versions.find("service_id", service_id)

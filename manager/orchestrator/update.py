@@ -22,10 +22,11 @@ service. Docker Swarm goes on as soon as the new tasks run. A service may have s
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
-from heapq import heapify, heappop
+from itertools import chain
 from math import inf
+from operator import itemgetter
 
 import msgspec
 
@@ -40,7 +41,7 @@ from proto.states import TaskState
 from proto.updates import UPDATE_IN_PROGRESS, UPDATE_RESUMED
 from scheduler import must_be_replaced
 
-_FAILURES = (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
+_FAILURES = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
 _HELD = "; it "
 _OBSERVED = "; first batch under observation until "
 
@@ -113,11 +114,14 @@ def update(draft: Draft) -> None:
         if not dirty:
             return
         _set_status(draft, UpdateState.UPDATING, UPDATE_IN_PROGRESS)
-    newest |= draft.quiet
-    newest |= draft.stale
-    if dirty and _is_held(draft, newest.values()):
+    if draft.deferred:
+        return  # The next pass has all slots, now that there is an update.
+    if draft.rules.is_bound_to_nodes:
+        newest |= draft.stale  # Only here are some of them not dirty.
+    fresh = draft.quiet | {slot: task for slot, task in newest.items() if slot not in dirty}
+    if dirty and _is_held(draft, fresh.values()):
         return
-    _proceed(draft, newest, dirty)
+    _proceed(draft, fresh, dirty)
 
 
 def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
@@ -155,23 +159,24 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
     return is_held
 
 
-def _proceed(draft: Draft, newest: dict[Slot, Task], dirty: dict[Slot, Task]) -> None:
+def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> None:
     """Replace the next tasks, or end the update.
 
     Args:
         draft: the service's tasks.
-        newest: the newest wanted task of each slot.
-        dirty: those of them that must be replaced.
+        fresh: the newest wanted task of each slot that is not dirty.
+        dirty: that of each other slot, which must be replaced.
     """
     assert draft.service is not None
-    slot_count = len(newest) + len(draft.waiting)
-    fresh = {slot: task for slot, task in newest.items() if slot not in dirty}
-    failed, stuck = _failures(draft), stuck_tasks(draft, fresh.values())
+    slot_count = len(fresh) + len(dirty) + len(draft.waiting)
+    running = TaskState.RUNNING
+    starting = {slot: task for slot, task in fresh.items() if task.status.state < running}
+    failed, stuck = _failures(draft), stuck_tasks(draft, starting.values())
     if _has_failed(draft, failed, stuck, slot_count):
         return
     # A slot whose failure the spec tolerates does not count, so the update goes on without it.
     failed_slots = set(map(slot_of, (*failed, *stuck)))
-    in_flight = draft.waiting | {slot for slot, task in fresh.items() if _is_in_flight(draft, task)}
+    in_flight = draft.waiting | starting.keys() | _in_their_delay(draft, fresh)
     if is_start_first(draft.service):
         in_flight |= draining_slots(draft) - dirty.keys()
     unproven = in_flight
@@ -183,7 +188,7 @@ def _proceed(draft: Draft, newest: dict[Slot, Task], dirty: dict[Slot, Task]) ->
         unproven = in_flight | fresh.keys()
     if not dirty:
         if not in_flight - set(map(slot_of, stuck)):
-            _complete(draft, newest.values())
+            _complete(draft, fresh.values())
         return
     config = config_of(draft.service)
     parallelism = config.parallelism or slot_count
@@ -276,18 +281,18 @@ def _end_pair(draft: Draft, wanted: list[Task]) -> Task:
     return newest
 
 
-def _is_in_flight(draft: Draft, task: Task) -> bool:
+def _in_their_delay(draft: Draft, fresh: dict[Slot, Task]) -> set[Slot]:
+    """Return the slots whose new task has run for less than the update's delay."""
     assert draft.service is not None
-    if task.status.state < TaskState.RUNNING:
-        return True
     delay = config_of(draft.service).delay_ns / NANOSECONDS
-    if not delay:
-        return False
-    free_at = draft.times.begin(task.status.running_at) + delay
-    if _is_of_this_update(draft, task) and free_at > draft.now:
-        draft.wake(free_at)
-        return True
-    return False
+    found = set()
+    for slot, task in fresh.items() if delay else ():
+        free_at = draft.times.begin(task.status.running_at) + delay
+        is_recent = free_at > draft.now and task.status.state >= TaskState.RUNNING
+        if is_recent and _is_of_this_update(draft, task):
+            draft.wake(free_at)
+            found.add(slot)
+    return found
 
 
 def _switch(draft: Draft, dirty: dict[Slot, Task], *, room: int, room_for_running: int) -> None:
@@ -306,23 +311,9 @@ def _switch(draft: Draft, dirty: dict[Slot, Task], *, room: int, room_for_runnin
     if room <= 0:
         return
     start_first = is_start_first(draft.service)
-    begin, is_set = draft.times.begin, draft.times.is_set
-    proven_since = draft.now - config_of(draft.service).monitor_ns / NANOSECONDS
-    # Of the tasks that run, those that have not run for the monitoring time are replaced first.
-    # They are from an update that ended early because of this one.
-    order = [
-        (
-            task.status.state is TaskState.RUNNING,
-            (not is_set and task.status.running_at <= proven_since)
-            or begin(task.status.running_at) <= proven_since,
-            slot,
-        )
-        for slot, task in dirty.items()
-    ]
-    heapify(order)
-    while order and room > 0 and draft.has_room():
-        is_running, _, slot = heappop(order)
-        if is_running and room_for_running <= 0:
+    for slot in _in_order(draft, dirty):
+        is_running = dirty[slot].status.state is TaskState.RUNNING
+        if room <= 0 or not draft.has_room() or (is_running and room_for_running <= 0):
             break
         rows = draft.open(slot)
         (old,) = filter(is_wanted, rows)
@@ -334,6 +325,23 @@ def _switch(draft: Draft, dirty: dict[Slot, Task], *, room: int, room_for_runnin
             draft.create(slot, desired=TaskState.READY)
         room -= taken
         room_for_running -= taken
+
+
+def _in_order(draft: Draft, dirty: dict[Slot, Task]) -> Iterator[Slot]:
+    """Yield first the slots whose tasks do not run, and last those whose tasks have run for long.
+
+    Tasks that have not run for the monitoring time are from an update that this one has cut short.
+    """
+    assert draft.service is not None
+    begin, is_set, running = draft.times.begin, draft.times.is_set, TaskState.RUNNING
+    since = draft.now - config_of(draft.service).monitor_ns / NANOSECONDS
+    ranks: list[list[Slot]] = [[], [], [], []]
+    for slot, task in dirty.items():
+        at = task.status.running_at
+        is_proven = (not is_set and at <= since) or begin(at) <= since
+        ranks[2 * (task.status.state is running) + is_proven].append(slot)
+    for slots in ranks:
+        yield from sorted(slots, key=itemgetter(1 if draft.rules.is_bound_to_nodes else 0))
 
 
 def _start_beside(draft: Draft, slot: Slot, old: Task, rows: list[Task]) -> bool:
@@ -383,7 +391,8 @@ def _newest_attempt(draft: Draft, rows: list[Task]) -> Task | None:
 
 def _failures(draft: Draft) -> list[Task]:
     """Return the failed tasks of this update, oldest first."""
-    failed = [task for task in (*draft.tasks(), *draft.history()) if is_failure(draft, task)]
+    tasks = chain(draft.tasks(), draft.history())
+    failed = [task for task in tasks if task.status.state in _FAILURES and is_failure(draft, task)]
     return sorted(failed, key=lambda task: (task.created_at, task.id))
 
 
@@ -416,7 +425,6 @@ def _has_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_count:
 
 def is_failure(draft: Draft, task: Task) -> bool:
     """Tell whether a task was created by the service's present update and has failed."""
-    # Few tasks get past the first condition, so a pass over thousands is quick.
     if task.status.state not in _FAILURES:
         return False
     service = draft.service
@@ -464,7 +472,7 @@ def _complete(draft: Draft, newest: Iterable[Task]) -> None:
     service = draft.service
     assert service is not None
     monitor = config_of(service).monitor_ns / NANOSECONDS
-    began = (draft.times.begin(task.status.running_at) for task in newest)
+    began = map(draft.times.begin, [task.status.running_at for task in newest])
     due = max(began, default=0.0) + monitor
     if due > draft.now:
         draft.wake(due)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from heapq import nlargest
@@ -55,7 +56,7 @@ def _scale(draft: Draft, replicas: int) -> None:
     slots = sort_slots(draft)
     kept = {**slots.runnable, **slots.finished, **slots.vacant}
     chosen = _leaving(draft, slots, replicas)
-    count = len(kept) + len(draft.quiet) + len(draft.stale) - len(chosen)
+    count = len(kept) + len(draft.quiet) + len(draft.stale) + len(draft.deferred) - len(chosen)
     for slot in chosen:
         kept.pop(slot, None)
         for task in draft.open(slot):
@@ -63,15 +64,16 @@ def _scale(draft: Draft, replicas: int) -> None:
     for slot, tasks in slots.vacant.items():
         if slot in kept:
             succeed(draft, slot, tasks)
-    number = 0
-    for _ in range(replicas - count):
-        number += 1
-        while (number, NO_NODE) in kept or draft.has_slot((number, NO_NODE)):
-            number += 1
+    # Most numbers are those of quiet slots, which are skipped without a line of Python for each.
+    numbered = zip(itertools.count(1), itertools.repeat(NO_NODE))
+    unquiet = itertools.filterfalse(draft.quiet.__contains__, numbered)
+    others = itertools.filterfalse(draft.deferred.__contains__, unquiet)
+    free = (slot for slot in others if slot not in kept and not draft.has_slot(slot))
+    for slot in itertools.islice(free, max(replicas - count, 0)):
         if not draft.has_room():
             break
         # `release` starts it, since a task of an earlier slot with this number may still run.
-        draft.create((number, NO_NODE), desired=TaskState.READY)
+        draft.create(slot, desired=TaskState.READY)
 
 
 def _leaving(draft: Draft, slots: Slots, replicas: int) -> list[Slot]:
@@ -81,10 +83,18 @@ def _leaving(draft: Draft, slots: Slots, replicas: int) -> list[Slot]:
     with them loses the last ones.
     """
     assert draft.service is not None
-    present = (*slots.runnable, *slots.finished, *slots.vacant, *draft.quiet, *draft.stale)
-    count, numbered = len(present) - replicas, None
+    kinds: tuple[Mapping[Slot, object], ...] = (
+        slots.runnable,
+        slots.finished,
+        slots.vacant,
+        draft.quiet,
+        draft.stale,
+    )
+    count, numbered = sum(map(len, kinds)) - replicas, None
     if any(has_fixed_address(one.driver_options) for one in draft.service.spec.task.networks):
-        numbered = sorted((slot for slot in present if slot[0] > replicas), reverse=True)
+        numbered = sorted(
+            (slot for kind in kinds for slot in kind if slot[0] > replicas), reverse=True
+        )
         count = len(numbered)
     if count <= 0:
         return []

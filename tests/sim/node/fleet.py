@@ -14,7 +14,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -438,9 +438,11 @@ class Fleet(Trace):
         if orchestrator is None or orchestrator._usage is None or queued:
             return
         view = self.store.view()
+        if view is not self.store.head():
+            return  # Plans are counted as soon as they are proposed.
         orchestrator._usage.check(view.tasks)
         due = [at for at in orchestrator._wakes.values() if at <= self.clock.wall()]
-        if not orchestrator._dirty and not due and view is self.store.head():
+        if not orchestrator._dirty and not due:
             for what in checks.unplaced(view, self.clock.wall()):
                 self.violate(what)
 
@@ -726,7 +728,7 @@ def run_fleet(
                 fleet.kill_manager()
             loop.bury()
 
-    with _installed(fleet):
+    with _installed(fleet), _small_limits() if seed % 2 else nullcontext():
         try:
             loop.run_until_complete(main())
         except Exception as error:
@@ -735,6 +737,18 @@ def run_fleet(
         finally:
             loop.close()
     return fleet
+
+
+@contextmanager
+def _small_limits() -> Iterator[None]:
+    """Have a few tasks and nodes treated as thousands are."""
+    with (
+        mock.patch.multiple("manager.orchestrator.loop", KEPT_TASKS_MIN=2, COUNTED_MAX=3),
+        mock.patch("manager.orchestrator.kept.OPEN_MAX", 2),
+        mock.patch("manager.dispatcher.assignments.SENT_NODES_MAX", 1),
+        mock.patch("manager.dispatcher.machine.SENT_NODES_MAX", 1),
+    ):
+        yield
 
 
 @contextmanager

@@ -398,7 +398,7 @@ class Host(Trace):
         if usage is None or store is not self.store or not store.term:
             return
         queued = [w for w in store._watches if getattr(w, "_batches", None)]
-        if not queued:
+        if not queued and store.head() is store.view():
             usage.check(store.view().tasks)
 
 

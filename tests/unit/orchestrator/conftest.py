@@ -1,5 +1,6 @@
 """A cluster in a dict: applies plans as the store would, and plays the agents."""
 
+import copy
 import itertools
 import math
 import random
@@ -10,6 +11,7 @@ import pytest
 
 from manager.control.service_changes import rolled_back, updated
 from manager.orchestrator.dependencies import Obstacle
+from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServicePlan, ServiceState
 from manager.orchestrator.step import AddressSource, step
@@ -82,6 +84,7 @@ class World:
         )
         self.specs = {1: self.service.spec}
         self.tasks: dict[TaskID, Task] = {}
+        self.kept = KeptSlots()
         self.nodes = [_node(f"node{i}") for i in range(nodes)]
 
     def state(self) -> ServiceState:
@@ -101,6 +104,9 @@ class World:
         usage = self.usage()
         thorough = random.Random()
         thorough.setstate(self.rng.getstate())
+        keeping = copy.copy(thorough)
+        for task_id in [*(task.id for task in self.kept.tasks), *self.tasks]:
+            self.kept.put(task_id, self.tasks.get(task_id))
         plans = [
             step(
                 self.state(),
@@ -112,10 +118,12 @@ class World:
                 addresses=self.addresses,
                 is_thorough=rng is thorough,
                 update_obstacle=self.obstacle,
+                kept=self.kept if rng is keeping else None,
             )
-            for rng in (thorough, self.rng)
+            for rng in (thorough, self.rng, keeping)
         ]
         assert plans[0] == plans[1], "the shortcut comes to another plan"
+        assert plans[0] == plans[2], "slots that were kept lead to another plan"
         plan = plans[1]
         usage.check(self.tasks.values())
         for task in plan.deleted:

@@ -40,6 +40,12 @@ class HeldLog:
             self.committed += 1
             future.set_result(self.committed)
 
+    def refuse(self, error):
+        """Commit nothing of what waits."""
+        waiting, self._waiting = self._waiting, []
+        for future in waiting:
+            future.set_exception(error)
+
     def attach(self, listener):
         """Lead from the start."""
         listener.lead(1)

@@ -222,3 +222,14 @@ def test_a_rollback_that_begins_while_a_node_is_drained_with_care(make_world):
     world.settle(rounds=300)
     assert [world.image(task) for task in world.running()] == [""] * 4
     assert places(world) == {"node2": 4}
+
+
+def test_a_pass_looks_for_few_moves_of_a_large_service(make_world, monkeypatch):
+    """The next passes find the others, so none holds the manager up."""
+    monkeypatch.setattr("manager.orchestrator.moving.RANKED_MAX", 10)
+    world = crowded(make_world, replicas=12, update=UpdateConfig(parallelism=0))
+    rebalance(world)
+    plan = world.step()
+    assert (len(plan.created), plan.is_partial) == (1, True)
+    walk(world)
+    assert places(world) == {"node0": 4, "node1": 4, "node2": 4}

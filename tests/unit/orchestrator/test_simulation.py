@@ -137,3 +137,13 @@ def test_thousands_of_tasks_take_a_moment():
     assert len(foretold(view, killed=("host7",)).arrivals) == 10
     running = [task for task in view.tasks if task.status.state is TaskState.RUNNING]
     assert len(running) == 1000
+
+
+def test_an_update_waits_for_that_of_the_service_it_depends_on():
+    """As it does in the cluster."""
+    api = service_of("api", ReplicatedMode(replicas=1))
+    spec = msgspec.structs.replace(api.spec, labels={"swarm.depends.on": "a=healthy"})
+    api = msgspec.structs.replace(api, spec=spec)
+    view = cluster_with(api, service_of("a", ReplicatedMode(replicas=2)))
+    forecast = foretold(view, images={"api": "web:2", "a": "web:2"})
+    assert [one.service_id for one in forecast.arrivals] == ["a", "a", "api"]
