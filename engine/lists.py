@@ -27,7 +27,11 @@ T = TypeVar("T")
 
 
 async def list_response(
-    request: web.Request, rows: Sequence[T], to_json: Callable[[Sequence[T]], list[Any]]
+    request: web.Request,
+    rows: Sequence[T],
+    to_json: Callable[[Sequence[T]], list[Any]],
+    *,
+    part_rows: int = 0,
 ) -> web.StreamResponse:
     """Answer with a list of objects.
 
@@ -35,14 +39,16 @@ async def list_response(
         request: the request.
         rows: the objects, which nobody changes meanwhile.
         to_json: converts some of them.
+        part_rows: how many are written at once, if each takes longer than usual.
     """
-    if len(rows) <= PART_ROWS or request.method == hdrs.METH_HEAD:
+    part_rows = part_rows or PART_ROWS
+    if len(rows) <= part_rows or request.method == hdrs.METH_HEAD:
         return json_response(to_json(rows))
     response = web.StreamResponse()
     response.content_type = "application/json"
     await response.prepare(request)
-    for start in range(0, len(rows), PART_ROWS):
-        part = msgspec.json.encode(to_json(rows[start : start + PART_ROWS]))
+    for start in range(0, len(rows), part_rows):
+        part = msgspec.json.encode(to_json(rows[start : start + part_rows]))
         await response.write((b"," if start else b"[") + part[1:-1])
         await asyncio.sleep(0)
     await response.write(b"]")

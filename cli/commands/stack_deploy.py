@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from cli.autoscale import keep_replicas
 from cli.commands import common
 from cli.commands.service import put_service
 from cli.commands.service_create import (
@@ -198,6 +199,7 @@ class _Deployment:
         for network in task.get("Networks", ()):
             network["Target"] = ids.get(network["Target"], network["Target"])
         self._settle_image(body, former, registry_headers(self._flags, _image_of(body)))
+        keep_replicas(body, former)
         changes = changes_of(former, body)
         if changes:
             effect = "its tasks are replaced" if restarts_tasks(changes) else "its tasks stay"
@@ -304,6 +306,7 @@ class _Deployment:
             # Whoever forced an update once does not want another one with each deployment.
             forced = former["TaskTemplate"].get("ForceUpdate", 0)
             body["TaskTemplate"]["ForceUpdate"] = forced
+            keep_replicas(body, former)
             answer = put_service(self._console, existing, body, headers=headers)
         self.services[name] = update_began(existing)
         self._console.flush()

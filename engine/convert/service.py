@@ -36,6 +36,14 @@ def service_spec_of(value: Any) -> ServiceSpec:
     return msgspec.structs.replace(spec, left_out=left_out(ServiceSpec, value))
 
 
+def has_replicas(value: Any) -> bool:
+    """Tell whether the JSON of a service's spec names a number of replicas."""
+    for name in ("mode", "replicated", "replicas"):
+        members = value.items() if isinstance(value, dict) else ()
+        value = next((member for key, member in members if key.lower() == name), None)
+    return value is not None
+
+
 def service_spec_to_json(spec: ServiceSpec, *, with_defaults: bool = False) -> Json:
     """Convert the spec of a service, as the client sent it or with Docker's defaults added."""
     shown = _filled(spec) if with_defaults else spec

@@ -13,7 +13,12 @@ from aiohttp import web
 
 from engine.convert import older
 from engine.convert.common import compact
-from engine.convert.service import service_spec_of, service_spec_to_json, service_to_json
+from engine.convert.service import (
+    has_replicas,
+    service_spec_of,
+    service_spec_to_json,
+    service_to_json,
+)
 from engine.filters import SERVICE_FILTERS, parse_filters, select_services
 from engine.lists import WRITTEN, list_response
 from engine.names import new_name
@@ -31,12 +36,15 @@ from engine.requests import (
 )
 from engine.timestamps import rfc3339
 from manager.control import AuthSource, UpdateOrder, warnings_about
+from proto.autoscaling import scaling_rule
 from proto.errors import InvalidError, NameConflictError, NotFoundError, SequenceConflictError
 from proto.ids import ServiceID
-from proto.objects import RegistryAuth, ServiceSpec
+from proto.objects import RegistryAuth, ReplicatedMode, ServiceSpec
 from proto.text import printable, whole_number
 
 NAME_ATTEMPTS_MAX = 10
+# Of how many services the tasks are counted at once.
+COUNTED_MAX = 50
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:
@@ -50,6 +58,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
             request,
             services,
             lambda part: [service_to_json(one, status=status(one)) for one in part],
+            part_rows=COUNTED_MAX,
         )
     written = request.app[WRITTEN]
     return await list_response(
@@ -170,7 +179,16 @@ def _order_of(text: str) -> UpdateOrder:
 
 
 def _spec_of(request: web.Request, body: Any) -> ServiceSpec:
-    return service_spec_of(older.body_of("service", body, api_version_of(request)))
+    """Read a spec. A service that scales itself keeps its replicas unless the client names some."""
+    body = older.body_of("service", body, api_version_of(request))
+    spec = service_spec_of(body)
+    rule = scaling_rule(spec.labels)
+    if rule is None or not isinstance(spec.mode, ReplicatedMode) or has_replicas(body):
+        return spec
+    reference = request.match_info.get("id")
+    mode = backend_of(request).control().services.get(reference).spec.mode if reference else None
+    replicas = rule.within(mode.replicas if isinstance(mode, ReplicatedMode) else 0)
+    return msgspec.structs.replace(spec, mode=ReplicatedMode(replicas=replicas))
 
 
 def _new_registry_auth(request: web.Request) -> RegistryAuth | AuthSource | None:

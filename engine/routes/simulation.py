@@ -16,6 +16,7 @@ from manager.orchestrator.simulation import Forecast, Simulation
 from manager.store import View
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.ids import NodeID
+from proto.pacing import Breaks
 from proto.text import quoted, whole_number
 
 WORK_SECONDS_MAX = 30.0
@@ -64,8 +65,10 @@ async def simulate(request: web.Request) -> web.StreamResponse:
     clock = request.app[CLOCK]
     now, until = clock.wall(), clock.monotonic() + WORK_SECONDS_MAX
     rng = random.Random(0)  # noqa: S311 -- a question that is asked again gets the same answer
+    take_break = Breaks()
 
     def checkpoint() -> None:
+        take_break()
         if clock.monotonic() > until:
             raise ResourceExhaustedError(
                 f"the simulation was ended after {WORK_SECONDS_MAX:g} s, since the manager has "

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -50,6 +51,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     if "service" in filters:
         # Clients that wait until a service has converged send this request many times a second.
         candidates = (task for one in sorted(facts.service_ids) for task in control.tasks.of(one))
+    elif "node" in filters:
+        candidates = (task for one in sorted(facts.node_ids) for task in control.tasks.on(one))
     else:
         candidates = control.tasks.all()
     tasks = select_tasks(candidates, filters, facts)
@@ -57,11 +60,16 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         tasks = [_as_awaited(task, control.tasks.spec_of(task)) for task in tasks]
     networks = control.networks.all()
     collisions = TaskCollisions(control.nodes.all(), networks)
-    shown = [
-        (collisions.shown(control.tasks.explained(task)), control.tasks.spec_of(task))
-        for task in tasks
-    ]
-    return await list_response(request, shown, lambda part: task_list_to_json(part, networks))
+    # Now, since a version may be deleted while a long list is written.
+    examples = {(task.service_id, task.spec_version): task for task in tasks}
+    specs = {key: control.tasks.spec_of(task) for key, task in examples.items()}
+
+    def to_json(part: Sequence[Task]) -> list[Any]:
+        shown = (collisions.shown(control.tasks.explained(task)) for task in part)
+        rows = ((task, specs[task.service_id, task.spec_version]) for task in shown)
+        return task_list_to_json(rows, networks)
+
+    return await list_response(request, tasks, to_json)
 
 
 def _as_awaited(task: Task, spec: ServiceSpec) -> Task:

@@ -8,13 +8,13 @@ the cluster at the time when they are made.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
-from manager.control.placement import usage_of
 from manager.control.service_changes import is_up_to_date
 from manager.store import Transaction, View
+from manager.store.occupancy import usage_in
 from proto.errors import PreconditionError
 from proto.objects import Rebalance, Service, Task
 from proto.states import TaskState
@@ -47,7 +47,9 @@ def refuse_bound(view: View, service: Service) -> None:
         raise PreconditionError(f"service {service.spec.name} cannot be rebalanced: {obstacle}")
 
 
-def planned(view: View, services: Sequence[Service], *, moves_max: int) -> list[PlannedMove]:
+def planned(
+    view: View, services: Sequence[Service], *, moves_max: int, checkpoint: Callable[[], None]
+) -> list[PlannedMove]:
     """Return the moves that make the cluster even, in turns over the services.
 
     This counts all tasks, so call it from a thread.
@@ -56,8 +58,9 @@ def planned(view: View, services: Sequence[Service], *, moves_max: int) -> list[
         view: the state of the cluster.
         services: the services whose tasks may move.
         moves_max: how many moves there are at most.
+        checkpoint: is called again and again, for the breaks of the thread.
     """
-    usage = usage_of(view)
+    usage = usage_in(view, checkpoint)
     fleet = Fleet(sorted(view.nodes, key=lambda node: node.id))
     moves: list[PlannedMove] = []
     with usage.trial():
@@ -65,6 +68,7 @@ def planned(view: View, services: Sequence[Service], *, moves_max: int) -> list[
             (one, _moves(view, one, fleet, usage)) for one in services if not obstacle_of(view, one)
         )
         while turns and len(moves) < moves_max:
+            checkpoint()
             service, rest = turns.popleft()
             move = next(rest, None)
             if move is not None:

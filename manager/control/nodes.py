@@ -23,6 +23,7 @@ from proto.objects import (
     RemovedNode,
     Service,
 )
+from proto.pacing import Breaks
 from scheduler import NodeAnswer
 
 ObserveManagers = Callable[[], Mapping[NodeID, ManagerStatus]]
@@ -50,7 +51,7 @@ class NodeControl:
 
     def explain(self, ref: str, now: float) -> list[tuple[Service, NodeAnswer]]:
         """Return what a node says to another task of each service; see `explain_node`."""
-        return explain_node(self._store.view(), ref, now)
+        return explain_node(self._store.view(), ref, now, Breaks())
 
     def get(self, ref: str) -> Node:
         """Return one node, with its present status if it is a manager.

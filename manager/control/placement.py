@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Callable
 
 import msgspec
 
 from manager.control.references import find_node, find_service
 from manager.store import View
-from manager.store.occupancy import needs_in, residents_in
+from manager.store.occupancy import residents_in, usage_in
 from proto.choices import PRIORITY, is_packed
 from proto.ids import NodeID
 from proto.objects import Node, Service, is_global
@@ -17,10 +17,12 @@ from scheduler import Fleet, NodeAnswer, TaskGroup, Usage, explain, find_evictio
 _HAS_ITS_TASK = "it has its task"
 
 
-def explain_service(view: View, ref: str, now: float) -> list[tuple[Node, NodeAnswer]]:
+def explain_service(
+    view: View, ref: str, now: float, checkpoint: Callable[[], None]
+) -> list[tuple[Node, NodeAnswer]]:
     """Return what each node says to another task of a service, the first choice first.
 
-    This counts all tasks, so call it from a thread.
+    This counts all tasks, so call it from a thread, which takes its breaks in `checkpoint`.
 
     Raises:
         NotFoundError: there is no such service.
@@ -29,20 +31,22 @@ def explain_service(view: View, ref: str, now: float) -> list[tuple[Node, NodeAn
     service = find_service(view, ref)
     nodes = sorted(view.nodes, key=lambda node: node.id)
     by_id: dict[NodeID, Node] = {node.id: node for node in nodes}
-    answers = _answers(view, service, nodes, usage_of(view), now)
+    answers = _answers(view, service, nodes, usage_in(view, checkpoint), now)
     return [(by_id[one.node_id], one) for one in answers]
 
 
-def explain_node(view: View, ref: str, now: float) -> list[tuple[Service, NodeAnswer]]:
+def explain_node(
+    view: View, ref: str, now: float, checkpoint: Callable[[], None]
+) -> list[tuple[Service, NodeAnswer]]:
     """Return what a node says to another task of each service, by the services' names.
 
-    This counts all tasks, so call it from a thread.
+    This counts all tasks, so call it from a thread, which takes its breaks in `checkpoint`.
 
     Raises:
         NotFoundError: there is no such node.
         InvalidError: `ref` fits several nodes.
     """
-    node, usage = find_node(view, ref), usage_of(view)
+    node, usage = find_node(view, ref), usage_in(view, checkpoint)
     services = sorted(view.services, key=lambda service: service.spec.name)
     return [(service, _answers(view, service, [node], usage, now)[0]) for service in services]
 
@@ -87,8 +91,3 @@ def _with_evictions(
         able.append(msgspec.structs.replace(one, turn=len(able) + 1, obstacle=obstacle))
     turns = {one.node_id for one in able}
     return able + [one for one in answers if one.node_id not in turns]
-
-
-def usage_of(view: View) -> Usage:
-    """Count what all tasks take of their nodes."""
-    return Usage(view.tasks, partial(needs_in, view))

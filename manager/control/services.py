@@ -24,6 +24,7 @@ from manager.store.privileges import refuse_disallowed
 from proto.errors import InvalidError
 from proto.ids import ServiceID, new_id
 from proto.objects import Node, RegistryAuth, Service, ServiceSpec, spec_version_id
+from proto.pacing import Breaks
 from scheduler import NodeAnswer
 
 # How many services a transaction lets begin to move their tasks.
@@ -65,7 +66,7 @@ class ServiceControl:
 
     def explain(self, ref: str, now: float) -> list[tuple[Node, NodeAnswer]]:
         """Return what each node says to another task of a service; see `explain_service`."""
-        return explain_service(self._store.view(), ref, now)
+        return explain_service(self._store.view(), ref, now, Breaks())
 
     def status(self, service: Service) -> changes.ServiceStatus:
         """Count a service's tasks."""
@@ -210,10 +211,10 @@ class ServiceControl:
         """
         view = self._store.view()
         if not ref:
-            return planned(view, self.all(), moves_max=moves_max)
+            return planned(view, self.all(), moves_max=moves_max, checkpoint=Breaks())
         service = find_service(view, ref)
         refuse_bound(view, service)
-        return planned(view, [service], moves_max=moves_max)
+        return planned(view, [service], moves_max=moves_max, checkpoint=Breaks())
 
     async def rebalance(self, ref: str, moves_max: int) -> list[PlannedMove]:
         """Begin the moves that `balance` returns, which has the same arguments and errors."""

@@ -8,7 +8,7 @@ from manager.control.references import find_task, find_task_of_container, task_n
 from manager.control.service_changes import is_up_to_date
 from manager.store import Store, View
 from proto.errors import NotFoundError
-from proto.ids import ServiceID, TaskID, container_id_of
+from proto.ids import NodeID, ServiceID, TaskID, container_id_of
 from proto.objects import (
     ServiceSpec,
     ServiceSpecVersion,
@@ -43,6 +43,10 @@ class TaskControl:
         """Return the tasks of a service, sorted by ID."""
         tasks = self._store.view().tasks.find("service_id", service_id)
         return sorted(tasks, key=lambda task: task.id)
+
+    def on(self, node_id: NodeID) -> list[Task]:
+        """Return the tasks of a node, sorted by ID."""
+        return sorted(self._store.view().tasks.find("node_id", node_id), key=lambda task: task.id)
 
     def get(self, ref: str) -> Task:
         """Return one task.

@@ -427,6 +427,19 @@ async def test_credentials_go_with_a_service(
     assert swarm.backend.control().services.get("app_web").registry_auth == auth
 
 
+async def test_a_stack_without_replicas_leaves_them_to_the_rule(
+    swarm: Docker, tmp_path: Path
+) -> None:
+    """The service begins with the least, and another deployment keeps what it has by then."""
+    file = tmp_path / "stack.yml"
+    deploy = "{labels: {swarm.autoscale: 'min=2,max=9,cpu=50%'}}"
+    file.write_text(f"version: '3.8'\nservices:\n  web: {{image: web, deploy: {deploy}}}\n")
+    for replicas in (2, 7):
+        await swarm.ok("stack", "deploy", "--resolve-image", "never", "-c", str(file), "app")
+        assert replicas == swarm.backend.control().services.get("app_web").spec.mode.replicas
+        await swarm.ok("service", "scale", "-d", "app_web=7")
+
+
 async def test_all_tags_of_a_repository(swarm: Docker, registry: str) -> None:
     """`--all-tags` pushes what is here, and pulls what the registry has."""
     name = f"{registry}/team/many"

@@ -81,6 +81,22 @@ def test_tasks_leave_a_node_with_care_and_come_back(cluster, eventually):
     eventually(lambda: len(cluster.pids("m1")) == 6, what="all tasks run again")
 
 
+def test_another_deployment_keeps_the_replicas_of_a_service_that_scales_itself(cluster, tmp_path):
+    """Those of the file are only the first ones."""
+    file = tmp_path / "stack.yml"
+    file.write_text(
+        "services:\n  web:\n    image: bb:1\n    deploy:\n      replicas: 3\n"
+        "      placement: {constraints: [node.hostname == none]}\n"
+        "      labels: {swarm.autoscale: 'min=2,max=9,cpu=50%'}\n"
+    )
+    for replicas in (3, 7):
+        swarm(cluster, "stack", "deploy", "-d", "--resolve-image=never", "-c", str(file), "app")
+        mode = cluster.api("m1", "GET", "/services/app_web")["Spec"]["Mode"]
+        assert replicas == mode["Replicated"]["Replicas"]
+        cluster.docker("m1", "service", "scale", "-d", "app_web=7")
+    cluster.docker("m1", "stack", "rm", "app")
+
+
 def test_a_simulation_foretells_what_the_death_of_a_node_does(cluster, eventually):
     """The same tasks come to the same nodes."""
     eventually(lambda: places(cluster) == {"m1": 2, "w1": 2, "w2": 2}, what="two tasks on each")

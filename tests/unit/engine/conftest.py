@@ -152,6 +152,10 @@ class FakeTasks:
         self.services = services
         self.by_id: dict[str, Task] = {}
 
+    def on(self, node_id: str) -> Iterable[Task]:
+        """Return a node's tasks."""
+        return [task for task in self.all() if task.node_id == node_id]
+
     def of(self, service_id: str) -> Iterable[Task]:
         """Return a service's tasks."""
         return [task for task in self.all() if task.service_id == service_id]
