@@ -1,169 +1,186 @@
-"""What it costs a manager to run 10,000 tasks on 1,000 nodes: create, update, and lose 50 of them.
+"""What it costs a manager to run many tasks on many nodes, to be idle, and to be given bad input.
 
-Prints one JSON line. The manager has its real log, allocator, scheduler and dispatcher; the nodes
-are real agents with simulated containers (see `simnodes`), which share the machine's processors.
-`create`: a service with 10,000 replicas, until the leader knows that all are running. `update`: a
-rolling update of it at parallelism 500, its observed first batch included. `lost`: of 1,000
-services with 10 tasks each, 50 nodes die; from the moment that the first is known to be down until
-all tasks run elsewhere. `idle`: nothing happens but heartbeats, before and after the create.
+Prints one JSON line. The manager has its real API, log, allocator, scheduler and dispatcher; the
+nodes are real agents with simulated containers (see `simnodes`), which share the machine's
+processors. There are three clusters, of which `--only` chooses some:
 
-Of each part: `cpu_s`, the leader's processor time; `wall_s`; `hold_ms`, the longest time for which
-one callback held its event loop, and `held_by` which; `turn_ms`, the longest turn of the loop, with
-all callbacks that were ready, both in processor time; `turns_per_s`, how often the loop woke up;
-`down`, how many nodes are taken for dead, which is 0 until then if no heartbeat was missed.
-`--managers 3` has two more managers replicate the log. With `--profile DIR` py-spy writes a profile
-of each part there.
+`large`, 1,000 nodes. `create`: a service with 10,000 replicas, until the leader knows that all are
+running. `update`: a rolling update of it at parallelism 500, both times of monitoring included.
+`lost`: of 1,000 services with 10 tasks each, 50 nodes die; `rescheduled_s` from the moment that the
+first is known to be down until all tasks run elsewhere. `rebalance`: of all services, after a tenth
+of the nodes was drained and is active again. `idle`: nothing happens but heartbeats.
+
+`dense`, 10 nodes. `idle`: with 1,000 services and 100,000 tasks.
+
+`bad`, 10 nodes. Each input is `refused` with a sentence, or the leader is watched afterwards: a hot
+loop would show in `turns_per_s` and `writes`, compared with `idle`. `many_services`: one client
+creates 10,000 services, and in `create` a thousand more, for the percentiles.
+
+Of each part: `cpu_s`, the leader's processor time, and `loop_cpu_s` that of its event loop, without
+gRPC's threads; `wall_s`; `hold_ms`, the longest time for which one callback held the loop, and
+`held_by` which; `turn_ms`, the longest turn of the loop, with all callbacks that were ready, both
+in processor time; `turns_per_s`, how often the loop woke up; `writes`, the transactions; `down`,
+how often a node was taken for dead. `--managers 3` has two more managers replicate the log, and
+with `--publish` the service with the many replicas has a port on the routing mesh. `work_cpu_s` is
+`cpu_s` without what heartbeats alone cost in that time, which the agents (`agents_cpu_s`) prolong.
+`holds` counts callbacks over 50 ms; on a virtual machine `idle` shows how many its host causes.
 """
 
 import argparse
-import contextlib
 import json
 import os
-import subprocess
-import tempfile
 import time
-from pathlib import Path
 
-from simnodes import Process, free_port
+from simcluster import SETTLE_SECONDS, RefusedError, milliseconds, sim_cluster
+from simnodes import sim_id
 
-NODES, REPLICAS, PARALLELISM = 1_000, 10_000, 500
-SERVICES, LOST = 1_000, 50
-PROCESSES = 4
-SETTLE_SECONDS = 3.0
-IDLE_SECONDS = 10.0
-ARRIVALS_PER_SECOND = 100
-POLL_SECONDS = 0.25
-WAIT_SECONDS_MAX = 300.0
+NODES, FEW_NODES = 1_000, 10
+REPLICAS_PER_NODE, PARALLELISM = 10, 500
+IDLE_SECONDS, WATCHED_SECONDS = 10.0, 3.0
+SECOND = 10**9
 
-
-class Bench:
-    """The processes of one measurement."""
-
-    def __init__(self, root, managers, profile):
-        self.root = Path(root)
-        self.profile = profile
-        self.children = []
-        self.leader = self.start("manager1", "manage", port=free_port())
-        self.leader.wait_ready()
-        for number in range(2, managers + 1):
-            port = free_port()
-            admitted = self.leader.ask("admit", port=port)
-            self.start(f"manager{number}", "manage", port=port, admitted=admitted).wait_ready()
-        self.until(lambda seen: seen["voters"] == managers)
-
-    def start(self, name, role, **settings):
-        directory = self.root / name
-        directory.mkdir()
-        child = Process(self.root / f"{name}.log", role, directory=str(directory), **settings)
-        self.children.append(child)
-        return child
-
-    def start_nodes(self, nodes, lost):
-        """Start the agents; the last `lost` of them are in a process of their own."""
-        cluster = self.leader.ask("expect", nodes=nodes)
-        each = -(-(nodes - lost) // PROCESSES)
-        between = PROCESSES / ARRIVALS_PER_SECOND
-        first, started = 0, []
-        for count in (*[each] * (PROCESSES - 1), nodes - lost - each * (PROCESSES - 1), lost):
-            settings = {"first": first, "count": count, "seconds_between": between}
-            started.append(self.start(f"nodes{first}", "act", cluster=cluster, **settings))
-            first += count
-        for child in started:
-            child.wait_ready()
-        self.until(lambda seen: seen["sessions"] >= nodes)
-        time.sleep(SETTLE_SECONDS)
-
-    def until(self, condition):
-        began = time.monotonic()
-        while not condition(seen := self.leader.ask("look")):
-            assert time.monotonic() - began < WAIT_SECONDS_MAX, seen
-            time.sleep(POLL_SECONDS)
-        return seen
-
-    @contextlib.contextmanager
-    def measured(self, name, figures):
-        """Measure what the leader does within the block."""
-        profiler = None
-        if self.profile:
-            command = ("py-spy", "record", "-d", "600", "-r", "200", "-f", "raw", "-o")
-            profiler = subprocess.Popen(
-                [*command, f"{self.profile}/{name}.txt", "-p", str(self.leader.process.pid)],
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-            )
-            time.sleep(1.0)
-        self.leader.ask("reset")
-        began, cpu = time.monotonic(), self.leader.cpu_seconds()
-        yield
-        wall = time.monotonic() - began
-        cpu = self.leader.cpu_seconds() - cpu
-        seen = self.leader.ask("look")
-        if profiler is not None:
-            profiler.send_signal(2)
-            profiler.wait()
-        figures[name] = {
-            "cpu_s": round(cpu, 2),
-            "wall_s": round(wall, 2),
-            "hold_ms": round(seen["hold_ms"], 1),
-            "held_by": seen["held_by"],
-            "turn_ms": round(seen["turn_ms"], 1),
-            "turns_per_s": round(seen["turns"] / wall),
-            "down": seen["down"],
+BAD_SPECS = {
+    "cron_never": {"Mode": {"ReplicatedJob": {}}, "Labels": {"swarm.job.schedule": "0 0 30 2 *"}},
+    "short_window": {
+        "task": {"RestartPolicy": {"Delay": 9 * SECOND, "Window": SECOND, "MaxAttempts": 2}}
+    },
+    "ratio_over_one": {"UpdateConfig": {"MaxFailureRatio": 1.5}},
+    "parallelism_over_replicas": {"UpdateConfig": {"Parallelism": 10**6, "Monitor": SECOND}},
+    "contradictory_constraints": {
+        "task": {"Placement": {"Constraints": ["node.role==worker", "node.role!=worker"]}}
+    },
+    "missing_resource": {
+        "task": {
+            "Resources": {
+                "Reservations": {
+                    "GenericResources": [{"DiscreteResourceSpec": {"Kind": "fpga", "Value": 1}}]
+                }
+            }
         }
-
-    def close(self):
-        for child in self.children:
-            child.kill()
+    },
+}
 
 
-def measure(bench, options):
-    figures = {}
-    bench.start_nodes(options.nodes, options.lost)
-    replicas = options.replicas
-    with bench.measured("idle", figures):
-        time.sleep(IDLE_SECONDS)
-    with bench.measured("create", figures):
-        bench.leader.ask("create", names=["web"], replicas=replicas, parallelism=PARALLELISM)
-        bench.until(lambda seen: seen["running"] == replicas)
+def watch(cluster, name, seconds=WATCHED_SECONDS):
     time.sleep(SETTLE_SECONDS)
-    with bench.measured("idle_with_tasks", figures):
-        time.sleep(IDLE_SECONDS)
-    with bench.measured("update", figures):
-        bench.leader.ask("renew", name="web", parallelism=PARALLELISM)
-        bench.until(lambda seen: seen["updates"] == ["COMPLETED"])
-    bench.leader.ask("remove", names=["web"])
-    bench.until(lambda seen: not seen["tasks"])
-    names = [f"web{number}" for number in range(options.services)]
-    with bench.measured("create_services", figures):
-        bench.leader.ask("create", names=names, replicas=replicas // options.services)
-        bench.until(lambda seen: seen["running"] == replicas)
+    with cluster.measured(name):
+        time.sleep(seconds)
+
+
+def remove(cluster, name):
+    cluster.api.call("DELETE", f"/services/{name}")
+    cluster.until(lambda seen: not seen["tasks"])
+
+
+def large(cluster, options):
+    api, nodes = cluster.api, options.nodes
+    replicas, lost = nodes * REPLICAS_PER_NODE, nodes // 20
+    with cluster.measured("join"):
+        cluster.start_nodes(nodes, lost, is_light=options.light)
+    watch(cluster, "idle", IDLE_SECONDS)
+    ports = {"Ports": [{"TargetPort": 80}] if options.publish else []}
+    with cluster.measured("create"):
+        api.create("web", replicas, UpdateConfig={"Parallelism": PARALLELISM}, EndpointSpec=ports)
+        cluster.until_running(replicas)
+    with cluster.measured("update"):
+        api.renew("web")
+        cluster.until(lambda _seen: api.is_updated("web"))
+    with cluster.measured("remove"):
+        remove(cluster, "web")
+    with cluster.measured("create_services"):
+        for number in range(nodes):
+            api.create(f"web{number}", REPLICAS_PER_NODE)
+        cluster.until_running(replicas)
     time.sleep(SETTLE_SECONDS)
-    bench.children.pop().kill()
-    bench.until(lambda seen: seen["down"])
-    with bench.measured("lost", figures):
-        bench.until(lambda seen: seen["down"] == options.lost and seen["running"] == replicas)
-    return figures
+    with cluster.measured("lost") as figures:
+        cluster.workers.pop().kill()
+        seen = cluster.until(lambda seen: seen["down"] == lost and seen["running"] == replicas)
+        figures["rescheduled_s"] = round(time.monotonic() - seen["failed_at"], 2)
+    for availability in ("drain", "active"):
+        for number in range(nodes // 10):
+            api.set_availability(sim_id(number), availability)
+        time.sleep(SETTLE_SECONDS)
+        cluster.until_running(replicas)
+    with cluster.measured("rebalance") as figures:
+        figures["answer_s"] = round(api.timed("POST", "/services/rebalance"), 2)
+        time.sleep(SETTLE_SECONDS)
+        cluster.until_running(replicas)
+
+
+def dense(cluster, _options):
+    cluster.start_nodes(FEW_NODES, is_light=True)
+    with cluster.measured("create"):
+        for number in range(1_000):
+            cluster.api.create(f"web{number}", 100)
+        cluster.until_running(100_000)
+    watch(cluster, "idle", IDLE_SECONDS)
+
+
+def bad(cluster, _options):
+    api = cluster.api
+    cluster.start_nodes(FEW_NODES, 1)
+    watch(cluster, "idle")
+    for name, spec in BAD_SPECS.items():
+        try:
+            api.create("bad", 20, **{"UpdateConfig": {"Parallelism": 0, "Monitor": SECOND}} | spec)
+        except RefusedError as error:
+            cluster.figures[name] = {"refused": str(error)}
+            continue
+        api.renew("bad")
+        watch(cluster, name)
+        remove(cluster, "bad")
+    disturb(cluster)
+    with cluster.measured("many_services"):
+        for number in range(10_000):
+            api.create(f"web{number}", 1)
+        cluster.until_running(10_000)
+    watch(cluster, "after_many_services")
+    with cluster.measured("create") as figures:
+        figures.update(milliseconds(api.create(f"more{number}", 1) for number in range(1_000)))
+
+
+def disturb(cluster):
+    """Disturb a service that runs; it has to be whole again each time."""
+    api, pace = cluster.api, {"Parallelism": 5, "Monitor": SECOND}
+    api.create("web", 20, UpdateConfig=pace, RollbackConfig=pace)
+    cluster.until_running(20)
+    with cluster.measured("updates_during_rollback"):
+        for query in ("", "&rollback=previous", "", ""):
+            api.renew("web", query)
+            time.sleep(0.2)
+        cluster.until(lambda seen: seen["running"] == 20 and api.is_updated("web"))
+    for number in range(FEW_NODES):
+        api.set_availability(sim_id(number), "drain")
+    cluster.until_running(0)
+    watch(cluster, "all_drained")
+    for number in reversed(range(FEW_NODES)):
+        api.set_availability(sim_id(number), "active")
+    api.create("everywhere", 0, Mode={"Global": {}})
+    with cluster.measured("flapping_node"):
+        for _ in range(10):
+            cluster.workers[-1].ask("flap")
+            time.sleep(1.0)
+    cluster.until_running(20 + FEW_NODES)
+    api.call("DELETE", "/services/everywhere")
+    remove(cluster, "web")
 
 
 def main():
+    parts = {"large": large, "dense": dense, "bad": bad}
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--only", nargs="+", choices=parts, default=list(parts))
     parser.add_argument("--managers", type=int, default=1)
     parser.add_argument("--nodes", type=int, default=NODES)
-    parser.add_argument("--replicas", type=int, default=REPLICAS)
-    parser.add_argument("--services", type=int, default=SERVICES)
-    parser.add_argument("--lost", type=int, default=LOST)
-    parser.add_argument("--profile", default="", metavar="DIR")
+    parser.add_argument("--light", action="store_true", help="see simnodes.LightAgent")
+    parser.add_argument("--publish", action="store_true")
+    parser.add_argument("--profile", default="", metavar="DIR", help="for profiles by py-spy")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="swarm-bench-") as root:
-        bench = Bench(root, options.managers, options.profile)
-        try:
-            figures = measure(bench, options)
-        finally:
-            bench.close()
-    load = round(os.getloadavg()[0], 2)
-    print(
-        json.dumps({"name": "orchestrate", "managers": options.managers, **figures, "load": load})
-    )
+    figures = {"name": "orchestrate", "managers": options.managers}
+    for name in options.only:
+        with sim_cluster(options.managers, options.profile) as cluster:
+            parts[name](cluster, options)
+            figures[name] = cluster.figures
+    print(json.dumps({**figures, "load": round(os.getloadavg()[0], 2)}))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,11 @@
 """Processes for measurements of many nodes: managers without daemons, and simulated workers.
 
-A manager is the real one, with its log on the disk, its node port with TLS and all its loops. Only
-the daemon around it is missing, whose firewall would let some 250 connections in from one address.
+A manager is the real one, with its log on the disk, its node port with TLS, all its loops and the
+Engine API. Only the daemon around it is missing, whose firewall would let some 250 connections in
+from one address.
 A worker is a real agent with a certificate and a connection of its own, many to a process; its
-containers are those of `worker.runtime.sim`.
+containers are those of `worker.runtime.sim`. It takes several times the processor time that its
+manager does, so for the largest clusters there is `LightAgent`.
 
     Process      -- a child of the measuring program, which it gives orders as lines of JSON
     manage, act  -- what a child does
@@ -11,6 +13,7 @@ containers are those of `worker.runtime.sim`.
 
 import asyncio
 import collections
+import contextlib
 import gc
 import json
 import os
@@ -23,7 +26,19 @@ import sys
 import time
 from pathlib import Path
 
-ANSWER_SECONDS_MAX = 120.0
+from disk import jobthread
+from manager.store.watch import Resync
+from proto.assignments import CompleteAssignments
+from proto.errors import UnavailableError
+from proto.ids import container_id_of
+from proto.networks import NetworkUpdate
+from proto.objects import Node, NodeState, Task, TaskStatus
+from proto.states import TaskState
+from worker.backoff import Backoff
+from worker.reporter import Reporter
+
+READY_MAX = 50
+HOLD_SECONDS = 0.05
 IMAGE = "web:1"
 SIM_CPUS, SIM_MEMORY_BYTES = 64 * 10**9, 2**38
 
@@ -52,6 +67,7 @@ class Process:
     """A child that obeys orders, and what it costs."""
 
     def __init__(self, log, role, **settings):
+        self.directory = Path(settings["directory"])
         script = Path(__file__).resolve()
         with Path(log).open("ab") as lines:
             self.process = subprocess.Popen(
@@ -115,39 +131,120 @@ class MeasuredLoop(asyncio.SelectorEventLoop):
 
     Attributes:
         turns: how often the loop has woken up.
+        holds: how many callbacks took more than `HOLD_SECONDS`.
         longest_turn: all that was ready at one moment.
         longest: the longest callback, or step of a task, and its name.
     """
 
-    turns = 0
+    turns = holds = 0
     longest_turn = 0.0
     longest = (0.0, "")
 
+    _read_at = _worked = 0.0
+
+    def worked(self):
+        """Return the processor time to a millisecond; a reading is a system call, and costs."""
+        now = time.monotonic()
+        if now - self._read_at > 0.001:
+            self._read_at, self._worked = now, time.thread_time()
+        return self._worked
+
     def _run_once(self):
-        begin = time.thread_time()
+        begin = self.worked()
         super()._run_once()
         self.turns += 1
-        self.longest_turn = max(self.longest_turn, time.thread_time() - begin)
+        self.longest_turn = max(self.longest_turn, self.worked() - begin)
 
     def reset(self):
+        self.holds = 0
         self.turns, self.longest_turn, self.longest = 0, 0.0, (0.0, "")
 
 
 def measure_callbacks(loop):
     """Have each callback of the process's loops measured."""
     run = asyncio.Handle._run
+    collections_at = []
+    gc.callbacks.append(lambda _phase, _info: collections_at.append(time.thread_time()))
 
     def measured(handle):
-        callback, begin = handle._callback, time.thread_time()
+        collections_at.clear()
+        callback, begin = handle._callback, loop.worked()
         run(handle)
-        seconds = time.thread_time() - begin
-        if seconds > loop.longest[0]:
+        seconds = loop.worked() - begin
+        if seconds > min(loop.longest[0], HOLD_SECONDS):
             task = getattr(callback, "__self__", None)
             if isinstance(task, asyncio.Task):
                 callback = task.get_coro()
-            loop.longest = (seconds, getattr(callback, "__qualname__", str(callback)))
+            name = getattr(callback, "__qualname__", str(callback))
+            if isinstance(task, asyncio.Task) and not task.get_name().startswith("Task-"):
+                name = task.get_name()
+            if sum(collections_at[1::2]) - sum(collections_at[::2]) > seconds / 2:
+                name = "the garbage collector"
+            loop.longest = max(loop.longest, (seconds, str(name)))
+            loop.holds += seconds > HOLD_SECONDS
 
     asyncio.Handle._run = measured
+
+
+class ManagerBackend:
+    """What the Engine API needs of a daemon for requests about services, tasks and nodes."""
+
+    def __init__(self, manager):
+        self.control = lambda: manager.control
+        self.watch = manager.store.watch
+        self.read_barrier = manager.store.read_barrier
+
+    def facts(self):
+        from engine.backend import NodeInfo
+
+        return NodeInfo()
+
+    def follow_containers(self, _follower):
+        """This node has none."""
+
+
+class Tally:
+    """Counts by the changes of the store, since a count of all tasks would be measured too.
+
+    Attributes:
+        running: of each node, how many tasks run there and are meant to.
+        down: the workers that are taken for dead.
+        failures: how often that has happened.
+        failed_at: when it happened first since a `reset`; monotonic, which all processes share.
+    """
+
+    def __init__(self):
+        self.running, self.down = collections.Counter(), set()
+        self.failures, self.failed_at = 0, None
+
+    async def follow(self, store):
+        async with store.watch(Task, Node) as watch:
+            self._begin(watch.view)
+            async for events in watch:
+                for event in events:
+                    if isinstance(event, Resync):
+                        self._begin(event.view)
+                    else:
+                        self._count(event.old, -1)
+                        self._count(event.new, 1)
+
+    def _begin(self, view):
+        self.running.clear()
+        for row in (*view.tasks, *view.nodes):
+            self._count(row, 1)
+
+    def _count(self, row, sign):
+        if isinstance(row, Task):
+            if row.status.state is row.desired_state is TaskState.RUNNING:
+                self.running[row.node_id] += sign
+        # Managers are no workers here, so they have no session, and are DOWN after a while.
+        elif row is not None and sign > 0 and row.id.startswith("sim"):
+            if row.status.state is not NodeState.DOWN:
+                self.down.discard(row.id)
+            elif row.id not in self.down:
+                self.down.add(row.id)
+                self.failures += 1
+                self.failed_at = self.failed_at or time.monotonic()
 
 
 class ManagerHost:
@@ -206,6 +303,9 @@ class ManagerHost:
         await self._serve(membership, admitted["cluster_id"], admitted["node_id"], pems, peers)
 
     async def _serve(self, membership, cluster_id, node_id, pems, peers=()):
+        from aiohttp import web
+
+        from engine.app import make_app
         from manager.dispatcher.switch import DispatcherSwitch
         from node.identity import Identity
         from node.manager import Manager
@@ -242,6 +342,12 @@ class ManagerHost:
             rng=self.rng,
         )
         await self.manager.start()
+        await self.manager.open_node_port()
+        self.tally = Tally()
+        self._counting = asyncio.create_task(self.tally.follow(self.manager.store))
+        runner = web.AppRunner(make_app(ManagerBackend(self.manager)), access_log=None)
+        await runner.setup()
+        await web.UnixSite(runner, str(self.directory / "api.sock")).start()
 
     async def admit(self, port):
         """Let another manager in; return what it needs."""
@@ -252,7 +358,7 @@ class ManagerHost:
         from pki.identity import MANAGER_ROLE
         from proto.csr import new_key_and_csr
         from proto.ids import new_id
-        from proto.objects import Node, NodeAvailability, NodeRole, NodeSpec
+        from proto.objects import NodeAvailability, NodeRole, NodeSpec
 
         store = self.manager.store
         cluster, node_id = store.view().cluster, new_id(self.rng)
@@ -269,7 +375,6 @@ class ManagerHost:
             expiry_seconds=86_400.0,
             now=time.time(),
         )
-        await self.manager.open_node_port()
         api = f"127.0.0.1:{port}"
         address = node_port_address(api)
         admission = await self.manager.admit(node_id, address, api)
@@ -283,11 +388,8 @@ class ManagerHost:
 
     async def expect(self, nodes):
         """Create the rows of nodes; return what their agents need."""
-        from proto.objects import Node
-
         store = self.manager.store
         await store.batch(range(nodes), lambda tx, n: tx.create(Node(id=sim_id(n))))
-        await self.manager.open_node_port()
         cluster = store.view().cluster
         return {
             "cluster_id": cluster.id,
@@ -296,72 +398,34 @@ class ManagerHost:
             "managers": [[peer.node_id, peer.address] for peer in self.manager.peers()],
         }
 
-    async def create(self, names, replicas, parallelism=0):
-        """Create services; return how long each took."""
-        times = []
-        for name in names:
-            begin = time.perf_counter()
-            await self.manager.control.services.create(spec_of(name, replicas, parallelism))
-            times.append(time.perf_counter() - begin)
-        return times
-
-    async def renew(self, name, parallelism):
-        """Begin a rolling update of a service."""
-        services = self.manager.control.services
-        service = services.get(name)
-        replicas = service.spec.mode.replicas
-        await services.update(
-            service.id, service.version, spec_of(name, replicas, parallelism, force_update=1)
-        )
-
-    async def remove(self, names):
-        """Remove services."""
-        for name in names:
-            await self.manager.control.services.remove(name)
-
     async def look(self):
         """Describe the cluster and this process."""
-        from proto.objects import NodeState
-        from proto.states import TaskState
-
-        view = self.manager.store.view()
-        # Managers are no workers here, so they have no session, and are DOWN after a while.
-        workers = (node for node in view.nodes if node.id.startswith("sim"))
-        down = frozenset(node.id for node in workers if node.status.state is NodeState.DOWN)
-        tasks = [task for task in view.tasks if task.desired_state is TaskState.RUNNING]
+        view, tally = self.manager.store.view(), self.tally
         machine = self.manager.dispatcher.machine
         loop = asyncio.get_running_loop()
         return {
+            "is_leader": bool(self.manager.store.term),
             "voters": sum(member.is_voter for member in self.manager.raft.status()),
             "sessions": machine.session_count if machine is not None else 0,
-            "down": len(down),
+            "down": len(tally.down),
+            "failures": tally.failures,
+            "failed_at": tally.failed_at,
+            "version": view.version,
             "tasks": len(view.tasks),
-            "running": sum(
-                task.status.state is TaskState.RUNNING and task.node_id not in down
-                for task in tasks
-            ),
-            "versions": dict(collections.Counter(str(task.spec_version) for task in tasks)),
-            "updates": [one.update_status.state.name for one in view.services if one.update_status],
+            "running": tally.running.total() - sum(tally.running[one] for one in tally.down),
             "turns": loop.turns,
             "turn_ms": loop.longest_turn * 1000,
             "hold_ms": loop.longest[0] * 1000,
+            "holds": loop.holds,
             "held_by": loop.longest[1],
+            "loop_cpu_s": time.thread_time(),
         }
 
     async def reset(self):
-        """Begin to measure the loop's turns anew."""
+        """Begin to measure anew."""
         asyncio.get_running_loop().reset()
-
-
-def spec_of(name, replicas, parallelism=0, **task):
-    from proto.objects import ContainerSpec, ReplicatedMode, ServiceSpec, TaskSpec, UpdateConfig
-
-    return ServiceSpec(
-        name=name,
-        task=TaskSpec(container=ContainerSpec(image=IMAGE), **task),
-        mode=ReplicatedMode(replicas=replicas),
-        update=UpdateConfig(parallelism=parallelism),
-    )
+        self.tally.failures, self.tally.failed_at = 0, None
+        return await self.look()
 
 
 async def manage(directory, port, admitted=None):
@@ -372,7 +436,7 @@ async def manage(directory, port, admitted=None):
     host = ManagerHost(Path(directory), port)
     await (host.found() if admitted is None else host.join(admitted))
     print("{}", flush=True)
-    orders = ("admit", "expect", "create", "renew", "remove", "look", "reset")
+    orders = ("admit", "expect", "look", "reset")
     await obey({name: getattr(host, name) for name in orders})
 
 
@@ -399,11 +463,85 @@ class Images:
         return self._image
 
 
+class SameThread:
+    """Writes a worker's database at once: hundreds of threads would only wait for Python's lock."""
+
+    def __init__(self, _name, loop):
+        self._loop = loop
+
+    def submit(self, job, report):
+        job()
+        self._loop.call_soon(report, None)
+
+    async def run(self, job):
+        return job()
+
+
+def taking_turns(assignments, turn):
+    """Let the nodes of a process begin their work one after another.
+
+    On a machine of its own no node's heartbeats would wait behind the tasks of hundreds of others.
+    """
+
+    async def paced(node_id):
+        async with contextlib.aclosing(assignments(node_id)) as messages:
+            async for message in messages:
+                async with turn:
+                    await asyncio.sleep(0)
+                    while len(asyncio.get_running_loop()._ready) > READY_MAX:  # noqa: ASYNC110
+                        await asyncio.sleep(0)
+                yield message
+
+    return paced
+
+
+class LightAgent:
+    """Has the session and the reporter of an agent; its tasks are at once what they are to be."""
+
+    def __init__(self, name, description, client, clock, rng):
+        self._name, self._description, self._client = name, description, client
+        self._reporter = Reporter(name, client, rng, clock)
+        self._backoff = Backoff(rng, seconds_max=5.0)
+
+    async def run(self):
+        await asyncio.gather(self._reporter.run(), self._keep_session())
+
+    async def _keep_session(self):
+        while True:
+            try:
+                await self._client.register(self._name, self._description)
+                self._reporter.open()
+                async with contextlib.aclosing(self._client.assignments(self._name)) as messages:
+                    async for message in messages:
+                        self._backoff.reset()
+                        await self._obey(message)
+            except UnavailableError:
+                self._reporter.pause()
+                await asyncio.sleep(self._backoff.next_seconds())
+
+    async def _obey(self, message):
+        if isinstance(message, NetworkUpdate):
+            await self._client.networks_applied(self._name, message.version)
+            return
+        is_complete = isinstance(message, CompleteAssignments)
+        for one in message.assignments if is_complete else message.updated:
+            task, state = one.task, min(one.task.desired_state, TaskState.SHUTDOWN)
+            if task.status.state < state:
+                status = TaskStatus(
+                    state=state,
+                    timestamp=time.time(),
+                    message=state.name.lower(),
+                    container_id=container_id_of(task.id),
+                )
+                self._reporter.add(task.id, status)
+
+
 class SimNode:
     """A worker with a certificate, a connection and simulated containers."""
 
-    def __init__(self, number, directory, cluster):
+    def __init__(self, number, directory, cluster, turn):
         from manager.authority.issue import issue_certificate
+        from nodeport.channel import ChannelLimits
         from nodeport.remotes import Remotes
         from nodeport.sessions.client import DispatcherClient
         from pki.identity import WORKER_ROLE, Credentials
@@ -436,7 +574,7 @@ class SimNode:
         )
         state = directory / name
         state.mkdir()
-        client = DispatcherClient(
+        self.client = DispatcherClient(
             name,
             cluster["cluster_id"],
             lambda: credentials,
@@ -445,7 +583,12 @@ class SimNode:
             rng=rng,
             on_session=lambda _told: None,
             describe=lambda: description,
+            limits=ChannelLimits(silence_seconds=cluster["heartbeat_seconds"]),
         )
+        self.client.assignments = taking_turns(self.client.assignments, turn)
+        if cluster["is_light"]:
+            self.agent = LightAgent(name, description, self.client, clock, rng)
+            return
         self.agent = Agent(
             state,
             name,
@@ -453,7 +596,7 @@ class SimNode:
             runtime=SimRuntime(clock),
             images=Images(),
             network=SimNetwork(),
-            dispatcher=client,
+            dispatcher=self.client,
             clock=clock,
             rng=rng,
         )
@@ -466,15 +609,23 @@ async def act(directory, cluster, first, count, seconds_between):
     from proto.waiting import until_first
 
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
-    lives = []
+    jobthread.JobThread = SameThread
+    lives, turn = [], asyncio.Lock()
     for number in range(first, first + count):
-        node = SimNode(number, Path(directory), cluster)
+        node = SimNode(number, Path(directory), cluster, turn)
         lives.append(asyncio.create_task(node.agent.run()))
         await asyncio.sleep(seconds_between)
     gc.freeze()
+    # Hundreds of nodes in one process would all miss their heartbeats during a full collection.
+    gc.set_threshold(20_000, 20, 10**9)
+
+    async def flap():
+        """Have the last node say goodbye; its agent comes back by itself."""
+        await node.client._end_session(is_goodbye=True)
+
     print("{}", flush=True)
     # Until the measuring program ends, however that comes about.
-    await until_first(obey({}), asyncio.wait(lives))
+    await until_first(obey({"flap": flap}), asyncio.wait(lives))
 
 
 def main():
@@ -486,7 +637,11 @@ def main():
     # As `swarmd` does.
     gc.set_threshold(5_000, 20, 100)
     run = {"manage": manage, "act": act}[sys.argv[1]]
-    with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
+    if run is act:
+        # A message to a node on another machine does not take the processor from its manager.
+        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+        os.nice(10)
+    with asyncio.Runner(loop_factory=MeasuredLoop if run is manage else None) as runner:
         runner.run(run(**settings))
 
 

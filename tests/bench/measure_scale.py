@@ -1,0 +1,174 @@
+"""How three managers do with 100 to 3,000 nodes of 100 tasks each; `--nodes 5000` for more.
+
+Prints one JSON line, and draws it into `docs/scale.svg`. The managers are real, the nodes have real
+sessions (see `simnodes`), and with `--agents` real agents. There is a service of 100 replicas for
+each node. All processes share the machine, which cannot carry a heartbeat and a ping in each second
+for more than 1,000 nodes: beyond that both come every five seconds. Eight clients create services.
+
+For each size, with the fields of `measure_orchestrate`: `join`; `idle`, only heartbeats; `create`,
+until all tasks run, with `read` and `write`, how long another client waits meanwhile for a service
+and for a change of it; `loaded`, idle with all tasks; `lists`, what `service ls`, `node ls`,
+`service ps` and `node ps` ask for. `leader_mib` and `follower_mib` are resident memory, `log_mib`
+the leader's log and snapshots on the disk. `failover`: the leader is killed; `write_s` until a new
+service is stored, `task_s` until its task runs, `sessions_s` until all nodes are back. A size that
+is not through within the time has `gave_up`.
+"""
+
+import argparse
+import json
+import os
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.parse import quote
+
+from curves import Curve, Panel, picture
+from simcluster import SETTLE_SECONDS, Api, RefusedError, milliseconds, sim_cluster
+from simnodes import sim_id
+
+SIZES = (100, 300, 1_000, 3_000)
+REPLICAS, CLIENTS = 100, 8
+QUICK_NODES_MAX, SLOW_HEARTBEAT_SECONDS = 1_000, 5
+IDLE_SECONDS, PROBE_SECONDS = 5.0, 0.05
+PICTURE = Path(__file__).parents[2] / "docs" / "scale.svg"
+PANELS = {
+    "All tasks running, s": {"elapsed": "create.wall_s", "leader's processor": "create.cpu_s"},
+    "Size, MiB": {"leader": "leader_mib", "follower": "follower_mib", "log": "log_mib"},
+    "API meanwhile, ms": {
+        "write p99": "create.write.p99_ms",
+        "write p50": "create.write.p50_ms",
+        "read p50": "create.read.p50_ms",
+    },
+    "Leader killed, s": {"all nodes back": "failover.sessions_s", "write": "failover.write_s"},
+}
+
+
+def probe(api, is_done):
+    """Read and change a service without tasks, until told to stop."""
+    reads, writes = [], []
+    api.create("probe", 0)
+    while not reads or not is_done.wait(PROBE_SECONDS):
+        began = time.perf_counter()
+        service = api.call("GET", "/services/probe")
+        reads.append(time.perf_counter() - began)
+        version = service["Version"]["Index"]
+        spec = service["Spec"] | {"Labels": {"version": str(version)}}
+        writes.append(api.timed("POST", f"/services/probe/update?version={version}", spec))
+    return {"read": milliseconds(reads), "write": milliseconds(writes)}
+
+
+def create(cluster, nodes):
+    def create_some(first):
+        api = Api(cluster.leader)
+        for number in range(first, nodes, CLIENTS):
+            api.create(f"web{number}", REPLICAS)
+
+    is_done = threading.Event()
+    with cluster.measured("create") as figures, ThreadPoolExecutor(1 + CLIENTS) as pool:
+        probing = pool.submit(probe, Api(cluster.leader), is_done)
+        try:
+            list(pool.map(create_some, range(CLIENTS)))
+            cluster.until_running(nodes * REPLICAS)
+        finally:
+            is_done.set()
+        figures.update(probing.result())
+
+
+def lists(cluster):
+    paths = {
+        "service_ls_ms": "/services?status=true",
+        "node_ls_ms": "/nodes",
+        "service_ps_ms": "/tasks?filters=" + quote(json.dumps({"service": ["web0"]})),
+        "node_ps_ms": "/tasks?filters=" + quote(json.dumps({"node": [sim_id(0)]})),
+    }
+    with cluster.measured("lists") as figures:
+        for name, path in paths.items():
+            figures[name] = round(cluster.api.timed("GET", path) * 1000)
+
+
+def fail_over(cluster, nodes):
+    began = time.monotonic()
+    cluster.managers.remove(cluster.leader)
+    cluster.leader.kill()
+    cluster.find_leader()
+    with cluster.measured("failover") as figures:
+        cluster.api.create("after", 1)
+        figures["write_s"] = round(time.monotonic() - began, 2)
+
+        def is_whole(seen):
+            reached = {
+                "task_s": seen["running"] > nodes * REPLICAS,
+                "sessions_s": seen["sessions"] == nodes,
+            }
+            for name in filter(reached.get, reached):
+                figures.setdefault(name, round(time.monotonic() - began, 2))
+            return all(reached.values())
+
+        cluster.until(is_whole)
+
+
+def measure(cluster, nodes, *, is_light):
+    period = 1 if nodes <= QUICK_NODES_MAX else SLOW_HEARTBEAT_SECONDS
+    with cluster.measured("join"):
+        cluster.start_nodes(nodes, is_light=is_light, heartbeat_seconds=period)
+    with cluster.measured("idle"):
+        time.sleep(IDLE_SECONDS)
+    create(cluster, nodes)
+    time.sleep(SETTLE_SECONDS)
+    with cluster.measured("loaded"):
+        time.sleep(IDLE_SECONDS)
+    files = (cluster.leader.directory / "raft").rglob("*")
+    cluster.figures |= {
+        "leader_mib": round(cluster.leader.rss_mib()),
+        "follower_mib": round(cluster.managers[-1].rss_mib()),
+        "log_mib": round(sum(one.stat().st_blocks for one in files) * 512 / 2**20, 1),
+    }
+    lists(cluster)
+    fail_over(cluster, nodes)
+
+
+def drawn(sizes):
+    """Return the picture of the sizes that were measured to the end."""
+
+    def points(path):
+        for nodes, figures in sizes.items():
+            if "gave_up" not in figures:
+                value = figures
+                for name in path.split("."):
+                    value = value[name]
+                yield int(nodes), value
+
+    panels = [
+        Panel(title, [Curve(name, list(points(path))) for name, path in paths.items()])
+        for title, paths in PANELS.items()
+    ]
+    return picture(panels, f"nodes, with {REPLICAS} tasks each")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--nodes", type=int, nargs="+", default=SIZES)
+    parser.add_argument("--agents", action="store_true")
+    parser.add_argument("--profile", default="", metavar="DIR", help="for profiles by py-spy")
+    parser.add_argument("--draw", type=Path, nargs="+", metavar="FILE", help="earlier outputs")
+    options = parser.parse_args()
+    sizes = {}
+    for path in options.draw or ():
+        sizes |= json.loads(path.read_text())["sizes"]
+    for nodes in () if options.draw else options.nodes:
+        print(f"{nodes} nodes", file=sys.stderr)
+        with sim_cluster(3, options.profile) as cluster:
+            try:
+                measure(cluster, nodes, is_light=not options.agents)
+            except (TimeoutError, RefusedError) as error:
+                cluster.figures["gave_up"] = str(error)
+            sizes[nodes] = cluster.figures
+    print(json.dumps({"name": "scale", "sizes": sizes, "load": round(os.getloadavg()[0], 2)}))
+    if sum("gave_up" not in figures for figures in sizes.values()) >= len(SIZES):
+        PICTURE.write_text(drawn(sizes))
+
+
+if __name__ == "__main__":
+    main()
