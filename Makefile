@@ -54,6 +54,13 @@ mutants: setup
 bench: setup
 	@$(PY) tests/bench/measure_$(NAME).py
 
+# The same measurements of Swarm and of Docker Swarm, in turns: tests/bench/README.md. Half an hour.
+PEER ?= ../shared/peers/docker_swarm
+.PHONY: bench-peer
+bench-peer: setup
+	@command -v iptables >/dev/null || apt-get install -y -q --no-install-recommends iptables
+	@$(PY) tests/bench/measure_peer.py $(PEER) $(OPTIONS)
+
 # Real members of the replicated log under faults; PySyncObj is the control that must lose writes.
 torture: setup
 	$(PY) tests/torture/raft/run.py --system ours --minutes $(MINUTES) --verbose
