@@ -29,6 +29,7 @@ from overlay.api import PortKey, PublishedPort
 from overlay.instance import Instance
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
+from proto.objects import ALL_ADDRESSES, are_addresses_apart
 
 _PORTS = "ports"
 _REFUSED = "refused"
@@ -173,8 +174,7 @@ def check_ports(ports: Iterable[PublishedPort]) -> dict[Key, PublishedPort]:
             indexed[key] = port if port.backends else msgspec.structs.replace(port, target_port=0)
             continue
         places = sorted((*known.places, port), key=lambda one: one.address)
-        addresses = {one.address for one in places}
-        if "" in addresses or len(addresses) < len(places) or not all(p.backends for p in places):
+        if not are_apart(known, port) or not all(one.backends for one in places):
             raise InvalidError(f"port {name} is published twice on this node")
         indexed[key] = _joined(places)
     return indexed
@@ -195,7 +195,7 @@ def is_wider(port: PublishedPort, former: PublishedPort | None) -> bool:
 def are_apart(one: PublishedPort, other: PublishedPort) -> bool:
     """Tell whether two ports with the same number answer at different addresses of the node."""
     own, others = ({place.address for place in port.places} for port in (one, other))
-    return "" not in own | others and own.isdisjoint(others)
+    return are_addresses_apart(own, others)
 
 
 def port_changes(
@@ -236,7 +236,7 @@ def port_changes(
 
 
 def everywhere(ports: Mapping[Key, PublishedPort]) -> dict[Key, PublishedPort]:
-    """Leave the ports out that answer at one address of the node only."""
+    """Leave the ports out that answer at one address of the node, or by IPv4, only."""
     return {key: port for key, port in ports.items() if not port.address}
 
 
@@ -387,7 +387,10 @@ def _port_rules(instance: Instance, port: PublishedPort) -> list[str]:
     lines: list[str] = []
     for place in port.places:
         start = f"add rule ip {instance.table} {_chain((protocol, number))}"
-        if place.address:
+        if place.address == ALL_ADDRESSES:
+            # This is true of all packets, and tells the next daemon that IPv6 is left out.
+            start += f" ip daddr != {ALL_ADDRESSES}"
+        elif place.address:
             start += f" ip daddr {place.address}"
         start += f" meta l4proto {protocol}"
         for position, backend in enumerate(place.backends):

@@ -47,6 +47,11 @@ def printable(text: str, characters_max: int | None = None) -> str:
     return text
 
 
+def well_formed(name: str) -> str:
+    """Return the name of a file with U+FFFD for bytes that are no UTF-8, which JSON cannot hold."""
+    return name.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
+
+
 def lines_of(text: str) -> list[str]:
     r"""Split a text at `\n` or `\r\n`, as Docker and the kernel do.
 

@@ -24,6 +24,7 @@ import structlog
 
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID
+from proto.text import quoted
 from worker.runtime import syscalls
 from worker.volumeoptions import VolumeFilesystem, filesystem_of
 from worker.volumeplugins import VolumePlugin
@@ -32,7 +33,7 @@ from worker.volumerecord import Volume
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _HINTS = {
-    errno.ENODEV: "; the kernel does not have this file system",
+    errno.ENODEV: "; the kernel does not have this file system, so load its module (modprobe)",
     errno.EINVAL: "; see the options of the volume",
 }
 
@@ -147,6 +148,11 @@ def _mount(wanted: VolumeFilesystem, volume: Volume) -> None:
             found = socket.getaddrinfo(wanted.server, None, type=socket.SOCK_STREAM)
             data.append(f"addr={found[0][4][0]}")
         syscalls.mount(wanted.device, volume.mountpoint, wanted.kind, wanted.flags, ",".join(data))
+    except (socket.gaierror, UnicodeError) as error:
+        raise RuntimeFailedError(
+            f"error while mounting volume '{volume.name}': this node finds no address of the "
+            f"server {quoted(wanted.server)}; correct addr in the options of the volume"
+        ) from error
     except OSError as error:
         raise RuntimeFailedError(
             f"error while mounting volume '{volume.name}': failed to mount local volume: mount "

@@ -65,7 +65,7 @@ def filesystem_of(name: str, options: Mapping[str, str]) -> VolumeFilesystem | N
     if not device:
         raise InvalidError(f'volume {name}: missing required option: "device"')
     if words & _BINDS or kind in {"", "none", "bind"}:
-        if not directory_of(options) or words - _BINDS:
+        if not directory_of(options) or words - _BINDS - _DEFAULTS:
             raise InvalidError(
                 f"volume {name}: a directory of the node needs exactly the options type=none, "
                 "o=bind and device=/path; make it read-only where it is mounted"

@@ -8,7 +8,9 @@ from typing import TypeGuard
 from engine.backend import ContainerPlace
 from engine.convert.common import Json, compact
 from engine.timestamps import elapsed_seconds
+from proto.ids import ContainerID, NetworkID, endpoint_id_of
 from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, Mount, Network, NodePort, PortConfig
+from worker.standalone.planning import exposed_ports_of
 from worker.summary import ContainerSummary, NetworkMembership, StateWord
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
@@ -59,7 +61,7 @@ def summary_to_json(
         "ImageID": container.image_id,
         "Command": _command_text(container.argv),
         "Created": int(container.created_at),
-        "Ports": ports_of(container, has_ipv6=has_ipv6),
+        "Ports": ports_of(container, has_ipv6=has_ipv6) + _unpublished(container),
         "Labels": dict(container.labels),
         "State": container.state,
         "Status": _status_text(container, now),
@@ -93,7 +95,7 @@ def endpoint_to_json(place: ContainerPlace, network: Network) -> Json:
     return members
 
 
-def membership_to_json(place: NetworkMembership) -> Json:
+def membership_to_json(place: NetworkMembership, container_id: ContainerID) -> Json:
     """Convert a stand-alone container's place on a network to JSON."""
     address, _, length = place.address.partition("/")
     address6, _, length6 = place.address6.partition("/")
@@ -106,7 +108,7 @@ def membership_to_json(place: NetworkMembership) -> Json:
         "DNSNames": list(place.names) or None,
         "MacAddress": place.mac,
         "NetworkID": place.network_id,
-        "EndpointID": place.network_id if address else "",
+        "EndpointID": endpoint_id_of(container_id, NetworkID(place.network_id)) if address else "",
         "Gateway": place.gateway,
         "IPAddress": address,
         "IPPrefixLen": int(length or 0),
@@ -138,6 +140,18 @@ def ports_of(container: ContainerSummary, *, has_ipv6: bool = False) -> list[Jso
         }
         for port in container.ports
         for address in ([port.address] if _has_address(port) else everywhere)
+    ]
+
+
+def _unpublished(container: ContainerSummary) -> list[Json]:
+    """Return the ports that a running container only exposes."""
+    if container.spec is None or not container.spec.exposed_ports or not container.pid:
+        return []
+    published = {(port.target_port, port.protocol) for port in container.ports}
+    return [
+        {"PrivatePort": number, "Type": protocol}
+        for number, protocol in exposed_ports_of(container.spec)
+        if (number, protocol) not in published
     ]
 
 

@@ -11,6 +11,7 @@ import stat
 import msgspec
 
 from engine.timestamps import rfc3339
+from proto.text import well_formed
 from worker.files.packing import PathStatus
 
 _KINDS = {
@@ -34,10 +35,10 @@ def go_mode(mode: int) -> int:
 def header_of(status: PathStatus) -> str:
     """Return the header's value."""
     members = {
-        "name": status.name,
+        "name": well_formed(status.name),
         "size": status.size,
         "mode": go_mode(status.mode),
         "mtime": rfc3339(status.mtime),
-        "linkTarget": status.link_target,
+        "linkTarget": well_formed(status.link_target),
     }
     return base64.b64encode(msgspec.json.encode(members)).decode()

@@ -79,7 +79,7 @@ def _cpu_to_json(usage: ResourceUsage | None) -> Json:
             "usage_in_kernelmode": found.cpu_system_ns,
         },
         "throttling_data": {
-            "periods": 0,
+            "periods": found.periods,
             "throttled_periods": found.throttled_periods,
             "throttled_time": found.throttled_ns,
         },

@@ -6,6 +6,7 @@ They come from the node's agent, so workers show them, too.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -18,7 +19,7 @@ from engine.convert.container import container_to_json
 from engine.convert.container_summary import endpoint_to_json, membership_to_json, summary_to_json
 from engine.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
 from engine.requests import CLOCK, api_version_of, backend_of, flag, json_response
-from proto.errors import InvalidError, NotFoundError, UnavailableError
+from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, UnavailableError
 from proto.ids import ContainerID, ImageID
 from worker.standalone.addressing import main_mac
 from worker.summary import ContainerSummary
@@ -77,7 +78,7 @@ def _networks_by_container(
 ) -> Mapping[ContainerID, Mapping[str, Json]]:
     """Return the places of containers on networks, by the networks' names."""
     found: dict[ContainerID, dict[str, Json]] = {
-        one.id: {place.name: membership_to_json(place) for place in one.memberships}
+        one.id: {place.name: membership_to_json(place, one.id) for place in one.memberships}
         for one in containers
         if one.memberships
     }
@@ -173,6 +174,11 @@ async def inspect(request: web.Request) -> web.StreamResponse:
         runtime=facts.default_runtime,
         has_ipv6=facts.has_ipv6,
     )
+    for mount in answer["Mounts"]:
+        if mount["Type"] == "volume":
+            # A volume of a plugin is created at the first start, and a record may be damaged.
+            with contextlib.suppress(NotFoundError, RuntimeFailedError):
+                mount["Source"] = backend.volumes.inspect(mount["Name"]).path
     if flag(request, "size"):
         answer |= (await _sizes(backend, [container]))[container.id]
     mac = "" if container.spec is None else main_mac(container.spec)

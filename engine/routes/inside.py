@@ -11,21 +11,26 @@ from aiohttp import web
 from engine.convert.image import image_config_of
 from engine.convert.pathstatus import header_of
 from engine.convert.stats import stats_to_json
+from engine.convert.wire import decoded
 from engine.directsocket import direct_answer
 from engine.requests import (
     CLOCK,
     STREAMS,
     backend_of,
     flag,
+    json_body,
     json_response,
     to_the_end,
 )
 from engine.routes.containers import found_container
 from engine.uploads import upload_reader
 from proto.errors import ConflictError, InvalidError
+from proto.objects import StandaloneSpec
+from proto.text import well_formed
 from proto.waiting import closing
 from worker.images.api import Image
 from worker.standalone.files import ContainerFiles
+from worker.standalone.planning import committed
 from worker.summary import ContainerSummary
 
 _STAT_HEADER = "X-Docker-Container-Path-Stat"
@@ -72,10 +77,12 @@ async def _stats(
             container, usage, before, node_memory_bytes=memory_bytes, now=now, earlier=earlier
         )
         yield msgspec.json.encode(answer) + b"\n"
-        if not is_stream:
+        if not is_stream or (usage is None and backend.container(container.id) is None):
             return
         before, earlier = usage, now
-        await asyncio.sleep(_INTERVAL_SECONDS)
+        # All streams wake at the same moment, so their containers are read together.
+        ticks = asyncio.get_running_loop().time() / _INTERVAL_SECONDS
+        await asyncio.sleep((round(ticks) + 1 - ticks) * _INTERVAL_SECONDS)
 
 
 def _path_of(request: web.Request) -> str:
@@ -151,7 +158,9 @@ async def changes(request: web.Request) -> web.StreamResponse:
     container = _found(request)
     _refuse_task(container)
     found = await backend_of(request).standalone.changes(container.id)
-    return json_response([{"Path": path, "Kind": _KINDS[kind]} for path, kind in found] or None)
+    return json_response(
+        [{"Path": well_formed(path), "Kind": _KINDS[kind]} for path, kind in found] or None
+    )
 
 
 def _refuse_task(container: ContainerSummary) -> None:
@@ -170,7 +179,8 @@ async def commit(request: web.Request) -> web.StreamResponse:
     assert container.spec is not None
     repository, tag = query.get("repo", ""), query.get("tag", "")
     is_paused = flag(request, "pause") if "pause" in query else True
-    config = image_config_of(container.spec)
+    asked = decoded(await json_body(request) or {}, StandaloneSpec)
+    config = image_config_of(committed(container.spec, asked))
 
     async def made() -> Image:
         layer = backend.standalone.layer(container.id, is_paused=is_paused)

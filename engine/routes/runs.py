@@ -59,7 +59,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     rng = request.app[RNG]
     container_id = ContainerID(f"{rng.getrandbits(256):064x}")
     name = request.query.get("name", "").removeprefix("/")
-    taken = {one.name for one in containers.summaries()}
+    taken = containers.names()
     while not name:
         chosen = new_name(rng, is_numbered=bool(taken))
         name = "" if chosen in taken else chosen

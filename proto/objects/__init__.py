@@ -115,6 +115,7 @@ from proto.objects.standalone import (
     NodePort,
     PortBinding,
     StandaloneSpec,
+    are_addresses_apart,
 )
 
 __all__ = [
@@ -217,6 +218,7 @@ __all__ = [
     "UpdateConfig",
     "UpdateState",
     "UpdateStatus",
+    "are_addresses_apart",
     "contents_of",
     "file_version_id",
     "is_global",

@@ -40,6 +40,11 @@ class NodePort(PortConfig, frozen=True):
     address: str = ""
 
 
+def are_addresses_apart(own: set[str], others: set[str]) -> bool:
+    """Tell whether two ports with one number can answer at these addresses of a node."""
+    return own.isdisjoint(others) and {"", ALL_ADDRESSES}.isdisjoint(own | others)
+
+
 class DeviceRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A device of the node that a container may use, with letters of `rwm` for how."""
 

@@ -45,12 +45,15 @@ def open_regular(root: int, path: str | bytes) -> int | None:
     """Open a regular file for reading, as `open_in_root` does; None if it is not a regular file.
 
     Devices and FIFOs are only looked at and never opened.
+
+    Raises:
+        BlockingIOError: a container has a lease on the file, for which the kernel would wait 45 s.
     """
     place = open_in_root(root, path, os.O_PATH)
     try:
         if not stat.S_ISREG(os.fstat(place).st_mode):
             return None
-        return reopen(place, os.O_RDONLY)
+        return reopen(place, os.O_RDONLY | os.O_NONBLOCK)
     finally:
         os.close(place)
 

@@ -416,6 +416,7 @@ class FileUnpacker(LayerUnpacker):
         *,
         keeps_kinds: bool,
         first_id: int = 0,
+        mount_names: frozenset[bytes] = frozenset(),
     ) -> None:
         """Begin with an open root.
 
@@ -426,7 +427,9 @@ class FileUnpacker(LayerUnpacker):
             what: the archive, for messages.
             keeps_kinds: whether to refuse to replace a directory by a file, or the reverse.
             first_id: names the container's range of IDs; see `worker.files.owners`.
+            mount_names: the names that may be those of mounts, which are never replaced.
         """
+        self._mount_names = mount_names
         self._first_id = first_id
         self._what = what
         self._root = os.open(".", _DIRECTORY_FLAGS, dir_fd=root)
@@ -448,6 +451,8 @@ class FileUnpacker(LayerUnpacker):
         if not below:
             return  # The directory itself, which keeps its owner and mode.
         parent = self._open_parent(parts[:-1])
+        if parts[-1] in self._mount_names:
+            self._is_replacing = False  # So `_replace` gets to see it.
         member.uid = owner_on_node(member.uid, self._first_id)
         member.gid = owner_on_node(member.gid, self._first_id)
         self._file(archive, parent, parts, member)
@@ -462,6 +467,11 @@ class FileUnpacker(LayerUnpacker):
             old, new = kinds if is_directory else kinds[::-1]
             raise InvalidError(
                 f"cannot overwrite {old} {quoted('/' + os.fsdecode(b'/'.join(parts)))} with {new}"
+            )
+        if parts[-1] in self._mount_names and _is_mount(parts[-1], parent):
+            raise InvalidError(
+                f"cannot overwrite {quoted('/' + os.fsdecode(b'/'.join(parts)))}: it is mounted in "
+                "the container (device or resource busy); change the source of the mount instead"
             )
         super()._replace(parent, parts, member, status)
 
@@ -482,6 +492,16 @@ class FileUnpacker(LayerUnpacker):
     def _target_of(self, member: tarfile.TarInfo) -> Parts | None:
         below = lexical_parts(member.linkname)
         return None if not below else (*self._place, *below)
+
+
+def _is_mount(name: bytes, parent: int) -> bool:
+    try:
+        os.close(beneath.open_plain(parent, name, os.O_PATH | os.O_NOFOLLOW))
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        return True
+    return False
 
 
 def _change_mode(name: bytes, parent: int, mode: int) -> None:

@@ -407,6 +407,7 @@ class ResourceUsage(Value, frozen=True, kw_only=True):
     cpu_ns: int = 0
     cpu_user_ns: int = 0
     cpu_system_ns: int = 0
+    periods: int = 0
     throttled_periods: int = 0
     throttled_ns: int = 0
     node_cpu_ns: int = 0
@@ -448,10 +449,13 @@ class OpenedRoot(Value, frozen=True):
     """The open root of a container, for the thread that has opened it.
 
     `first_id` is the owner there of what belongs to the container's root; see `UserNamespace`.
+    `mount_names` are the last parts of the paths of its processes' mounts. The kernel protects no
+    mount of another namespace: who deletes its name takes it away.
     """
 
     descriptor: int
     first_id: int = 0
+    mount_names: frozenset[bytes] = frozenset()
 
 
 class Runtime(Protocol):

@@ -98,6 +98,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 CREATE_SECONDS_MAX = 60.0
 START_SECONDS_MAX = 60.0
+UPDATE_SECONDS_MAX = 30.0
 # More threads than processors only take the interpreter's lock from each other.
 _THREADS_MAX = max(2, os.cpu_count() or 1)
 _FULL = "the disk is full"
@@ -197,6 +198,7 @@ class OciRuntime:
         self.processors = _processors()
         self._boot_id = procfs.boot_id()
         self._monitor = Monitor()
+        self._usage = usage.UsageReader(self._layout, self._measured)
         self._log_servers = LogServers()
         self._watches = Watches()
         self._rotator = Rotator(self._watches, self._clock)
@@ -655,7 +657,7 @@ class OciRuntime:
             RuntimeFailedError: the container is not running.
         """
         command = ExecCommand(tuple(argv), tuple(env), user, working_dir)
-        directory, config, document = self._for_command(container_id, command)
+        directory, config, document = await self._for_command(container_id, command)
         return await execution.run(
             self._binaries,
             directory,
@@ -672,7 +674,7 @@ class OciRuntime:
             RuntimeFailedError: the container is not running, or the command cannot be run.
         """
         self._expect_moves()
-        directory, config, document = self._for_command(container_id, command)
+        directory, config, document = await self._for_command(container_id, command)
         return await interactive.begin(
             self._binaries, directory, config, document, command, scratch=self._scratch
         )
@@ -710,7 +712,9 @@ class OciRuntime:
             with rootfs.mounted_with_volumes(config, directory.path) as root:
                 yield OpenedRoot(root)
             return
+        names: frozenset[bytes] = frozenset()
         if record is not None and procfs.start_time(record.pid) == record.pid_started:
+            names = procfs.mount_names(record.pid)
             opened = rootfs.opened(Path(f"/proc/{record.pid}"), "root")
         elif os.path.ismount(directory.path / "rootfs"):
             opened = rootfs.opened(directory.path)
@@ -718,11 +722,11 @@ class OciRuntime:
             raise RuntimeFailedError(f"container {container_id[:12]} has ended")
         with opened as root:
             if config.user_namespace is None:
-                yield OpenedRoot(root)
+                yield OpenedRoot(root, mount_names=names)
             else:
                 first_id = config.user_namespace.first_id
                 with syscalls.files_made_as(first_id):
-                    yield OpenedRoot(root, first_id)
+                    yield OpenedRoot(root, first_id, names)
 
     def prepare_root(self, config: ContainerConfig) -> None:
         """Create the directory of a lasting container that was never started. This blocks."""
@@ -780,9 +784,15 @@ class OciRuntime:
             *("update", "--resources", str(file), container_id),
         ]
         try:
-            finished = await spawn.run(
-                argv, environment=conmon.environment(), output_bytes_max=_MESSAGE_BYTES_MAX
-            )
+            async with asyncio.timeout(UPDATE_SECONDS_MAX):
+                finished = await spawn.run(
+                    argv, environment=conmon.environment(), output_bytes_max=_MESSAGE_BYTES_MAX
+                )
+        except TimeoutError as error:
+            raise RuntimeFailedError(
+                f"the container runtime did not change the limits of container {container_id[:12]} "
+                f"within {UPDATE_SECONDS_MAX:g} s"
+            ) from error
         finally:
             file.unlink(missing_ok=True)
         if finished.code:
@@ -793,12 +803,14 @@ class OciRuntime:
 
     async def usage(self, container_id: ContainerID) -> ResourceUsage | None:
         """Return what a container uses; None if it does not run."""
+        return await self._usage.read(container_id)
+
+    def _measured(self, container_id: ContainerID) -> tuple[str, int] | None:
+        """Return the cgroup and the PID of a container that runs."""
         record = self._directory(container_id).record()
         if record is None or procfs.start_time(record.pid) != record.pid_started:
             return None
-        return await asyncio.to_thread(
-            usage.usage_of, self._layout, self._cgroup(container_id), record.pid
-        )
+        return self._cgroup(container_id), record.pid
 
     async def processes(self, container_id: ContainerID) -> list[int]:
         """Return the PIDs of a container's processes."""
@@ -816,7 +828,7 @@ class OciRuntime:
         )
         await self._threads.run(container_id, change)
 
-    def _for_command(
+    async def _for_command(
         self, container_id: ContainerID, command: ExecCommand
     ) -> tuple[ContainerDirectory, ContainerConfig, dict[str, object]]:
         directory = self._directory(container_id)
@@ -824,9 +836,14 @@ class OciRuntime:
         state = directory.state(container_id, config, self._boot_id)
         if config is None or state.state != "running":
             raise RuntimeFailedError(f"container {container_id[:12]} is not running")
-        try:
+
+        def describe() -> dict[str, object]:
             with rootfs.opened(directory.path) as root_fd:
-                document = execution.process_document(command, config, self._facts, root_fd)
+                return execution.process_document(command, config, self._facts, root_fd)
+
+        try:
+            # The container decides how long it takes to read its users and groups.
+            document = await jobthread.begin(describe)
         except (SwarmError, OSError) as error:
             raise _sentence(error, container_id) from error
         return directory, config, document

@@ -163,3 +163,15 @@ def find_by_argument(programs: Collection[str], argument: str) -> list[int]:
 def is_in_cgroup(pid: int, name: str) -> bool:
     """Tell whether a process is in a cgroup with this name, in any hierarchy."""
     return any(line.rpartition("/")[2] == name for line in _lines(pid, "cgroup"))
+
+
+def mount_names(pid: int) -> frozenset[bytes]:
+    """Return the last parts of the paths at which a process has mounts.
+
+    Raises:
+        OSError: it has ended.
+    """
+    lines = Path(f"/proc/{pid}/mountinfo").read_bytes().split(b"\n")
+    names = (line.split(b" ")[4].rpartition(b"/")[2] for line in lines if line)
+    # Spaces, line breaks and backslashes are written as octal numbers.
+    return frozenset(name.decode("unicode_escape").encode("latin-1") for name in names)

@@ -128,8 +128,10 @@ def _is_present(root: int, name: str, file: ContainerFile) -> bool:
         wanted = (stat.S_IFREG | file.mode, file.uid, file.gid, len(file.data))
         if (found.st_mode, found.st_uid, found.st_gid, found.st_size) != wanted:
             return False
-        with os.fdopen(beneath.reopen(place, os.O_RDONLY), "rb") as content:
+        with os.fdopen(beneath.reopen(place, os.O_RDONLY | os.O_NONBLOCK), "rb") as content:
             return content.read() == file.data
+    except BlockingIOError:
+        return False  # The container has a lease on it.
     finally:
         os.close(place)
 

@@ -6,11 +6,13 @@ and cgroup-v2; proc(5).
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
 
+from proto.ids import ContainerID
 from worker.runtime import cgroups
 from worker.runtime.api import InterfaceUsage, ResourceUsage
 
@@ -21,13 +23,47 @@ _INTERFACE_FIELDS = 16
 _READ_BYTES = 1 << 16
 
 
-def usage_of(layout: cgroups.Layout, cgroup: str, pid: int) -> ResourceUsage:
-    """Read the present usage of a running container; what the machine does not count is 0."""
-    path = cgroup.lstrip("/")
-    read = _read_v1(path) if layout.version == 1 else _read_v2(f"{cgroups.MOUNT_POINT}/{path}")
-    return msgspec.structs.replace(
-        read, node_cpu_ns=_node_cpu_ns(), interfaces=tuple(_interfaces(pid)), cpus=_cpus()
-    )
+class UsageReader:
+    """Reads in one thread for all who ask at the same time.
+
+    Threads that read side by side hand each other the interpreter's lock at every file, which costs
+    more than the reading.
+    """
+
+    def __init__(
+        self, layout: cgroups.Layout, locate: Callable[[ContainerID], tuple[str, int] | None]
+    ) -> None:
+        """Begin; `locate` returns the cgroup and the PID of a container that runs."""
+        self._layout = layout
+        self._locate = locate
+        self._asked: set[ContainerID] = set()
+        self._next: asyncio.Task[dict[ContainerID, ResourceUsage]] | None = None
+
+    async def read(self, container_id: ContainerID) -> ResourceUsage | None:
+        """Return what a container uses, 0 for what is not counted; None if it does not run."""
+        self._asked.add(container_id)
+        if self._next is None:
+            self._next = asyncio.create_task(self._read_asked())
+        return (await asyncio.shield(self._next)).get(container_id)
+
+    async def _read_asked(self) -> dict[ContainerID, ResourceUsage]:
+        asked, self._asked, self._next = self._asked, set(), None
+        return await asyncio.to_thread(self._read_all, sorted(asked))
+
+    def _read_all(self, asked: list[ContainerID]) -> dict[ContainerID, ResourceUsage]:
+        found, node_cpu_ns, cpus = {}, _node_cpu_ns(), _cpus()
+        for container_id in asked:
+            place = self._locate(container_id)
+            if place is None:
+                continue
+            path, is_v1 = place[0].lstrip("/"), self._layout.version == 1
+            found[container_id] = msgspec.structs.replace(
+                _read_v1(path) if is_v1 else _read_v2(f"{cgroups.MOUNT_POINT}/{path}"),
+                node_cpu_ns=node_cpu_ns,
+                cpus=cpus,
+                interfaces=tuple(_interfaces(place[1])),
+            )
+        return found
 
 
 def _read_v1(path: str) -> ResourceUsage:
@@ -40,6 +76,7 @@ def _read_v1(path: str) -> ResourceUsage:
         cpu_ns=_number(f"{cpu}/cpuacct.usage"),
         cpu_user_ns=ticks.get("user", 0) * _TICK_NANOSECONDS,
         cpu_system_ns=ticks.get("system", 0) * _TICK_NANOSECONDS,
+        periods=throttled.get("nr_periods", 0),
         throttled_periods=throttled.get("nr_throttled", 0),
         throttled_ns=throttled.get("throttled_time", 0),
         memory_bytes=_number(f"{memory}/memory.usage_in_bytes"),
@@ -64,6 +101,7 @@ def _read_v2(directory: str) -> ResourceUsage:
         cpu_ns=cpu.get("usage_usec", 0) * _MICROSECOND,
         cpu_user_ns=cpu.get("user_usec", 0) * _MICROSECOND,
         cpu_system_ns=cpu.get("system_usec", 0) * _MICROSECOND,
+        periods=cpu.get("nr_periods", 0),
         throttled_periods=cpu.get("nr_throttled", 0),
         throttled_ns=cpu.get("throttled_usec", 0) * _MICROSECOND,
         memory_bytes=_number(f"{directory}/memory.current"),
@@ -81,7 +119,7 @@ def _lines(path: str) -> list[str]:
     """Return a file's lines; empty if the machine has no such file, or the container has ended.
 
     `docker stats` reads a dozen files of each container every second. `Path.read_text` takes twice
-    times as long.
+    as long.
     """
     pieces = []
     try:
@@ -93,7 +131,8 @@ def _lines(path: str) -> list[str]:
             os.close(descriptor)
     except OSError:
         return []
-    return b"".join(pieces).decode().splitlines()
+    # A container may give its interfaces names of any bytes but white space.
+    return b"".join(pieces).decode(errors="replace").split("\n")[:-1]
 
 
 def _number(path: str) -> int:

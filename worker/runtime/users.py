@@ -131,6 +131,10 @@ def read_in_root(root_fd: int, path: str) -> str:
     """
     try:
         descriptor = beneath.open_regular(root_fd, path)
+    except BlockingIOError as error:
+        raise InvalidError(
+            f"cannot read {path}: a process of the container has a lease on it; try again"
+        ) from error
     except OSError as error:
         if error.errno in _ABSENT:
             return ""

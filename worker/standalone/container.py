@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Literal
 
 import msgspec
 
 from proto.clock import Clock
-from proto.errors import RuntimeFailedError, SwarmError
+from proto.errors import ConflictError, RuntimeFailedError, SwarmError
 from proto.ids import ContainerID
+from proto.objects import Mount
 from worker.runtime.api import ConsoleRuntime, ContainerConsole
 from worker.standalone.planning import planned_mounts
 from worker.standalone.record import Record
 from worker.summary import UP, ContainerSummary, HealthResult, StateWord
 from worker.task.health import Health, HealthMonitor
+
+UNWANTED_SECONDS_MAX = 2.0
+"""How long the runtime may go on starting a container that is to be removed by force."""
 
 _RESULTS_MAX = 5
 _OUTPUT_CHARACTERS_MAX = 4096
@@ -43,6 +47,8 @@ class StandaloneContainer:
     def __init__(self, record: Record) -> None:
         """Begin with a container that does not run."""
         self.record = record
+        # They never change, and each list of containers shows them.
+        self._mounts: tuple[Mount, ...] | None = None
         self.state: StateWord = "exited" if record.started_at else "created"
         self.pid = 0
         self.delay = 0.0
@@ -51,6 +57,8 @@ class StandaloneContainer:
         self.work: asyncio.Task[None] | None = None
         self.is_starting = False
         self.is_kept = False
+        self._removers = 0
+        self._start_limit: asyncio.Timeout | None = None
         self._consoles: list[asyncio.Future[ContainerConsole]] = []
         self._health: HealthMonitor | None = None
         self._results: tuple[HealthResult, ...] = ()
@@ -74,6 +82,35 @@ class StandaloneContainer:
         if self.work is not None and self.state == "restarting":
             self.work.cancel()
             self.work = None
+
+    @contextlib.contextmanager
+    def unwanted(self) -> Iterator[None]:
+        """Give up a start that hangs meanwhile, since the container is being removed by force."""
+        self._removers += 1
+        if self._start_limit is not None and self._start_limit.when() is None:
+            self._start_limit.reschedule(asyncio.get_running_loop().time() + UNWANTED_SECONDS_MAX)
+        try:
+            yield
+        finally:
+            self._removers -= 1
+
+    @contextlib.asynccontextmanager
+    async def while_wanted(self) -> AsyncIterator[None]:
+        """Cancel a step of a start soon after the container has become `unwanted`.
+
+        Raises:
+            ConflictError: it was cancelled.
+        """
+        self._start_limit = asyncio.timeout(UNWANTED_SECONDS_MAX if self._removers else None)
+        try:
+            async with self._start_limit:
+                yield
+        except TimeoutError:
+            raise ConflictError(
+                f"container {self.id[:12]} was removed before the runtime had started it"
+            ) from None
+        finally:
+            self._start_limit = None
 
     # --- users who are connected from its start on ---
 
@@ -175,6 +212,8 @@ class StandaloneContainer:
         """Describe the container."""
         record, spec = self.record, self.record.spec
         monitor = self._health
+        if self._mounts is None:
+            self._mounts = tuple(one.shown for one in planned_mounts(record))
         return ContainerSummary(
             id=record.id,
             name=record.name,
@@ -194,7 +233,7 @@ class StandaloneContainer:
             health=self.health,
             failing_streak=0 if monitor is None else monitor.failing_streak,
             health_results=self._results,
-            mounts=tuple(one.shown for one in planned_mounts(record)),
+            mounts=self._mounts,
             ports=record.ports if self.state in UP else (),
             has_terminal=spec.tty,
             network_mode=spec.host.network_mode or "default",

@@ -234,7 +234,7 @@ class StandaloneContainers:
                 lost = ExitStatus(exit_code=LOST_EXIT_CODE, finished_at=self._clock.wall())
                 await self._runs.finish(one, ended or lost)
             elif is_started_at_boot(record):
-                await self._runs.begin_again(one)
+                self._runs.begin_soon(one)
 
     async def guests(self) -> Mapping[ContainerID, Attachment]:
         """Return the running containers on networks of the cluster, with their places on a bridge.
@@ -293,10 +293,13 @@ class StandaloneContainers:
 
     def summary(self, name: str) -> ContainerSummary | None:
         """Describe the container with exactly this name or ID; None if there is none."""
-        for one in self._all.values():
-            if name in {one.record.name, one.id}:
-                return self._described(one)
-        return None
+        of_name = (one for one in self._all.values() if one.record.name == name)
+        one = self._all.get(ContainerID(name)) or next(of_name, None)
+        return None if one is None else self._described(one)
+
+    def names(self) -> set[str]:
+        """Return the names of all containers."""
+        return {one.record.name for one in self._all.values()}
 
     def _described(self, one: StandaloneContainer) -> ContainerSummary:
         found = self.networks.memberships(one.record, is_up=one.pid > 0)
@@ -373,11 +376,13 @@ class StandaloneContainers:
         )
         planned_mounts(record)  # This raises if two mounts have one target.
         one = self._all[container_id] = StandaloneContainer(record)
-        try:
-            await self._runs.save(one)
-        except SwarmError:
-            del self._all[container_id]
-            raise
+        async with one.lock:
+            try:
+                await self._runs.save(one)
+                await self._runs.make_volumes(one)
+            except SwarmError:
+                await self._runs.discard(one)
+                raise
         self._tell("create", one)
 
     def _shared_mounts(self, spec: StandaloneSpec) -> tuple[Mount, ...]:
@@ -442,18 +447,11 @@ class StandaloneContainers:
         async with one.lock:
             if not one.is_up:
                 return False
-            one.change(is_wanted=False)
-            exits, was_paused = one.exits, one.state == "paused"
-            if one.state == "restarting":
-                one.cancel_restart()
-                one.state = "exited"
-                one.exits += 1
-                self._runs.changes.notify(one.id)
-                await self._runs.save(one)
+            exits = one.exits
+            await self._let_end(one)
+            if not one.is_up:
                 return True
         grace = grace_seconds_of(one.record.spec) if seconds is None else seconds
-        if was_paused:
-            await self.runtime.freeze(one.id, is_frozen=False)
         await self._signal(one, signal or _stop_signal(one))
         if not await self._has_ended(one, exits, None if grace is None or grace < 0 else grace):
             await self._signal(one, "SIGKILL")
@@ -461,6 +459,22 @@ class StandaloneContainers:
                 raise RuntimeFailedError(f"container {one.id[:12]} was killed but does not end")
         self._tell("stop", one)
         return True
+
+    async def _let_end(self, one: StandaloneContainer) -> None:
+        """Prepare a container for a signal that ends it for good; the caller holds the lock."""
+        was_paused = one.state == "paused"
+        if was_paused:
+            await self.runtime.freeze(one.id, is_frozen=False)
+            one.state = "running"
+        elif one.state == "restarting":
+            one.cancel_restart()
+            one.state = "exited"
+            one.exits += 1
+            self._runs.changes.notify(one.id)
+        one.change(is_wanted=False, is_paused=False)
+        if was_paused or one.record.spec.host.restart != "no":
+            # The next daemon may be the one that sees the end, and must not start it again.
+            await self._runs.try_to_save(one)
 
     async def _signal(self, one: StandaloneContainer, signal: str) -> None:
         await self.runtime.kill(one.id, signal)
@@ -502,13 +516,14 @@ class StandaloneContainers:
         """
         number = _signal_number(signal or "SIGKILL")
         one = self._get(container_id)
-        if one.state not in {"running", "paused"}:
+        if not one.is_up:
             raise ConflictError(f"container {one.id} is not running")
         exits = one.exits
         if number in {_KILL, _signal_number(_stop_signal(one))}:
-            one.change(is_wanted=False)
-            if one.state == "paused":
-                await self.runtime.freeze(one.id, is_frozen=False)
+            async with one.lock:
+                if one.is_up:
+                    exits = one.exits
+                    await self._let_end(one)
         await self._signal(one, signal or "SIGKILL")
         if number == _KILL:
             await self._has_ended(one, exits, _KILL_SECONDS)
@@ -618,6 +633,12 @@ class StandaloneContainers:
         """
         await self._adopted()
         one = self._get(container_id)
+        with one.unwanted() if is_forced else contextlib.nullcontext():
+            await self._remove(one, is_forced=is_forced, with_volumes=with_volumes)
+
+    async def _remove(
+        self, one: StandaloneContainer, *, is_forced: bool, with_volumes: bool
+    ) -> None:
         while True:
             async with one.lock:
                 if one.id not in self._all:
@@ -630,7 +651,7 @@ class StandaloneContainers:
                     f'cannot remove container "/{one.record.name}": container is {one.state}: stop '
                     "the container before removing or force remove"
                 )
-            await self.stop(container_id, seconds=_KILL_SECONDS, signal="SIGKILL")
+            await self.stop(one.id, seconds=_KILL_SECONDS, signal="SIGKILL")
 
     def wait(self, container_id: ContainerID, condition: WaitCondition) -> Awaitable[ContainerEnd]:
         """Return what waits for a container, from the moment of this call on."""
@@ -812,10 +833,11 @@ class StandaloneContainers:
     async def logs(
         self, container_id: ContainerID, options: LogOptions
     ) -> AsyncGenerator[LogRecord]:
-        """Yield a container's output; with `follow`, wait for its start and until its end."""
+        """Yield a container's output; with `follow`, until its present run has ended."""
         one = self._get(container_id)
-        while options.follow and one.state == "created" and one.id in self._all:
-            await self._runs.changes.next(one.id)
+        if options.follow and one.is_starting:
+            async with one.lock:
+                pass  # The start is over then.
         if self.runtime.config(one.id) is None:
             return
         async with closing(self.runtime.logs(one.id, options)) as records:

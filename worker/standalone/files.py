@@ -164,6 +164,7 @@ class ContainerFiles:
                     *(root.descriptor, place, self._scratch, "the archive"),
                     keeps_kinds=keeps_kinds,
                     first_id=root.first_id,
+                    mount_names=root.mount_names,
                 ) as unpacker,
             ):
                 unpacker.unpack(plain)

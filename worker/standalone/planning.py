@@ -30,6 +30,7 @@ from proto.objects import (
     PortBinding,
     PortMode,
     StandaloneSpec,
+    are_addresses_apart,
 )
 from proto.text import quoted
 from resolver.rules import ADDRESS as RESOLVER_ADDRESS
@@ -160,6 +161,7 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
         InvalidError: a port or an address is not valid.
     """
     wanted: list[WantedPort] = []
+    bindings = frozenset(spec.host.port_bindings)
     for binding in spec.host.port_bindings:
         match = _HOST_PORTS.fullmatch(binding.host_port) if binding.host_port else None
         if binding.host_port and match is None:
@@ -169,8 +171,7 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
             numbers = range(int(match[1]), int(match[2] or match[1]) + 1)
             if not numbers or numbers[-1] > _PORT_MAX:
                 raise InvalidError(f"invalid port specification: {quoted(binding.host_port)}")
-        port = _port(binding.port, numbers, _node_address(binding))
-        # Some clients ask for all IPv4 and all IPv6 addresses one by one.
+        port = _port(binding.port, numbers, _node_address(binding, bindings))
         if port not in wanted:
             wanted.append(port)
     if spec.host.publish_all_ports:
@@ -189,9 +190,15 @@ def exposed_ports_of(spec: StandaloneSpec) -> tuple[tuple[int, str], ...]:
     return tuple((int(one[1]), one[2] or "tcp") for one in found if one is not None)
 
 
-def _node_address(binding: PortBinding) -> str:
+def _node_address(binding: PortBinding, bindings: Collection[PortBinding]) -> str:
     """Return the node's only address for a port; "" means all."""
-    if binding.host_ip in {"", ALL_ADDRESSES, ALL_ADDRESSES6}:
+    # Some clients ask for all IPv4 and all IPv6 addresses one by one.
+    wide = {
+        text
+        for text in ("", ALL_ADDRESSES, ALL_ADDRESSES6)
+        if msgspec.structs.replace(binding, host_ip=text) in bindings
+    }
+    if not binding.host_ip or (binding.host_ip in wide and len(wide) > 1):
         return ""
     try:
         address = ipaddress.ip_address(binding.host_ip)
@@ -265,11 +272,9 @@ def numbered(
     return tuple(chosen)
 
 
-def _is_free(port: WantedPort, addresses: Collection[str]) -> bool:
+def _is_free(port: WantedPort, addresses: set[str]) -> bool:
     """Tell whether a number is free for a port, if others have it at these addresses."""
-    if not port.address or not port.numbers:
-        return not addresses
-    return port.address not in addresses and "" not in addresses
+    return not addresses or (bool(port.numbers) and are_addresses_apart({port.address}, addresses))
 
 
 # --- mounts ---------------------------------------------------------------------------------
@@ -433,6 +438,23 @@ def with_image(spec: StandaloneSpec, image: ImageConfig) -> StandaloneSpec:
     )
 
 
+def committed(spec: StandaloneSpec, asked: StandaloneSpec) -> StandaloneSpec:
+    """Return the settings for an image of a container: it is to `asked` what an image would be."""
+    own = ImageConfig(
+        entrypoint=spec.entrypoint,
+        cmd=spec.command,
+        env=spec.env,
+        labels=spec.labels,
+        user=spec.user,
+        working_dir=spec.working_dir,
+        volumes=spec.volumes,
+        exposed_ports=spec.exposed_ports,
+        stop_signal=spec.stop_signal,
+        healthcheck=spec.healthcheck,
+    )
+    return with_image(asked, own)
+
+
 def with_log_driver(spec: StandaloneSpec, default: Driver | None) -> StandaloneSpec:
     """Add the node's log driver to a container whose user names none.
 
@@ -497,6 +519,8 @@ def container_config(
     spec, host = record.spec, record.spec.host
     is_unconfined, profile, is_apparmor_off, no_new_privileges = _security_of(host)
     shared = (("ipc", host.ipc_mode), ("pid", host.pid_mode), ("uts", host.uts_mode))
+    # Only the node's root can write it, and never for the node itself.
+    domain = spec.domainname if host.uts_mode != "host" and user_namespace is None else ""
     return ContainerConfig(
         id=record.id,
         name=record.name,
@@ -532,7 +556,7 @@ def container_config(
         seccomp="unconfined" if is_unconfined else "custom" if profile else "default",
         seccomp_profile=profile,
         apparmor="unconfined" if is_apparmor_off else "default",
-        sysctls=host.sysctls,
+        sysctls={**({"kernel.domainname": domain} if domain else {}), **host.sysctls},
         ulimits=tuple((one.name, one.soft, one.hard) for one in host.ulimits),
         oom_score_adj=host.oom_score_adj,
         labels={**spec.labels, STANDALONE_LABEL: "1"},
@@ -558,6 +582,12 @@ def container_config(
 def hosts_lines(record: Record, node_address: str, links: Iterable[str]) -> tuple[str, ...]:
     """Return lines `ADDRESS NAME…` for a container's /etc/hosts; see `container_config`."""
     extra = [_host_line(one) for one in record.spec.host.extra_hosts]
+    if record.spec.domainname and record.own_address:
+        name, address = (
+            record.spec.hostname or record.short_id,
+            record.own_address.partition("/")[0],
+        )
+        links = (*links, f"{address} {name}.{record.spec.domainname} {name}")
     return (*hosts_of(extra, node_address), *links)
 
 

@@ -134,7 +134,8 @@ class ContainerRuns:
         one.is_starting = True
         try:
             config = await self._configured(one)
-            await self._runtime.create(config)
+            async with one.while_wanted():
+                await self._runtime.create(config)
             await one.connect_users(self._runtime)
             one.change(
                 started_at=self._clock.wall(),
@@ -146,7 +147,8 @@ class ContainerRuns:
             )
             # It is stored first, so that an end that no daemon has seen is known for one.
             await self.save(one)
-            one.pid = await self._runtime.start(one.id)
+            async with one.while_wanted():
+                one.pid = await self._runtime.start(one.id)
         except SwarmError as error:
             one.change(started_at=former.started_at, finished_at=former.finished_at)
             await self._not_begun(one, error)
@@ -163,7 +165,12 @@ class ContainerRuns:
         self._tell("start", one)
         await self._tell_linked(one)
 
-    async def begin_again(self, one: StandaloneContainer) -> None:
+    def begin_soon(self, one: StandaloneContainer) -> None:
+        """Start a container by its restart policy, without waiting: its start may hang."""
+        one.state = "restarting"
+        one.work = asyncio.create_task(self._after_a_pause(one, is_counted=False))
+
+    async def _begin_again(self, one: StandaloneContainer) -> None:
         """Start a container by its restart policy; if that fails, try again later."""
         try:
             await self.begin(one)
@@ -172,7 +179,7 @@ class ContainerRuns:
             if one.id not in self._all:
                 return
             one.change(is_wanted=True)
-            await self._saved(one)
+            await self.try_to_save(one)
             one.state = "restarting"
             one.delay = next_delay(one.delay, 0.0)
             one.work = asyncio.create_task(self._after_a_pause(one))
@@ -189,7 +196,7 @@ class ContainerRuns:
         one.state = "exited" if one.record.started_at else "created"
         one.change(error=error.message, exit_code=code, is_wanted=False)
         one.disappoint_users(error.message)
-        await self._saved(one)
+        await self.try_to_save(one)
         await self._put_away(one)
         if one.record.spec.host.auto_remove and not one.is_kept:
             await self._removed(one)
@@ -298,7 +305,9 @@ class ContainerRuns:
     async def _tell_linked(self, one: StandaloneContainer) -> None:
         """Write the address of a container anew where others are linked to it."""
         for other in list(self._all.values()):
-            if other is not one and other.pid and bridge_lines(other.record, self._links_of(other)):
+            record = other.record
+            may_link = other.pid and (record.linked or record.places or record.attachments)
+            if other is not one and may_link and bridge_lines(record, self._links_of(other)):
                 try:
                     await self.write_names(other)
                 except SwarmError as error:
@@ -419,6 +428,16 @@ class ContainerRuns:
         """
         return tuple([await self._mounted(each, one.id) for each in planned_mounts(one.record)])
 
+    async def make_volumes(self, one: StandaloneContainer) -> None:
+        """Create the volumes of a new container; those that may take long wait for its start.
+
+        Raises:
+            SwarmError: a volume cannot be created.
+        """
+        for planned in planned_mounts(one.record):
+            if planned.volume is not None and not self._volumes.is_slow(planned.volume):
+                await self._mounted(planned, one.id)
+
     async def release(self, one: StandaloneContainer) -> None:
         """Give back the volumes that were mounted for a container."""
         if self._volumes.has_mounts(one.id):
@@ -479,7 +498,7 @@ class ContainerRuns:
         one.state = "restarting" if is_again else "exited"
         if not is_removed:
             # Before anything is removed, or the exit code would be lost with the daemon.
-            await self._saved(one)
+            await self.try_to_save(one)
             await self._put_away(one)
         one.exits += 1
         self._tell("die", one, exitCode=str(ended.exit_code))
@@ -491,15 +510,15 @@ class ContainerRuns:
         elif is_removed:
             await self._removed(one)
 
-    async def _after_a_pause(self, one: StandaloneContainer) -> None:
+    async def _after_a_pause(self, one: StandaloneContainer, *, is_counted: bool = True) -> None:
         await asyncio.sleep(one.delay)
         async with one.lock:
             if one.state == "restarting" and one.work is asyncio.current_task():
                 one.work = None
-                one.change(restarts=one.record.restarts + 1)
-                await self.begin_again(one)
+                one.change(restarts=one.record.restarts + is_counted)
+                await self._begin_again(one)
 
-    async def _saved(self, one: StandaloneContainer) -> None:
+    async def try_to_save(self, one: StandaloneContainer) -> None:
         """Store a record, or log that it cannot be: the container's life goes on."""
         try:
             await self.save(one)
@@ -549,8 +568,19 @@ class ContainerRuns:
         self.changes.notify(one.id)
         self._tell("destroy", one)
 
+    async def discard(self, one: StandaloneContainer) -> None:
+        """Forget a container whose creation has failed. Errors are only logged."""
+        del self._all[one.id]
+        try:
+            await asyncio.to_thread(self._store.delete, one.id)
+            await self._remove_volumes(one)
+        except SwarmError as error:
+            log.warning("container_not_removed", container_id=one.id, error=error.message)
+
     async def _remove_volumes(self, one: StandaloneContainer) -> None:
         """Remove a container's anonymous volumes, unless another container has them, too."""
+        if not planned_mounts(one.record):
+            return
         used = {
             planned.volume.name
             for each in self._all.values()

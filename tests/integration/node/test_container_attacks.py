@@ -1,0 +1,163 @@
+"""Hostile containers, a runtime that hangs, and a daemon that is killed in the middle of a stop."""
+
+import concurrent.futures
+import fcntl
+import os
+import shutil
+import signal
+from pathlib import Path
+
+from lab.host import HOST_ADDRESS
+
+SLEEP = ("bb:1", "sleep", "1000")
+HANGING = """#!/bin/sh
+for word; do
+    if [ "$word" = "$(cat {0}/step)" ]; then touch {0}/hangs; exec sleep 1000; fi
+done
+exec {1} "$@"
+"""
+
+
+def status(node, name):
+    """Return the state of a container."""
+    return node.api.api.inspect_container(name)["State"]["Status"]
+
+
+def test_a_removal_gives_up_a_start_that_hangs(
+    bare_node, rootfs, tmp_path, monkeypatch, eventually
+):
+    """In both steps of the runtime; nor does such a start at the daemon's own hold up others."""
+    node, step, hangs = bare_node, tmp_path / "step", tmp_path / "hangs"
+    step.write_text("none")
+    (tmp_path / "crun").write_text(HANGING.format(tmp_path, shutil.which("crun")))
+    (tmp_path / "crun").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    node.start_daemon("--runtime", "crun")
+    node.docker("import", str(rootfs), "bb:1")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        for word in ("create", "start"):
+            step.write_text(word)
+            run = pool.submit(node.docker, "run", "-d", "--name", "one", *SLEEP, check=False)
+            eventually(hangs.exists, what="the runtime hangs")
+            node.docker("rm", "-f", "one")
+            assert "was removed before the runtime had started it" in run.result().stderr
+            hangs.unlink()
+    step.write_text("none")
+    made = node.docker("run", "-d", "--restart", "always", *SLEEP).stdout.strip()
+    node.docker("kill", made)
+    node.host.kill_daemon()
+    step.write_text(made)
+    node.start_daemon("--runtime", "crun")
+    eventually(hangs.exists, what="the runtime hangs")
+    node.docker("run", "--rm", "bb:1", "true")
+    node.docker("rm", "-f", made)
+    assert node.docker("ps", "-aq").stdout == ""
+    assert str(node.host.state) not in node.host.exec("cat", "/proc/mounts").stdout
+
+
+def test_what_a_user_has_ended_stays_so(idle_node, eventually):
+    """If it waits for its restart, if it is paused, and if only the next daemon sees its end."""
+    node, policy = idle_node, ("--restart", "unless-stopped")
+    node.docker("run", "-d", "--name", "fails", *policy, "bb:1", "false")
+    eventually(lambda: status(node, "fails") == "restarting")
+    node.docker("kill", "fails")
+    node.docker("run", "-d", "--name", "deaf", *policy, *SLEEP)
+    node.docker("pause", "deaf")
+    node.docker("kill", "-s", "TERM", "deaf")
+    assert status(node, "deaf") == "running"
+    pid = node.api.api.inspect_container("deaf")["State"]["Pid"]
+    node.host.kill_daemon()
+    node.host.exec("sh", "-c", f"kill -9 {pid}")
+    node.start_daemon()
+    node.docker("run", "--rm", "bb:1", "true")  # This waits until all were taken over.
+    eventually(lambda: {status(node, "deaf"), status(node, "fails")} == {"exited"})
+
+
+def test_a_container_cannot_spoil_what_is_said_of_it(idle_node):
+    """Neither by names that are no UTF-8, nor by a lease on a file that the daemon reads."""
+    node = idle_node
+    node.docker("run", "-d", "--name", "one", "--cap-add", "NET_ADMIN", *SLEEP)
+    script = r"""odd=$(printf 'e\377\034x'); touch /$odd /etc/passwd; ln -s $odd /link
+    ip link set eth0 down; ip link set eth0 name $odd"""
+    node.docker("exec", "one", "sh", "-ec", script)
+    one, shown = node.api.containers.get("one"), "e\ufffd\x1cx"
+    assert f"/{shown}" in [change["Path"] for change in one.diff()]
+    archive, described = one.get_archive("/link")
+    assert b"e\xff\x1cx" in b"".join(archive)
+    assert described["linkTarget"].endswith(shown)
+    assert list(one.stats(stream=False, one_shot=True)["networks"]) == [shown]
+    root = f"/proc/{node.host.init_pid}/root{one.attrs['GraphDriver']['Data']['MergedDir']}"
+    with Path(root, "etc/passwd").open("r+b") as file:
+        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # Nothing happens at this one.
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        done = node.docker("exec", "one", "true", check=False)
+    assert "has a lease on it" in done.stdout + done.stderr
+
+
+def test_a_copy_takes_no_mount_away(idle_node, tmp_path):
+    """Not by its own name, and not among other files."""
+    node, new = idle_node, tmp_path / "www"
+    (tmp_path / "kept").write_text("kept")
+    new.mkdir()
+    for name in ("index.html", "z z"):
+        (new / name).write_text("new")
+    node.docker("run", "-d", "--name", "one", "-v", f"{tmp_path}/kept:/www/z z:ro", *SLEEP)
+    for source, target in ((new / "z z", "one:/www/z z"), (new, "one:/")):
+        assert "it is mounted" in node.docker("cp", str(source), target, check=False).stderr
+    assert node.docker("exec", "one", "cat", "/www/z z").stdout == "kept"
+
+
+def test_a_port_of_all_ipv4_addresses_has_no_other(idle_node, eventually):
+    """The next daemon knows that, too."""
+    node = idle_node
+    node.host.exec("ip", "address", "add", "fd00:5::1/64", "dev", "eth0", "nodad")
+    ports = ("-p", "0.0.0.0:81:80", "-p", "0.0.0.0:82:80", "-p", "[::]:82:80")
+    node.docker("run", "-d", "--name", "web", *ports, "bb:1", "httpd", "-f", "-h", "/www")
+    addresses = [HOST_ADDRESS, "127.0.0.1", "[fd00:5::1]", "[::1]"]
+
+    def answering(port):
+        get = ("busybox", "wget", "-Y", "off", "-qO-")
+        pages = {
+            one: node.host.exec(*get, f"http://{one}:{port}", check=False) for one in addresses
+        }
+        return [one for one, done in pages.items() if "hello" in done.stdout]
+
+    for is_restarted in (False, True):
+        if is_restarted:
+            node.host.kill_daemon()
+            node.start_daemon()
+        eventually(lambda: answering(82) == addresses)
+        assert answering(81) == addresses[:2]
+    for port, said in (("127.0.0.1:81:80", "already allocated"), ("[::]:83:80", "at :: alone")):
+        assert said in node.docker("run", "-d", "-p", port, *SLEEP, check=False).stderr
+
+
+def test_clients_find_what_they_know_of_dockerd(idle_node):
+    """Volumes, exposed ports, the domain, settings of a commit; and streams have an end."""
+    node = idle_node
+    names = ("--name", "one", "--hostname", "a", "--domainname", "b.test")
+    node.docker("create", *names, "-v", "data:/data", "--expose", "99", "-e", "A=1", *SLEEP)
+    one = node.api.containers.get("one")
+    assert one.attrs["Mounts"][0]["Source"] == node.api.volumes.get("data").attrs["Mountpoint"]
+    assert node.docker("logs", "-f", "one").stdout == ""
+    one.start()
+    assert node.docker("ps", "--format", "{{.Ports}}").stdout == "99/tcp\n"
+    said = one.exec_run(["sh", "-c", "hostname -f; cat /proc/sys/kernel/domainname"]).output
+    assert said == b"a.b.test\nb.test\n"
+    config = one.commit(conf={"Cmd": ["true"], "Env": ["B=2"]}).attrs["Config"]
+    assert (config["Cmd"], sorted(config["Env"])) == (["true"], ["A=1", "B=2"])
+    stats = one.stats(decode=True)
+    assert next(stats)["memory_stats"]
+    one.remove(force=True)
+    assert len(list(zip(stats, range(60), strict=False))) < 60
+
+
+def test_a_file_server_that_cannot_be_had_is_named(idle_node):
+    """Its password is not, and the volume can be removed afterwards."""
+    for server, said in (("127.0.0.1", "mount :/export (nfs)"), ("a..b", 'server "a..b"')):
+        options = {"type": "nfs", "device": ":/export", "o": f"addr={server},password=hidden"}
+        volume = idle_node.api.volumes.create("far", driver_opts=options)
+        done = idle_node.docker("run", "--rm", "-v", "far:/far", "bb:1", "true", check=False)
+        assert said in done.stderr
+        assert "hidden" not in done.stderr + idle_node.host.log.read_text()
+        volume.remove()
