@@ -16,9 +16,11 @@ from pathlib import Path
 
 import msgspec
 
+from worker.runtime.bpf import shortened
+
 ANNOTATION = "run.oci.seccomp_bpf_data"
 _FILE = "seccomp.bpf"
-# The size of the cache. There is one filter of about 20 KiB for each set of capabilities and for
+# The size of the cache. There is one filter of about 4 KiB for each set of capabilities and for
 # each custom profile.
 _FILTERS_MAX = 32
 _INSTRUCTION_BYTES = 8
@@ -49,4 +51,4 @@ class FilterCache:
             return
         if len(self._filters) >= _FILTERS_MAX:
             del self._filters[next(iter(self._filters))]
-        self._filters[bytes(profile)] = base64.b64encode(compiled).decode()
+        self._filters[bytes(profile)] = base64.b64encode(shortened(compiled)).decode()

@@ -2,12 +2,14 @@
 
 import concurrent.futures
 import fcntl
+import itertools
 import os
 import shutil
 import signal
 from pathlib import Path
 
 from lab.host import HOST_ADDRESS
+from tests.filters import answer, instructions
 
 SLEEP = ("bb:1", "sleep", "1000")
 HANGING = """#!/bin/sh
@@ -161,3 +163,18 @@ def test_a_file_server_that_cannot_be_had_is_named(idle_node):
         assert said in done.stderr
         assert "hidden" not in done.stderr + idle_node.host.log.read_text()
         volume.remove()
+
+
+def test_later_containers_are_confined_as_the_first(idle_node):
+    """Their filter of system calls is shorter, and says the same for all that either compares."""
+    made = [idle_node.docker("run", "-d", "--cap-add", "SYS_PTRACE", *SLEEP).stdout for _ in "ab"]
+    files = [idle_node.host.run / "crun" / one.strip() / "seccomp.bpf" for one in made]
+    first, later = (instructions(file.read_bytes()) for file in files)
+    assert len(later) < len(first) / 2
+    constants = sorted({one[3] + near for one in first + later for near in (-1, 0, 1)} - {-1})
+    # An unknown one, and x86 and ARM with 64 and 32 bits.
+    architectures = {0, 0xC000003E, 0x40000003, 0xC00000B7, 0x40000028}
+    for architecture, number in itertools.product(architectures, constants):
+        for argument in (0, 16, 38, 0x10000000):
+            words = (number, architecture, 0, 0, argument, 0, 0, 0, 9, *[0] * 7)
+            assert answer(first, words) == answer(later, words)
