@@ -10,13 +10,12 @@ from __future__ import annotations
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Literal, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol
 
 import msgspec
 from typing_extensions import override
 
 from manager.control import Control
-from manager.doctor.networks import NetworkDoctor
 from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
@@ -48,6 +47,9 @@ from worker.standalone.containers import ContainerEnd, Follower, StandaloneConta
 from worker.standalone.files import ContainerFiles
 from worker.summary import ContainerSummary
 from worker.volumes import VolumeStore
+
+if TYPE_CHECKING:
+    from manager.doctor.networks import NetworkDoctor
 
 NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")
 """The kinds of networks that every node has. Others depend on its kernel."""

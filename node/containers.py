@@ -73,6 +73,7 @@ class Containers:
             removed=self._resources.release_images,
             guests=self._resources.guests,
             log_driver=self._config.defaults.log,
+            changed=self._resources.task_changed,
             measure=self._resources.measure,
         )
 

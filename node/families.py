@@ -8,20 +8,23 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from engine.backend import NodeInfo
 from manager.control.service_changes import statuses_of
-from manager.orchestrator.latencies import TaskLatencies
 from manager.store import View
 from proto.metrics import Family, Histogram, Kind, Sample, by_label, single
 from proto.objects import NodeState
 from proto.states import TaskState
-from raft.node import RaftNode
 from worker.networking import NetworkFigures
 from worker.runtime.api import ResourceUsage
 from worker.summary import ContainerSummary
+
+if TYPE_CHECKING:
+    from manager.orchestrator.latencies import TaskLatencies
+    from raft.node import RaftNode
 
 _NANOSECONDS = 10**9
 _SERVICE_LABEL = "com.docker.swarm.service.name"

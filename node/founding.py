@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
 from engine.backend import InitRequest
 from manager.store import Transaction
 from node.identity import Identity
 from node.machine import Machine, describe
-from node.manager import Manager
-from node.membership import NewCluster, node_port_address
+from proto.address import node_port_address
+
+if TYPE_CHECKING:
+    from node.manager import Manager
+    from node.membership import NewCluster
 
 
 def new_cluster(
@@ -19,6 +24,8 @@ def new_cluster(
     spec = request.spec
     if request.auto_lock:
         spec = msgspec.structs.replace(spec, auto_lock_managers=True)
+    from node.membership import NewCluster  # noqa: PLC0415 -- a worker never loads it
+
     return NewCluster(
         spec=spec,
         availability=request.availability,

@@ -12,14 +12,13 @@ import structlog
 from manager.dispatcher.switch import DispatcherSwitch
 from node.examining import Examine, Examining
 from node.identity import Identity
-from node.membership import node_port_address
 from node.publishing import Publishing
 from node.remembered import RememberedMember, read_remembered, to_raft, write_remembered
 from nodeport.admission import Admission
 from nodeport.connect import connect
 from nodeport.remotes import Remotes
 from pki.identity import CredentialsSource
-from proto.address import split_port
+from proto.address import node_port_address, split_port
 from proto.assignments import SessionInfo
 from proto.clock import Clock
 from proto.connections import TaskRequest

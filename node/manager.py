@@ -38,7 +38,7 @@ from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.scaler import Autoscaler
 from manager.store import Transaction
 from node.identity import Identity
-from node.membership import ManagerMembership, node_port_address
+from node.membership import ManagerMembership
 from node.roles import RoleManager
 from node.supervisor import Supervisor
 from nodeport.admission import Admission
@@ -48,7 +48,7 @@ from nodeport.served import Served
 from nodeport.standing import check_candidate, check_row
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
-from proto.address import ip_of, split_port
+from proto.address import ip_of, node_port_address, split_port
 from proto.checks import Check
 from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError, UnavailableError

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Awaitable, Callable
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import structlog
 
@@ -17,18 +17,21 @@ from node.config import DaemonConfig
 from node.identity import Identity
 from node.link import LeaderLink
 from node.locating import find_new_address
-from node.manager import Manager, leave_group
-from node.membership import Founding, ManagerMembership, NewCluster, node_port_address
 from node.protection import PortProtection
 from node.supervisor import Supervisor
 from nodeport.admission import Admission
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from pki.kek import Kek
+from proto.address import node_port_address
 from proto.clock import Clock
 from proto.errors import SwarmError
 from raft.keys import KeyRing
-from raft.node import Settings, force_cluster_of_one
+from raft.settings import Settings
+
+if TYPE_CHECKING:
+    from node.manager import Manager
+    from node.membership import Founding, ManagerMembership, NewCluster
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -117,7 +120,7 @@ class Managing:
     async def create(self, new: NewCluster) -> Founding:
         """Create a log with a new cluster."""
         assert self._membership is None
-        self._membership, founding = await ManagerMembership.create(
+        self._membership, founding = await _membership_type().create(
             self._config.raft_dir,
             new,
             clock=self._clock,
@@ -130,7 +133,7 @@ class Managing:
     async def join(self, identity: Identity, admission: Admission) -> None:
         """Create an empty log for a member that the leader has admitted."""
         assert self._membership is None
-        self._membership = await ManagerMembership.join(
+        self._membership = await _membership_type().join(
             self._config.raft_dir,
             admission,
             node_id=identity.node_id,
@@ -150,7 +153,7 @@ class Managing:
             SwarmError: the stored state cannot be used.
         """
         assert self._membership is None
-        self._membership = await ManagerMembership.open(
+        self._membership = await _membership_type().open(
             self._config.raft_dir,
             self._key if key is None else key,
             node_id=identity.node_id,
@@ -168,6 +171,8 @@ class Managing:
         await asyncio.to_thread(self._force, identity)
 
     def _force(self, identity: Identity) -> None:
+        from raft.node import force_cluster_of_one  # noqa: PLC0415 -- a worker never loads it
+
         keys = KeyRing.open(
             self._config.raft_dir, self._key, rng_bytes=self._rng.randbytes, files=self._files
         )
@@ -216,6 +221,8 @@ class Managing:
         assert membership is not None
         self._is_replaced = False
         credentials = self._certificate.open_credentials()
+        from node.manager import Manager  # noqa: PLC0415 -- a worker never loads it
+
         manager = self.manager = Manager(
             membership,
             credentials,
@@ -316,6 +323,8 @@ class Managing:
         if manager.store.term:
             with contextlib.suppress(SwarmError):
                 await manager.raft.transfer_leadership()
+        from node.manager import leave_group  # noqa: PLC0415 -- a worker never loads it
+
         await leave_group(self._link.connections().leader.leave_group, LEAVE_SECONDS_MAX)
 
     # --- the certificate ---
@@ -336,3 +345,9 @@ class Managing:
             # Other nodes refuse this one, and perhaps there is no leader because of that.
             return await manager.authority.issue_for_itself(identity.node_id, csr_pem)
         return await self._link.connections().leader.renew(csr_pem)
+
+
+def _membership_type() -> type[ManagerMembership]:
+    from node.membership import ManagerMembership  # noqa: PLC0415 -- a worker never loads it
+
+    return ManagerMembership

@@ -32,7 +32,7 @@ from pki.credentials import NodeCredentials
 from pki.identity import MANAGER_ROLE, read_identity
 from pki.kek import KEY_BYTES
 from pki.tokens import new_join_token
-from proto.address import join_port, split_port
+from proto.address import node_port_address, split_port
 from proto.clock import Clock
 from proto.csr import new_key_and_csr
 from proto.errors import SwarmError
@@ -408,9 +408,3 @@ def _first_node(node_id: NodeID, new: NewCluster) -> Node:
         ),
         role=NodeRole.MANAGER,
     )
-
-
-def node_port_address(api_address: str) -> str:
-    """Return the address of the node port: that of the API with the next port."""
-    host, port = split_port(api_address, "address")
-    return join_port(host, port + 1)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 # The number of the setting in glibc's malloc.h.
@@ -12,7 +13,9 @@ _M_ARENA_MAX = -8
 # The number of the advice in the kernel's mman-common.h.
 _MADV_DONTNEED = 4
 _FIRST_SECONDS = 1.0
-_PAUSE_SECONDS = 600.0
+_LOOK_SECONDS = 5.0
+# After a start, the rules of networks are checked twice more.
+_LOOKS_TO_SETTLE, _LOOKS_BETWEEN = 4, 120
 
 
 def use_one_arena() -> None:
@@ -23,12 +26,19 @@ def use_one_arena() -> None:
 
 
 async def give_back_for_ever() -> None:
-    """Give memory back to the kernel after the start, and every ten minutes."""
-    pause = _FIRST_SECONDS
+    """Give memory back to the kernel after the start, and every ten minutes.
+
+    Joining a cluster and becoming a manager are starts, too: they show by the modules they load.
+    """
+    await asyncio.sleep(_FIRST_SECONDS)
+    await asyncio.to_thread(give_back)
+    modules = looks = 0
     while True:
-        await asyncio.sleep(pause)
-        await asyncio.to_thread(give_back)
-        pause = _PAUSE_SECONDS
+        await asyncio.sleep(_LOOK_SECONDS)
+        looks = looks + 1 if len(sys.modules) == modules else 0
+        modules = len(sys.modules)
+        if looks % _LOOKS_BETWEEN == _LOOKS_TO_SETTLE:
+            await asyncio.to_thread(give_back)
 
 
 def give_back() -> None:
@@ -42,25 +52,40 @@ def give_back() -> None:
     trim = getattr(libc, "malloc_trim", None)
     if trim is not None:  # only glibc has it
         trim(0)
-    for start, end in code_areas(Path("/proc/self/maps").read_text()):
+    with Path("/proc/self/smaps").open(errors="replace") as lines:
+        areas = list(clean_areas(lines))
+    for start, end in areas:
         # A failure leaves the area as it is.
         libc.madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), _MADV_DONTNEED)
 
 
-def code_areas(maps: str) -> Iterator[tuple[int, int]]:
-    """Find the areas of a process that hold nothing but code out of files.
+def clean_areas(smaps: Iterable[str]) -> Iterator[tuple[int, int]]:
+    """Find the areas of a process that hold nothing but code and constants of libraries.
 
-    Only these can be dropped without loss: what can be written may differ from its file, and so may
-    what a linker has written and protected afterwards.
+    Only these can be dropped without loss: what can be written may differ from its file, and so
+    does what a linker has written and protected afterwards, which is anonymous or swapped out. The
+    library's variables have to follow: while it is being loaded, its constants cover their place.
 
     Args:
-        maps: the text of /proc/PID/maps.
+        smaps: the lines of /proc/PID/smaps.
 
     Yields:
         The first address of an area, and the one behind it.
     """
-    for line in maps.splitlines():
-        area, permissions, _offset, _device, inode, *_path = line.split(maxsplit=5)
-        if permissions == "r-xp" and inode != "0":
-            start, end = area.split("-")
-            yield int(start, 16), int(end, 16)
+    found: dict[int, int] = {}
+    file, start = "", 0
+    for line in smaps:
+        match line.split(maxsplit=5):
+            case ["Anonymous:" | "Swap:", kib, _] if kib != "0":
+                found.pop(start, None)
+            case [area, permissions, _offset, _device, inode, *_path] if area[-1] != ":":
+                start, end = (int(address, 16) for address in area.split("-"))
+                if inode != file:
+                    found, file = {}, inode
+                if permissions == "rw-p":
+                    yield from (one for one in found.items() if one[1] <= start)
+                    found = {}
+                elif permissions in {"r-xp", "r--p"} and inode != "0":
+                    found[start] = end
+            case _:
+                pass

@@ -10,12 +10,12 @@ import asyncio
 import resource
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 
 from engine.backend import NodeInfo
 from node import families
-from node.manager import Manager
 from pki.credentials import NodeCredentials
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
@@ -23,6 +23,9 @@ from proto.metrics import Family
 from worker.networking import ContainerNetworks, NetworkFigures
 from worker.runtime.api import ResourceUsage
 from worker.summary import ContainerSummary
+
+if TYPE_CHECKING:
+    from node.manager import Manager
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

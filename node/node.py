@@ -12,7 +12,7 @@ import random
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 import structlog
@@ -26,7 +26,6 @@ from engine.backend import (
     NodeInfo,
 )
 from manager.control import Control
-from manager.doctor.networks import NetworkDoctor
 from manager.store import Watch
 from node import events as on
 from node.config import DaemonConfig
@@ -34,7 +33,6 @@ from node.facts import facts_of
 from node.identity import read_identity
 from node.logs import TaskLogs
 from node.machine import Machine, RuntimeFacts, machine_addresses
-from node.manager import Manager
 from node.managing import ServeTls
 from node.networks import LocalNetworks
 from node.parts import Parts
@@ -73,6 +71,12 @@ from worker.standalone.files import ContainerFiles
 from worker.summary import ContainerSummary
 from worker.volumeplugins import plugin_names
 from worker.volumes import VolumeStore
+
+if TYPE_CHECKING:
+    from manager.doctor.networks import NetworkDoctor
+
+if TYPE_CHECKING:
+    from node.manager import Manager
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -434,9 +438,8 @@ class SwarmNode:
         return found
 
     def follow_containers(self, follower: Follower) -> None:
-        """Call a function with each event of a container that a user has created."""
-        if self._parts.resources.standalone is not None:
-            self._parts.resources.standalone.follow(follower)
+        """Call a function with each event of a container."""
+        self._parts.resources.follow(follower)
 
     async def attach(self, container: ContainerSummary) -> ContainerConsole:
         """Connect with a container's process, or with that of its next run."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from disk.files import Files
 from manager.store import View
@@ -17,7 +18,6 @@ from node.identity import Identity
 from node.lifecycle import Lifecycle
 from node.link import LeaderLink
 from node.machine import Machine, describe
-from node.manager import Manager
 from node.managing import Managing
 from node.protection import PortProtection
 from node.resources import NodeResources
@@ -34,6 +34,9 @@ from worker.runtime.api import Runtime
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.containers import StandaloneContainers
 from worker.summary import ContainerSummary
+
+if TYPE_CHECKING:
+    from node.manager import Manager
 
 
 class Parts:

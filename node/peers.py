@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from engine.peers import Joined, Quorum
 from node.certificate import NodeCertificate
-from node.manager import Manager
 from node.requests import NOT_IN_SWARM
 from pki.identity import Credentials
 from proto.errors import UnavailableError
 from proto.ids import NodeID
 from proto.managers import ManagerPeer
 from proto.objects import NodeAvailability
+
+if TYPE_CHECKING:
+    from node.manager import Manager
 
 
 class OtherManagers:

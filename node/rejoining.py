@@ -11,11 +11,10 @@ import asyncio
 import ssl
 
 from node.copies import certificate_at
-from node.membership import node_port_address
 from node.parts import Parts
 from pki.contexts import client_context
 from pki.identity import CertificateIdentity, read_identity
-from proto.address import ip_of, join_port, split_port
+from proto.address import ip_of, join_port, node_port_address, split_port
 from proto.errors import ConflictError, DeniedError, UnavailableError
 from proto.ids import ClusterID
 from proto.managers import ManagerPeer

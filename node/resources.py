@@ -25,8 +25,8 @@ from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
 from worker.runtime.api import ContainerConfig, ResourceUsage
 from worker.runtime.directory import ContainerDirectory, stored_configs
-from worker.standalone.containers import StandaloneContainers
-from worker.summary import ContainerSummary
+from worker.standalone.containers import Follower, StandaloneContainers
+from worker.summary import ContainerSummary, actions_between
 from worker.volumes import VolumeStore
 
 TASK_SECONDS_MAX = 5.0
@@ -50,6 +50,9 @@ class NodeResources:
         self._images = images
         self._agent: Agent | None = None
         self._has_agent = asyncio.Event()
+        self._followers: list[Follower] = []
+        # The containers of tasks, as these have last heard of them.
+        self._told: dict[TaskID, ContainerSummary] = {}
         self._releasing: asyncio.Task[None] | None = None
         self._saving: asyncio.Task[None] | None = None
 
@@ -63,6 +66,7 @@ class NodeResources:
         self._agent = agent
         if agent is None:
             self._has_agent.clear()
+            self._told.clear()
         else:
             self._has_agent.set()
 
@@ -154,6 +158,30 @@ class NodeResources:
             return ()
         images = {image.id: image.config for image in self._images.images()}
         return self.agent.containers(images)
+
+    def follow(self, follower: Follower) -> None:
+        """Call a function with each event of a container from now on."""
+        self._followers.append(follower)
+        if self.standalone is not None:
+            self.standalone.follow(follower)
+
+    def task_changed(self, task_id: TaskID) -> None:
+        """Tell the followers what has happened to a task's container."""
+        if self.agent is None or not self._followers:
+            return
+        former = self._told.pop(task_id, None)
+        present = self.agent.container_of(task_id, self._images.resolve)
+        if present is not None:
+            self._told[task_id] = present
+        shown = present or former
+        if shown is None:
+            return
+        for action in actions_between(
+            former.state if former else None, present.state if present else None
+        ):
+            has_code = action == "die" and shown.exit_code is not None
+            for follower in self._followers:
+                follower(action, shown, {"exitCode": str(shown.exit_code)} if has_code else {})
 
     def container_directory(self, container_id: ContainerID) -> str:
         """Return the directory with the files of a container."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import assert_never
+from typing import TYPE_CHECKING, assert_never
 
 import msgspec
 
@@ -18,13 +18,15 @@ from node.joining import ask_to_join, reach, withdraw
 from node.lifecycle import Lifecycle
 from node.link import LeaderLink
 from node.machine import Machine
-from node.manager import Manager
 from node.managing import Managing
 from node.protection import PortProtection
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from proto.clock import Clock
 from worker.files import tree
+
+if TYPE_CHECKING:
+    from node.manager import Manager
 
 
 class Steps:

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
-from nodeport.authorize import Authorizer
 from nodeport.leader import LeaderClient
 from nodeport.logs.publisher import LogPublisher, Read
 from nodeport.logs.subscriber import LogSubscriber
-from nodeport.raft.transport import Transport
 from nodeport.relay.api import Accept
 from nodeport.relay.offering import ConnectionOffers
 from nodeport.remotes import Remotes
 from nodeport.served import Served, Subscribers
-from nodeport.server import serve
 from nodeport.sessions.client import DispatcherClient
 from pki.identity import CredentialsSource
 from proto.assignments import SessionInfo
@@ -23,7 +21,11 @@ from proto.connections import TaskRequest
 from proto.examination import ExaminationRequest
 from proto.ids import ClusterID, NodeID
 from proto.objects import NodeDescription
-from raft.node import RaftNode
+
+if TYPE_CHECKING:
+    from nodeport.authorize import Authorizer
+    from nodeport.raft.transport import Transport
+    from raft.node import RaftNode
 
 
 class Connections:
@@ -99,6 +101,9 @@ class Connections:
         Raises:
             UnavailableError: the daemon cannot listen on the address.
         """
+        from nodeport.raft.transport import Transport  # noqa: PLC0415 -- a worker never loads it
+        from nodeport.server import serve  # noqa: PLC0415 -- the same
+
         transport = Transport(
             me,
             self._cluster_id,

@@ -11,10 +11,13 @@ from typing_extensions import override
 from disk import jobthread
 from disk.steps import BlockingSteps
 from overlay import firewall_rules
+from overlay.conntrack import NETLINK_NETFILTER
 from overlay.firewall_rules import Protected
 from overlay.instance import Instance
-from overlay.links import owner_of
-from overlay.nft import Nft, NftError, open_nft
+from overlay.links import owner_of, rules_generation
+from overlay.netlink import NetlinkSocket
+from overlay.nft import Nft, NftError, closing_soon, open_nft
+from proto.errors import RuntimeFailedError, reason_of
 
 RULES_SECONDS_MAX = 10.0
 """The time limit for the kernel. A manager waits for it before it opens its ports."""
@@ -44,6 +47,8 @@ class HostFirewall(Firewall):
         self._instance = instance
         self._nft: Nft | None = None
         self._in_force: Protected | None = None
+        # Of the node's rules, before the last look at them.
+        self._generation = -1
         self._lock = asyncio.Lock()
         self._steps = BlockingSteps("the kernel")
 
@@ -82,6 +87,14 @@ class HostFirewall(Firewall):
             )
 
     def _protect(self, protected: Protected) -> None:
+        try:
+            with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+                generation = rules_generation(netfilter)
+        except OSError as error:
+            raise RuntimeFailedError(f"cannot ask nftables: {reason_of(error)}") from error
+        if (protected, generation) == (self._in_force, self._generation):
+            return  # Even to list the tables takes half a megabyte for each.
+        self._generation = generation
         nft = self._opened()
         before = self._in_force
         self._in_force = None

@@ -89,3 +89,9 @@ def ip_of(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     except ValueError:
         return None
     return getattr(address, "ipv4_mapped", None) or address
+
+
+def node_port_address(api_address: str) -> str:
+    """Return the address of the node port: that of the API with the next port."""
+    host, port = split_port(api_address, "address")
+    return join_port(host, port + 1)

@@ -52,7 +52,7 @@ from worker.container import (
 from worker.contents import FileContents
 from worker.db import WorkerDB
 from worker.following import NetworkFollower
-from worker.images.api import ImageConfig
+from worker.images.api import Image, ImageConfig
 from worker.metering import Measure, UsageMeter, unknown
 from worker.networking import NOBODY as NO_GUESTS
 from worker.networking import ContainerNetworks
@@ -117,16 +117,19 @@ class Agent:
         guests: Callable[[], Awaitable[Mapping[ContainerID, Attachment]]] = nobody,
         log_driver: Driver | None = None,
         measure: Measure = unknown,
+        changed: Callable[[TaskID], None] = lambda _: None,
     ) -> None:
         """Create the agent; `run` starts it.
 
         `removed` is called after a container was removed, so that its image may be unused now.
+        `changed` is called when a task has another state, or is gone.
         `guests` returns the containers without a task that are on networks of the cluster.
         `log_driver` is that of containers whose service names none. `measure` returns what a
         container uses.
         """
         self._guests = guests
         self._removed = removed
+        self._tell_changed = changed
         self._state_dir = state_dir
         self._node_id = node_id
         self._description = description
@@ -373,6 +376,20 @@ class Agent:
             summary_of(machine, images, self._facts) for machine in self._table.machines.values()
         )
         return tuple(summary for summary in found if summary is not None)
+
+    def container_of(
+        self, task_id: TaskID, resolve: Callable[[str], Image]
+    ) -> ContainerSummary | None:
+        """Return a task's container; None if there is none. `resolve` finds an image by its ID."""
+        machine = self._table.machines.get(task_id)
+        if machine is None or machine.prepared is None:
+            return None
+        image_id = machine.prepared.image_id
+        try:
+            images = {image_id: resolve(image_id).config}
+        except NotFoundError:
+            images = {}  # It was removed by force.
+        return summary_of(machine, images, self._facts)
 
     @property
     def knows_all_containers(self) -> bool:
@@ -649,6 +666,7 @@ class Agent:
             return
         for update in updates:
             self._reporter.add(update.task_id, update.status)
+            self._tell_changed(update.task_id)
         for instruction in instructions:
             match instruction:
                 case Report():
@@ -656,6 +674,7 @@ class Agent:
                 case Forget(task_id=task_id):
                     self._reporter.forget(task_id)
                     self._removed()
+                    self._tell_changed(task_id)
                     log.info("task_forgotten", task_id=task_id)
                 case ReportBug(task_id=task_id, story=story):
                     log.error("task_abandoned", task_id=task_id, story=story)

@@ -167,6 +167,17 @@ def summary_of(
     )
 
 
+def actions_between(former: StateWord | None, present: StateWord | None) -> tuple[str, ...]:
+    """Name the events by which a task's container got to a state; None means that there is none."""
+    if former == present:
+        return ()
+    if present is None:
+        return ("die", "destroy") if former == "running" else ("destroy",)
+    if present == "exited":
+        return () if former == "created" else ("die",)
+    return ("start",) if present == "running" else ("create",)
+
+
 def _ports_of(machine: TaskMachine) -> tuple[PortConfig, ...]:
     """Return the ports of the node for a task alone, each with the address at which it answers."""
     address = PUBLISH_ADDRESS.of(machine.assignment.spec.labels)

@@ -6,18 +6,21 @@ import asyncio
 import random
 import threading
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 import msgspec
 from aiohttp import web
 
 from engine.requests import CLOCK, backend_of, json_response
 from manager.control.supposing import Supposition
-from manager.orchestrator.simulation import Forecast, Simulation
 from manager.store import View
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.ids import NodeID
 from proto.pacing import Breaks
 from proto.text import quoted, whole_number
+
+if TYPE_CHECKING:
+    from manager.orchestrator.simulation import Forecast
 
 WORK_SECONDS_MAX = 30.0
 """How long a manager works on a simulation at most."""
@@ -82,6 +85,8 @@ async def simulate(request: web.Request) -> web.StreamResponse:
             )
         try:
             view, killed = control.suppose(what)
+            from manager.orchestrator.simulation import Simulation  # noqa: PLC0415 -- rarely used
+
             simulation = Simulation(view, now=now, rng=rng)
             return _to_wire(simulation.run(killed, checkpoint=checkpoint), view)
         finally:

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import structlog
 
-from manager.dispatcher.loop import Dispatcher, OpenSession
 from nodeport.sessions.describing import keep_described
 from proto.assignments import FileUpdate, Orders, SessionInfo, StatusUpdate
 from proto.connections import TaskRequest
@@ -23,6 +22,9 @@ from proto.ids import NodeID
 from proto.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
 from proto.usage import TaskUsage
+
+if TYPE_CHECKING:
+    from manager.dispatcher.loop import Dispatcher, OpenSession
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

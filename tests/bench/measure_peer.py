@@ -32,7 +32,7 @@ from tests.bench.measure_run import pss_kib
 
 MANAGERS, WORKERS = 3, 2
 MANY = 100
-REST_SECONDS = 15.0
+REST_SECONDS = 40.0
 FINE_POLL_SECONDS = 0.005
 SIDES = ("Swarm", "Docker")
 # The step, the name of its figure, what that is, and the ratio that is wanted at most.
