@@ -15,7 +15,7 @@ from aiohttp import web
 
 from engine.backend import Backend
 from engine.convert.common import Json
-from engine.convert.event import container_event, event_of, network_event
+from engine.convert.event import container_event, event_of, network_event, volume_event
 from manager.store.watch import Change, Created, Resync, Watch
 from proto.clock import Clock
 from proto.errors import NotFoundError, UnavailableError
@@ -118,6 +118,16 @@ class Journal:
         self.add(container_event(action, container, attributes, now=self._clock.wall()))
         if action == "die":
             self.memberships_changed(container.id, container.memberships, ())
+
+    def container_used(self, action: str, container_id: ContainerID, **attributes: str) -> None:
+        """Add an event for what a client has done with a container, unless that is gone."""
+        container = self._backend.container(container_id)
+        if container is not None:
+            self._container_changed(action, container, attributes)
+
+    def volume_changed(self, action: str, name: str, driver: str) -> None:
+        """Add an event for a volume that a client has created or removed."""
+        self.add(volume_event(action, name, driver, now=self._clock.wall()))
 
     def memberships_changed(
         self,

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from worker.files import tree
+from worker.runtime import cgroups
 
 CGROUP_ROOT = Path("/sys/fs/cgroup")
 CGROUP_PREFIX = "swarm-lab-"
@@ -55,6 +56,12 @@ def remove_cgroup(parent: str) -> bool:
         except OSError:
             is_gone = False
     return is_gone
+
+
+def thaw(parent: str) -> None:
+    """Let the paused containers of a host go on: with version 1, even SIGKILL waits for that."""
+    for group in (CGROUP_ROOT / "freezer").glob(f"{parent.lstrip('/')}/*/"):
+        cgroups.thaw(cgroups.detect(), f"{parent}/{group.name}")
 
 
 def named(prefix: str) -> Iterator[str]:

@@ -21,7 +21,14 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from lab.cgroups import CGROUP_PREFIX, joining, make_cgroup, remove_cgroup, remove_stale_cgroups
+from lab.cgroups import (
+    CGROUP_PREFIX,
+    joining,
+    make_cgroup,
+    remove_cgroup,
+    remove_stale_cgroups,
+    thaw,
+)
 from lab.processes import (
     ProcessRef,
     bearing,
@@ -274,6 +281,7 @@ class Host:
         if self.init is not None:
             init = self.init
             init.kill()
+            thaw(self.cgroup_parent)
             wait_for(lambda: not init.is_alive, f"host {self.name} does not end")
         elif self._holder is not None:
             self._holder.kill()  # its child goes with it

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from lab import machines
-from lab.cgroups import named, remove_cgroup
+from lab.cgroups import named, remove_cgroup, thaw
 from lab.formation import ClusterHost, form
 from lab.host import Host, path_inside
 from lab.image import WEB_IMAGE, make_web_archive
@@ -301,6 +301,8 @@ class Lab:
             processes |= {process for process in kept if process is not None}
         for process in processes:
             process.kill()
+        for cgroup in named(self._cgroup_prefix):
+            thaw(cgroup)
         for host in self._own.values():
             host.cut_power()
         if self._own_switch is not None:

@@ -87,8 +87,11 @@ def table_text(
 def changes(instance: Instance, current: InForce, wanted: InForce) -> list[str]:
     """Write the transactions from the ports in force to those wanted, each with its marker."""
     (former, before), (marker, after) = current, wanted
-    end = f"delete chain ip6 {instance.table} {former}\nadd chain ip6 {instance.table} {marker}\n"
-    return [*_port_changes(instance, before, after), end]
+    # In between there is no marker, so the successor of a daemon that is killed writes all anew.
+    texts = _port_changes(instance, before, after) or [""]
+    texts[0] += f"delete chain ip6 {instance.table} {former}\n"
+    texts[-1] += f"add chain ip6 {instance.table} {marker}\n"
+    return texts
 
 
 def _port_changes(

@@ -77,6 +77,11 @@ def container_event(
     return {**event, "scope": "local"}
 
 
+def volume_event(action: str, name: str, driver: str, *, now: float) -> Json:
+    """Return the event for an action on a volume of this node."""
+    return {**_event("volume", action, name, {"driver": driver}, now), "scope": "local"}
+
+
 def network_event(
     action: str, network_id: str, name: str, driver: str, *, container: str = "", now: float
 ) -> Json:

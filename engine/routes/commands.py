@@ -13,6 +13,7 @@ from engine.commands import COMMANDS, CommandRecord, CommandUser, new_command_id
 from engine.convert.common import Json
 from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
+from engine.journal import JOURNAL
 from engine.requests import (
     LASTING,
     PACE,
@@ -26,10 +27,11 @@ from engine.requests import (
 from engine.routes.containers import found_container
 from engine.takeover import Answered, taken_over
 from proto.errors import ConflictError, InvalidError, SwarmError
-from proto.text import whole_number
+from proto.text import printable, whole_number
 from worker.runtime.api import ExecCommand
 
 _SIZE_MAX = 1 << 15
+_TOLD_CHARACTERS_MAX = 1000
 
 
 class _CommandRequest(msgspec.Struct, frozen=True, rename="pascal"):
@@ -94,6 +96,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     if asked.console_size is not None:
         record.resize(*_checked_size(*asked.console_size))
     request.app[COMMANDS].add(record)
+    _tell(request, "exec_create", record)
     return json_response({"Id": record.id}, 201)
 
 
@@ -104,6 +107,7 @@ async def start(request: web.Request) -> web.StreamResponse:
     if asked.console_size is not None:
         record.resize(*_checked_size(*asked.console_size))
     record.claim()
+    _tell(request, "exec_start", record)
     if asked.detach:
         record.command = msgspec.structs.replace(record.command, has_input=False)
         await to_the_end(request, _begun(request, record))
@@ -140,7 +144,18 @@ def _finishing(
     running = asyncio.create_task(record.finish(user))
     request.app[LASTING].add(running)
     running.add_done_callback(request.app[LASTING].discard)
+    journal = request.app[JOURNAL]
+    running.add_done_callback(
+        lambda _: journal.container_used(
+            "exec_die", record.container_id, execID=record.id, exitCode=str(record.exit_code)
+        )
+    )
     return running
+
+
+def _tell(request: web.Request, action: str, record: CommandRecord) -> None:
+    line = printable(" ".join(record.command.argv), _TOLD_CHARACTERS_MAX)
+    request.app[JOURNAL].container_used(f"{action}: {line}", record.container_id, execID=record.id)
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:

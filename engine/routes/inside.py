@@ -13,6 +13,7 @@ from engine.convert.pathstatus import header_of
 from engine.convert.stats import stats_to_json
 from engine.convert.wire import decoded
 from engine.directsocket import direct_answer
+from engine.journal import JOURNAL
 from engine.requests import (
     CLOCK,
     STREAMS,
@@ -41,6 +42,12 @@ def _found(request: web.Request) -> ContainerSummary:
     return found_container(backend_of(request), request.match_info["name"])
 
 
+def _used(request: web.Request, action: str) -> ContainerSummary:
+    container = _found(request)
+    request.app[JOURNAL].container_used(action, container.id)
+    return container
+
+
 async def top(request: web.Request) -> web.StreamResponse:
     """List a container's processes, as ps(1) shows them on the node."""
     container = _found(request)
@@ -48,6 +55,7 @@ async def top(request: web.Request) -> web.StreamResponse:
         raise ConflictError(f"container {container.id} is not running")
     options = request.query.get("ps_args", "").split() or ["-ef"]
     titles, processes = await backend_of(request).processes(container.id, options)
+    request.app[JOURNAL].container_used("top", container.id)
     return json_response({"Titles": titles, "Processes": processes})
 
 
@@ -106,7 +114,7 @@ async def path_status(request: web.Request) -> web.StreamResponse:
 async def get_archive(request: web.Request) -> web.StreamResponse:
     """Send a file or directory of a container as a tar archive."""
     path = _path_of(request)
-    async with backend_of(request).files_of(_found(request)) as files:
+    async with backend_of(request).files_of(_used(request, "archive-path")) as files:
         status = await files.status(path)
         response = web.StreamResponse(headers={_STAT_HEADER: header_of(status)})
         response.content_type = "application/x-tar"
@@ -135,7 +143,7 @@ async def put_archive(request: web.Request) -> web.StreamResponse:
     """Unpack a tar archive into a directory of a container."""
     path = _path_of(request)
     async with (
-        backend_of(request).files_of(_found(request)) as files,
+        backend_of(request).files_of(_used(request, "extract-to-dir")) as files,
         upload_reader(request) as source,
     ):
         await files.write(path, source, keeps_kinds=flag(request, "noOverwriteDirNonDir"))
@@ -144,7 +152,7 @@ async def put_archive(request: web.Request) -> web.StreamResponse:
 
 async def export(request: web.Request) -> web.StreamResponse:
     """Send the whole file system of a container as a tar archive."""
-    async with backend_of(request).files_of(_found(request)) as files:
+    async with backend_of(request).files_of(_used(request, "export")) as files:
         response = web.StreamResponse()
         response.content_type = "application/octet-stream"
         return await _sent(request, response, files, "/.", crosses_mounts=False)
@@ -196,6 +204,7 @@ async def commit(request: web.Request) -> web.StreamResponse:
             )
 
     image = await to_the_end(request, made())
+    request.app[JOURNAL].container_used("commit", container.id, imageID=image.id)
     return json_response({"Id": image.id}, 201)
 
 

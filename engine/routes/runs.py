@@ -6,6 +6,8 @@ it.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import math
 from typing import get_args
 
@@ -22,6 +24,7 @@ from engine.filters import (
     parse_filters,
     until_of,
 )
+from engine.journal import JOURNAL
 from engine.names import new_name
 from engine.reports import Removed, with_report
 from engine.requests import (
@@ -42,7 +45,7 @@ from proto.objects import HostSettings, StandaloneSpec
 from proto.text import quoted, whole_number
 from worker.standalone.containers import WaitCondition
 from worker.standalone.planning import bind_warnings_of
-from worker.standalone.sharing import warnings_of
+from worker.standalone.sharing import joined_by, warnings_of
 from worker.summary import ContainerSummary
 
 
@@ -63,11 +66,32 @@ async def create(request: web.Request) -> web.StreamResponse:
     while not name:
         chosen = new_name(rng, is_numbered=bool(taken))
         name = "" if chosen in taken else chosen
-    await to_the_end(request, containers.create(spec, name, container_id))
+    _refuse_name_of_task(request, name)
+    await to_the_end(
+        request, containers.create(_with_joined_ids(request, spec), name, container_id)
+    )
     found = warnings_of(spec.host, containers.runtime.missing_limits)
     if containers.runtime.has_user_ranges:
         found += bind_warnings_of(spec)
     return json_response({"Id": container_id, "Warnings": [*warnings, *found]}, 201)
+
+
+def _with_joined_ids(request: web.Request, spec: StandaloneSpec) -> StandaloneSpec:
+    """Name the containers whose namespaces one joins by IDs: they may be tasks, or be renamed."""
+    modes = {}
+    for field in ("network_mode", "pid_mode", "ipc_mode"):
+        if name := joined_by(getattr(spec.host, field)):
+            with contextlib.suppress(NotFoundError):  # It has to exist at the start only.
+                modes[field] = f"container:{found_container(backend_of(request), name).id}"
+    return msgspec.structs.replace(spec, host=msgspec.structs.replace(spec.host, **modes))
+
+
+def _refuse_name_of_task(request: web.Request, name: str) -> None:
+    other = backend_of(request).container(name) if "." in name else None
+    if other is not None and other.task_id:
+        raise ConflictError(
+            f'Conflict. The container name "/{name}" is already in use by a task: take another one'
+        )
 
 
 def _found(request: web.Request) -> ContainerSummary:
@@ -157,6 +181,7 @@ async def rename(request: web.Request) -> web.StreamResponse:
     name = request.query.get("name", "").removeprefix("/")
     if not name:
         raise InvalidError("Neither old nor new names may be empty")
+    _refuse_name_of_task(request, name)
     await to_the_end(request, backend_of(request).standalone.rename(container.id, name))
     return web.Response(status=204)
 
@@ -216,6 +241,9 @@ async def resize(request: web.Request) -> web.StreamResponse:
         raise InvalidError("the size of a terminal takes h and w, its height and width")
     _refuse_task(container, "resized")
     await backend_of(request).standalone.resize(container.id, rows, columns)
+    request.app[JOURNAL].container_used(
+        "resize", container.id, height=str(rows), width=str(columns)
+    )
     return web.Response()
 
 
@@ -251,7 +279,7 @@ async def prune(request: web.Request) -> web.StreamResponse:
 async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
     backend = backend_of(request)
     until = until_of(filters, request.app[CLOCK].wall())
-    sizes = backend.container_bytes()
+    sizes = await asyncio.to_thread(backend.container_bytes)
     removed = []
     for one in containers_of(backend):
         is_old = until is None or one.created_at < until

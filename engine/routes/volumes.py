@@ -26,6 +26,7 @@ from engine.filters import (
     parse_filters,
     select_volumes,
 )
+from engine.journal import JOURNAL
 from engine.reports import Removed, with_report
 from engine.requests import CLOCK, api_version_of, asked_of, backend_of, flag, json_response
 from proto.errors import (
@@ -103,6 +104,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     )
     is_local = wanted.Driver in {"", LOCAL_DRIVER}
     volume = create_volume() if is_local else await jobthread.begin(create_volume)
+    request.app[JOURNAL].volume_changed("create", volume.name, volume.driver)
     return json_response(volume_to_json(volume), 201)
 
 
@@ -110,14 +112,14 @@ async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a volume that no container uses."""
     backend, name = backend_of(request), request.match_info["name"]
     try:
-        await _found(request)
+        driver = (await _found(request)).driver
     except NotFoundError:
         if flag(request, "force"):
             return web.Response(status=204)
         raise
     except RuntimeFailedError:
         # The volume's record is damaged. The error tells the user to remove it, so that works.
-        pass
+        driver = LOCAL_DRIVER
     _refuse_used(backend, name)
     remove_by_plugin = partial(
         backend.volumes.remove_by_plugin, name, is_forced=flag(request, "force")
@@ -127,6 +129,7 @@ async def remove(request: web.Request) -> web.StreamResponse:
     # There is no `await` between the check and this removal, so no container can begin to use the
     # volume in between.
     aside = backend.volumes.set_aside(name)
+    request.app[JOURNAL].volume_changed("destroy", name, driver)
     await asyncio.to_thread(backend.volumes.delete, aside)
     return web.Response(status=204)
 
@@ -144,13 +147,13 @@ async def prune(request: web.Request) -> web.StreamResponse:
     """
     filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
     takes_all = flag_of(filters, "all", default=api_version_of(request) < _PRUNES_ANONYMOUS)
-    backend = backend_of(request)
     return await with_report(
-        request, lambda tell: _prune(backend, filters, tell, takes_all=takes_all)
+        request, lambda tell: _prune(request, filters, tell, takes_all=takes_all)
     )
 
 
-async def _prune(backend: Backend, filters: Filters, tell: Removed, *, takes_all: bool) -> Json:
+async def _prune(request: web.Request, filters: Filters, tell: Removed, *, takes_all: bool) -> Json:
+    backend = backend_of(request)
     others = {name: values for name, values in filters.items() if name != "all"}
     chosen = [
         volume.name
@@ -167,6 +170,7 @@ async def _prune(backend: Backend, filters: Filters, tell: Removed, *, takes_all
         freed_bytes += await asyncio.to_thread(_delete, backend.volumes, aside)
         removed += names
         for name in names:
+            request.app[JOURNAL].volume_changed("destroy", name, LOCAL_DRIVER)
             tell(name)
     return {"VolumesDeleted": removed or None, "SpaceReclaimed": freed_bytes}
 

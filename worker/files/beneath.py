@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from worker.files import kernel
 
 # The kernel follows as many links. Source: path_resolution(7).
-_LINKS_MAX = 40
+LINKS_MAX = 40
 _MADE_MODE = 0o755
 
 
@@ -101,7 +101,7 @@ def make_directories(
                 make(here, name)
             elif stat.S_ISLNK(status.st_mode):
                 links += 1
-                if links > _LINKS_MAX:
+                if links > LINKS_MAX:
                     raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), name)
                 target = os.readlink(name, dir_fd=here)
                 if target.startswith(b"/"):

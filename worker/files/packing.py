@@ -23,6 +23,10 @@ from worker.files.owners import owner_inside
 CHUNK_BYTES = 1 << 20
 # Smaller files are copied together with what is before and after them.
 _LARGE_BYTES = 1 << 16
+# A socket holds a few of these, so its client unpacks while the next one is packed.
+_SENT_BYTES = 1 << 15
+PATH_CHARACTERS_MAX = 1 << 14
+"""Four times what the kernel takes. The paths of a tree take memory by the square of its depth."""
 RUNTIME_FILES = frozenset({"/etc/hostname", "/etc/hosts", "/etc/resolv.conf"})
 """The files over which each container has files of its own. If an image lacks them, the runtime
 creates empty ones, which nobody wants to see again."""
@@ -80,10 +84,37 @@ def status_of(root: int, path: str) -> PathStatus:
             size=status.st_size,
             mode=status.st_mode,
             mtime=status.st_mtime,
-            link_target=os.readlink(name, dir_fd=directory) if is_link else "",
+            link_target=_resolved(root, f"{above}/{name}") if is_link else "",
         )
     finally:
         os.close(directory)
+
+
+def _resolved(root: int, path: str) -> str:
+    """Return where a path of a container leads through all links, even if nothing is there."""
+    left, found, links = path.split("/")[::-1], "/", 0
+    while left:
+        step = posixpath.normpath(posixpath.join(found, left.pop()))
+        target = _target_of(root, step) if links < beneath.LINKS_MAX else ""
+        if target:
+            links += 1
+            found = "/" if target.startswith("/") else found
+            left += target.split("/")[::-1]
+        else:
+            found = step
+    return found
+
+
+def _target_of(root: int, path: str) -> str:
+    """Return what a link says; "" if the path is none."""
+    try:
+        link = beneath.open_in_root(root, path, os.O_PATH | os.O_NOFOLLOW)
+        try:
+            return os.readlink("", dir_fd=link)
+        finally:
+            os.close(link)
+    except OSError:
+        return ""
 
 
 class ArchivedFile(msgspec.Struct, frozen=True):
@@ -136,24 +167,25 @@ def pack(
     skipped = _KERNEL_DIRECTORIES if above == "/" and name == "." else frozenset()
     packer = _Packer(skipped=skipped, crosses_mounts=crosses_mounts, first_id=first_id)
     try:
-        yield from _joined(packer.entries(directory, name, shown))
+        yield from _joined(packer.entries(directory, name, shown), _SENT_BYTES)
     finally:
         os.close(directory)
 
 
-def _joined(pieces: Iterator[ArchivePiece]) -> Iterator[ArchivePiece]:
+def _joined(pieces: Iterator[ArchivePiece], size: int = CHUNK_BYTES) -> Iterator[ArchivePiece]:
     """Combine small pieces, since each has to be sent, or passed to another thread."""
     kept: list[bytes] = []
     count = 0
     for piece in pieces:
         if isinstance(piece, ArchivedFile):
-            yield b"".join(kept)
+            if kept:  # An empty piece would be taken for the end.
+                yield b"".join(kept)
             yield piece
             kept, count = [], 0
             continue
         kept.append(piece)
         count += len(piece)
-        if count >= CHUNK_BYTES:
+        if count >= size:
             yield b"".join(kept)
             kept, count = [], 0
     kept.append(bytes(2 * tarfile.BLOCKSIZE))
@@ -215,6 +247,8 @@ class _Packer:
                     cursor.leave()
                 continue
             shown = f"{above}/{name}"
+            if len(shown) > PATH_CHARACTERS_MAX:
+                raise OSError(errno.ENAMETOOLONG, "its directories are nested too deeply")
             try:
                 status = os.stat(name, dir_fd=cursor.fd, follow_symlinks=False)
                 yield from self._entry(cursor.fd, name, shown, status)

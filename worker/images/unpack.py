@@ -344,10 +344,13 @@ class LayerUnpacker:
                 _write_contents(archive, member, fd)
             # A change of the owner clears the set-user-ID bit and capabilities, so these are set
             # later.
-            os.fchown(fd, member.uid, member.gid)
+            made = os.fstat(fd)  # To look is much cheaper than a change, which most do not need.
+            if made.st_uid != member.uid or made.st_gid != member.gid:
+                os.fchown(fd, member.uid, member.gid)
             if member.pax_headers:
                 _set_xattrs(f"/proc/self/fd/{fd}", member, follow=True)
-            os.fchmod(fd, member.mode & 0o7777)
+            if (made.st_mode ^ member.mode) & 0o7777:
+                os.fchmod(fd, member.mode & 0o7777)
             time_ns = _time_ns(member)
             os.utime(fd, ns=(time_ns, time_ns))
         finally:
@@ -358,7 +361,8 @@ class LayerUnpacker:
 
     def _create(self, parent: int, parts: Parts, member: tarfile.TarInfo) -> int:
         """Create a regular file, in place of any other entry."""
-        name = parts[-1]
+        # Until it has its owner, others may only read what everybody will be allowed to.
+        name, mode = parts[-1], member.mode & (0o755 if member.mode & stat.S_IROTH else 0o700)
         if self._is_replacing:
             try:
                 os.unlink(name, dir_fd=parent)
@@ -367,13 +371,13 @@ class LayerUnpacker:
             except IsADirectoryError:
                 pass  # This is found again.
         try:
-            return os.open(name, _CREATION_FLAGS, 0o600, dir_fd=parent)
+            return os.open(name, _CREATION_FLAGS, mode, dir_fd=parent)
         except FileExistsError:
             self._is_replacing = True
         status = _lstat(name, parent)
         if status is not None:
             self._replace(parent, parts, member, status)
-        return os.open(name, _CREATION_FLAGS, 0o600, dir_fd=parent)
+        return os.open(name, _CREATION_FLAGS, mode, dir_fd=parent)
 
     def _replace(
         self, parent: int, parts: Parts, _member: tarfile.TarInfo, status: os.stat_result

@@ -579,6 +579,13 @@ class ConsoleRuntime(Runtime, Protocol):
         the caller keeps it from starting.
         """
 
+    def running_pid(self, kind: str, container_id: ContainerID) -> int:
+        """Return the PID of a container whose namespace of some kind another one joins.
+
+        Raises:
+            ConflictError: it does not run.
+        """
+
     def upper_of(self, container_id: ContainerID) -> str:
         """Return the directory with what a lasting container has written; it may be missing."""
 

@@ -404,6 +404,11 @@ class OciRuntime:
             return record.pid
         try:
             async with asyncio.timeout(START_SECONDS_MAX):
+                # Hooks of devices may be for the moment after the start, when only the runtime's
+                # own command calls them.
+                if self._binaries.name == "crun" and not config.hooks:
+                    starting.release_of_crun(directory.state_directory, record)
+                    return record.pid
                 if self._binaries.name == "runc":
                     await starting.release(directory.state_directory, record)
                     return record.pid
@@ -733,6 +738,14 @@ class OciRuntime:
         directory = self._directory(config.id)
         if not directory.path.exists():
             prepare.write_config(config, directory, _nothing)
+
+    def running_pid(self, kind: str, container_id: ContainerID) -> int:
+        """Return the PID of a container whose namespace of some kind another one joins.
+
+        Raises:
+            ConflictError: it does not run.
+        """
+        return joining.running_pid(kind, container_id, self._root)
 
     def upper_of(self, container_id: ContainerID) -> str:
         """Return the directory with what a lasting container has written; it may be missing."""

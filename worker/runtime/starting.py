@@ -1,15 +1,17 @@
-"""Starts a container that runc has created, without a process of runc, which would take 6 ms.
+"""Starts a container that the runtime has created, without its process, which takes 3 to 6 ms.
 
 The container's first process waits until somebody opens its FIFO for reading, writes a byte, and
 executes the program. `runc start` reads the byte and removes the FIFO, whose absence is what tells
-runc that the container is running. crun does the same the other way round, and is quick itself.
+runc that the container is running. crun does the same the other way round.
 
-Source: runc libcontainer `container_linux.go` (exec), `standard_init_linux.go`.
+Source: runc libcontainer `container_linux.go` (exec), `standard_init_linux.go`; crun
+`src/libcrun/status.c` (libcrun_status_write_exec_fifo).
 """
 
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 from pathlib import Path
 
@@ -18,6 +20,24 @@ from worker.runtime import procfs, spawn
 from worker.runtime.directory import START_FIFO, ProcessRecord
 
 _LOOK_SECONDS = 1.0
+
+
+def release_of_crun(state_directory: Path, record: ProcessRecord) -> None:
+    """Let a container that crun has created execute its program; see `release`."""
+    fifo = state_directory / START_FIFO
+    try:
+        descriptor = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        try:
+            os.write(descriptor, b"\0")
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        if procfs.start_time(record.pid) != record.pid_started:
+            raise RuntimeFailedError("cannot start an already stopped container") from error
+        # Nobody reads if a former daemon started it, and was killed before it removed the FIFO.
+        if error.errno != errno.ENXIO:
+            raise RuntimeFailedError(f"cannot start the container: {error.strerror}") from error
+    fifo.unlink(missing_ok=True)
 
 
 async def release(state_directory: Path, record: ProcessRecord) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Literal
 
 from worker.files import beneath, tree
-from worker.files.packing import RUNTIME_FILES, is_whiteout
+from worker.files.packing import PATH_CHARACTERS_MAX, RUNTIME_FILES, is_whiteout
 
 ChangeKind = Literal["changed", "added", "deleted"]
 
@@ -58,7 +58,7 @@ def _walked(cursor: tree.Cursor, layers: Sequence[int]) -> Iterator[tuple[str, C
                 yield path, "deleted"
                 continue
             yield path, "changed" if _exists(layers, path) else "added"
-            if stat.S_ISDIR(status.st_mode):
+            if stat.S_ISDIR(status.st_mode) and len(path) < PATH_CHARACTERS_MAX:
                 cursor.enter(name)
                 levels.append((path, iter(os.listdir(cursor.fd))))  # noqa: PTH208 -- the same
 

@@ -166,6 +166,7 @@ class StandaloneContainers:
 
         They can be listed then, with their states.
         """
+        await asyncio.to_thread(self._store.remove_unfinished)
         for record in await asyncio.to_thread(self._store.load):
             self._all[record.id] = StandaloneContainer(record)
         if self._all:
@@ -767,6 +768,10 @@ class StandaloneContainers:
                 pieces = pack_layer(upper) if upper.is_dir() else iter((bytes(1024),))
                 while data := await asyncio.to_thread(next, pieces, b""):
                     yield data
+            except OSError as error:
+                raise RuntimeFailedError(
+                    f"cannot read the files of container {one.id[:12]}: {error.strerror}"
+                ) from error
             finally:
                 if has_to_pause:
                     await self.runtime.freeze(one.id, is_frozen=False)

@@ -114,6 +114,14 @@ class RecordStore:
                 )
         return sorted(found, key=lambda one: (one.created_at, one.id))
 
+    def remove_unfinished(self) -> None:
+        """Delete what a killed daemon had begun to write."""
+        for path in self._directory.glob("*" + _SUFFIX + TEMPORARY):
+            try:
+                path.unlink()
+            except OSError as error:
+                log.warning("container_rest_not_removed", error=reason_of(error))
+
     def damaged(self) -> frozenset[ContainerID]:
         """Return the IDs of containers whose records cannot be read."""
         known = {one.id for one in self.load()}

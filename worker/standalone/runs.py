@@ -7,7 +7,8 @@ takes it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -52,7 +53,7 @@ from worker.standalone.planning import (
 )
 from worker.standalone.record import RecordStore
 from worker.standalone.restarting import is_restarted, next_delay
-from worker.standalone.sharing import has_host_ids, joined_by, network_of
+from worker.standalone.sharing import has_host_ids, joined_by, network_of, with_names_of
 from worker.volumerecord import NOBODY
 from worker.volumes import VolumeStore
 
@@ -66,6 +67,7 @@ _NOT_FOUND, _NOT_RUNNABLE, _NOT_STARTED = 127, 126, 128
 # Tasks take theirs from the other end, so neither takes those of the other.
 _DYNAMIC_PORTS = range(DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN - 1, -1)
 _PORT_ATTEMPTS_MAX = 20
+_WHOLE_ID = re.compile(r"[0-9a-f]{64}")
 
 Tell = Callable[..., None]
 
@@ -207,8 +209,9 @@ class ContainerRuns:
         joined = self._joined(one)
         own = await self._user_namespace(one, joined)
         netns_path, address = "" if kind == "host" else NEW_NAMESPACE, ""
-        if kind == "container":
-            netns_path = self._namespace_of(other)
+        donor = self._donor("network", other) if kind == "container" else None
+        if donor is not None:
+            netns_path = f"/proc/{self._runtime.running_pid('network', donor.id)}/ns/net"
         elif kind == "bridge":
             await self._place(one)
             attachment = await self._connect(one, own.network_path if own is not None else "")
@@ -227,6 +230,8 @@ class ContainerRuns:
             user_namespace=own,
             joined=joined,
         )
+        if donor is not None:
+            config = with_names_of(config, donor)
         devices = cdi.requested(one.record.spec.host.device_requests)
         if not devices:
             return config
@@ -242,7 +247,9 @@ class ContainerRuns:
         if kind == "container" or joined:
             # The namespace belongs to the other one's users, and no others could change it.
             owner = (
-                named(self._all, other).id if kind == "container" else next(iter(joined.values()))
+                self._donor("network", other).id
+                if kind == "container"
+                else next(iter(joined.values()))
             )
             return await self._runtime.make_namespaces(one.id, owner)
         if has_host_ids(host):
@@ -260,12 +267,8 @@ class ContainerRuns:
             name = joined_by(mode)
             if not name:
                 continue
-            other = named(self._all, name)
-            if not other.pid:
-                raise ConflictError(
-                    f"cannot join {kind.upper()} of a non running container: {other.record.name}"
-                )
-            if kind == "ipc" and other.record.spec.host.ipc_mode != "shareable":
+            other = self._donor(kind.upper(), name)
+            if kind == "ipc" and not other.is_joinable:
                 raise ConflictError(
                     f"cannot join IPC of container {name}: non-shareable IPC (hint: use "
                     "IpcMode:shareable for the donor container)"
@@ -410,13 +413,22 @@ class ContainerRuns:
             else:
                 return
 
-    def _namespace_of(self, name: str) -> str:
-        other = named(self._all, name)
-        if other.state != "running":
-            raise ConflictError(
-                f"cannot join network of a non running container: {other.record.name}"
-            )
-        return f"/proc/{other.pid}/ns/net"
+    def _donor(self, kind: str, name: str) -> ContainerConfig:
+        """Return the running container whose namespace one joins; that of a task goes by its ID.
+
+        Raises:
+            NotFoundError, ConflictError: there is none, or it does not run.
+        """
+        is_of_task = _WHOLE_ID.fullmatch(name) and name not in self._all
+        config = self._runtime.config(ContainerID(name)) if is_of_task else None
+        if config is None:
+            other = named(self._all, name)
+            config = self._runtime.config(other.id) if other.pid else None
+            if config is None:
+                raise ConflictError(
+                    f"cannot join {kind} of a non running container: {other.record.name}"
+                )
+        return config
 
     async def mounts(self, one: StandaloneContainer) -> tuple[ContainerMount, ...]:
         """Return a container's mounts with their sources; volumes are created if necessary.
@@ -501,6 +513,8 @@ class ContainerRuns:
             await self.try_to_save(one)
             await self._put_away(one)
         one.exits += 1
+        if ended.oom_killed:
+            self._tell("oom", one)
         self._tell("die", one, exitCode=str(ended.exit_code))
         self.changes.notify(one.id)
         if is_again:
@@ -527,11 +541,17 @@ class ContainerRuns:
 
     async def _put_away(self, one: StandaloneContainer) -> None:
         """Remove what a container only needs while it runs; what stays goes with the next start."""
-        for work in (self._networks.detach(one.id), self._runtime.clear(one.id)):
+
+        async def logged(work: Awaitable[None]) -> None:
             try:
                 await work
             except SwarmError as error:
                 log.warning("container_not_put_away", container_id=one.id, error=error.message)
+
+        # Both mostly wait for the kernel.
+        await asyncio.gather(
+            logged(self._networks.detach(one.id)), logged(self._runtime.clear(one.id))
+        )
         await self.release(one)
 
     async def _removed(self, one: StandaloneContainer) -> None:

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 from typing import Literal
 
+import msgspec
+
 from proto.errors import InvalidError
+from proto.ids import default_hostname
 from proto.objects import HostSettings
-from worker.runtime.api import MissingLimit
+from worker.runtime.api import ContainerConfig, MissingLimit
 
 NetworkKind = Literal["bridge", "host", "none", "container"]
 
@@ -56,6 +59,19 @@ def joined_by(mode: str) -> str:
     """Return the container that the mode of a namespace names, `container:NAME`; "" for others."""
     kind, _, name = mode.partition(":")
     return name if kind == "container" else ""
+
+
+def with_names_of(config: ContainerConfig, donor: ContainerConfig) -> ContainerConfig:
+    """Give a container the names and the name servers of the one in whose network it is."""
+    return msgspec.structs.replace(
+        config,
+        hostname=config.hostname or donor.hostname or default_hostname(donor.id),
+        address=donor.address,
+        hosts=(*donor.hosts, *config.hosts),
+        nameservers=config.nameservers or donor.nameservers,
+        search_domains=config.search_domains or donor.search_domains,
+        dns_options=config.dns_options or donor.dns_options,
+    )
 
 
 def has_host_ids(host: HostSettings) -> bool:

@@ -3,6 +3,7 @@
 import concurrent.futures
 import fcntl
 import itertools
+import json
 import os
 import shutil
 import signal
@@ -36,10 +37,21 @@ def test_a_removal_gives_up_a_start_that_hangs(
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     node.start_daemon("--runtime", "crun")
     node.docker("import", str(rootfs), "bb:1")
+    # The runtime's own `start` is only called for containers with hooks.
+    edits = {"hooks": [{"hookName": "poststart", "path": "/bin/true"}]}
+    described = {
+        "cdiVersion": "0.6.0",
+        "kind": "a.test/kind",
+        "devices": [{"name": "c", "containerEdits": edits}],
+    }
+    node.host.exec("sh", "-c", 'mkdir /run/cdi; echo "$0" > /run/cdi/a.json', json.dumps(described))
+    device = ("--device", "a.test/kind=c")
     with concurrent.futures.ThreadPoolExecutor() as pool:
         for word in ("create", "start"):
             step.write_text(word)
-            run = pool.submit(node.docker, "run", "-d", "--name", "one", *SLEEP, check=False)
+            run = pool.submit(
+                node.docker, "run", "-d", "--name", "one", *device, *SLEEP, check=False
+            )
             eventually(hangs.exists, what="the runtime hangs")
             node.docker("rm", "-f", "one")
             assert "was removed before the runtime had started it" in run.result().stderr
@@ -178,3 +190,46 @@ def test_later_containers_are_confined_as_the_first(idle_node):
         for argument in (0, 16, 38, 0x10000000):
             words = (number, architecture, 0, 0, argument, 0, 0, 0, 9, *[0] * 7)
             assert answer(first, words) == answer(later, words)
+
+
+def test_a_container_in_the_network_of_another_has_its_names(node):
+    """That one may be a task, or have got a new name; and the host can end while it is paused."""
+    node.docker("network", "create", "front")
+    node.docker("run", "-d", "--name", "one", "--network", "front", "-h", "first", *SLEEP)
+    script = "hostname; nslookup -type=a two."
+    node.docker(
+        "create", "--name", "side", "--network", "container:one", "bb:1", "sh", "-c", script
+    )
+    node.docker("rename", "one", "two")
+    assert node.docker("start", "-a", "side").stdout.startswith("first\n")
+    node.create("web", command=("httpd", "-f", "-h", "/www"))
+    name = f"web.1.{next(iter(node.wait_running('web', 1)))}"
+    joined = ("--network", f"container:{name}", "--pid", f"container:{name}")
+    script = "cat /proc/1/comm; until wget -qO- 127.0.0.1; do sleep 0.1; done"
+    assert node.docker("run", *joined, "bb:1", "sh", "-c", script).stdout.startswith("httpd\nhello")
+    assert "by a task" in node.docker("create", "--name", name, *SLEEP, check=False).stderr
+    node.docker("pause", "two")
+
+
+def test_tasks_commands_and_volumes_have_events(node, eventually, tmp_path):
+    """And a copy follows links to their end, if it is asked to."""
+
+    def actions(wanted):
+        span = ("--since", "1", "--until", "0s", "--format", "{{.Action}}")
+        lines = node.docker("events", *span, "--filter", wanted).stdout.splitlines()
+        return list(dict.fromkeys(line.partition(":")[0] for line in lines))
+
+    node.create("web")
+    name = f"web.1.{next(iter(node.wait_running('web', 1)))}"
+    node.docker("exec", name, "sh", "-c", "ln -s ../www/index.html /tmp/a; ln -s /tmp/a /b")
+    node.docker("cp", "-L", f"{name}:/b", str(tmp_path / "page"))
+    assert "hello" in (tmp_path / "page").read_text()
+    node.docker("service", "rm", "web")
+    node.api.volumes.create("data").remove()
+    eventually(lambda: "destroy" in actions("type=container"))
+    assert actions("type=container") == [
+        *("create", "start", "exec_create", "exec_start", "exec_die"),
+        *("archive-path", "die", "destroy"),
+    ]
+    assert actions("event=exec_start") == ["exec_start"]
+    eventually(lambda: actions("volume=data") == ["create", "destroy"])

@@ -485,7 +485,13 @@ async def test_limits(runtime, config, cgroup_parent):
     for name, value in files.items():
         controller, _, file = name.rpartition("/")
         path = Path("/sys/fs/cgroup", controller, relative, file)
-        assert path.read_text().strip() == value
+        found = path.read_text().strip()
+        if found != value and file == "memory.soft_limit_in_bytes":
+            # Newer kernels ignore what is written there.
+            path.write_text(value)
+            assert path.read_text().strip() == found
+        else:
+            assert found == value
 
 
 @pytest.mark.skipif(not HAS_PIDS, reason="the controller belongs to version 1 on this machine")
