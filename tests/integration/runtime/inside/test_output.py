@@ -285,6 +285,7 @@ async def test_a_full_disk(small_disk, runtime, config):
     assert shutil.disk_usage(small_disk).used <= 20 << 20
     await runtime.kill(flood.id, "KILL")
     await runtime.wait(flood.id)
+    runtime._guard.remove(flood.id)  # Its log could be shortened once more, which makes room.
     ends = config("dd if=/dev/zero of=/big bs=1M; exit 3")
     await finished(runtime, ends)
     assert (await runtime.wait(ends.id)).exit_code == 3
