@@ -106,7 +106,7 @@ def _resolved(root: int, path: str) -> str:
 
 
 def _target_of(root: int, path: str) -> str:
-    """Return what a link says; "" if the path is none."""
+    """Return what a link says; "" if the path has no link at its end."""
     try:
         link = beneath.open_in_root(root, path, os.O_PATH | os.O_NOFOLLOW)
         try:
