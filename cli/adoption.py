@@ -12,6 +12,7 @@ import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
+from cli.endpoint import DEFAULT_HOST
 from proto.marks import override
 
 Json = dict[str, Any]
@@ -23,6 +24,7 @@ Inventory = Mapping[Kind, Sequence[Json]]
 """The objects of a swarm, as its Engine API lists them."""
 
 _VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
+_DOCKER_SOCKETS = frozenset({"/run/docker.sock", "/var/run/docker.sock"})
 
 
 class Adoption(NamedTuple):
@@ -85,19 +87,26 @@ def plan_adoption(
     for kind in KINDS[1:]:
         existing = by_name(kind, here)
         for name, one in by_name(kind, source).items():
-            if kind == "network" and (one["Scope"] != "swarm" or one.get("Ingress")):
+            if kind == "network" and one["Scope"] != "swarm":
                 continue
-            if name in existing:
-                plan.append(Adoption(kind, name, "keep", ("it exists here already",)))
+            if one.get("Ingress"):
+                plan += _ingress(one)
+            elif name in existing:
+                plan.append(_existing(kind, name, existing[name]))
             elif kind == "network":
                 plan.append(_network(one, here))
             elif kind == "service":
                 plan.append(_service(one, source, nodes, runs_jobs=runs_jobs))
             else:
                 plan.append(_file(kind, one["Spec"], contents))
-    missing = {(one.kind, one.name) for one in plan if one.action == "cannot"}
     # A network that gets any free subnet must not take the one that a later network keeps.
     plan.sort(key=lambda one: (KINDS.index(one.kind), one.kind == "network" and bool(one.notes)))
+    return without_dependents(plan)
+
+
+def without_dependents(plan: Sequence[Adoption]) -> list[Adoption]:
+    """Leave all services behind that need something which is left behind."""
+    missing = {(one.kind, one.name) for one in plan if one.action == "cannot"}
     return [without_missing(one, missing) for one in plan]
 
 
@@ -113,9 +122,25 @@ def without_missing(step: Adoption, missing: set[tuple[Kind, str]]) -> Adoption:
     if step.kind != "service" or step.action != "make":
         return step
     needed = {(kind, one[f"{kind.title()}Name"]) for kind, one in file_references(step.body)}
-    needed |= {("network", one["Target"]) for one in step.body["TaskTemplate"].get("Networks", ())}
+    needed |= {
+        ("network", one["Target"]) for one in step.body["TaskTemplate"].get("Networks") or ()
+    }
     notes = tuple(f"it needs the {kind} {name}" for kind, name in sorted(needed & missing))
     return Adoption("service", step.name, "cannot", notes) if notes else step
+
+
+def _existing(kind: Kind, name: str, ours: Json) -> Adoption:
+    if kind == "network" and ours["Scope"] != "swarm":
+        note = "a network of this node alone has the name: remove it"
+        return Adoption(kind, name, "cannot", (note,))
+    return Adoption(kind, name, "keep", ("it exists here already",))
+
+
+def _ingress(theirs: Json) -> Iterator[Adoption]:
+    """Say which options of Docker's ingress network, such as its encryption, stay behind."""
+    if options := sorted((theirs.get("Options") or {}).keys() - {_VNI_OPTION}):
+        note = f"this swarm has its own, which does not get the options {', '.join(options)}"
+        yield Adoption("network", theirs["Name"], "keep", (note,))
 
 
 def _node(name: str, theirs: Json, ours: Json | None) -> Adoption:
@@ -178,15 +203,18 @@ def _service(
     name, task = spec["Name"], spec["TaskTemplate"]
     if "ContainerSpec" not in task:
         return Adoption("service", name, "cannot", ("it runs a plugin, not containers",))
-    if spec.get("Mode", {}).keys() & {"ReplicatedJob", "GlobalJob"} and not runs_jobs:
+    if _is_job(theirs) and not runs_jobs:
         return Adoption("service", name, "cannot", ("a job would run again: allow it with --jobs",))
     networks = {one["Id"]: one["Name"] for one in source["network"]}
     # Clients of old versions have put the networks beside the task.
-    attachments = spec.pop("Networks", None)
+    attachments, notes = spec.pop("Networks", None), []
     if attachments := task.get("Networks") or attachments:
-        task["Networks"] = [
+        named = [
             {**one, "Target": networks.get(one["Target"], one["Target"])} for one in attachments
         ]
+        task["Networks"] = [one for one in named if one["Target"] != "bridge"]
+        if task["Networks"] != named:
+            notes.append("it is not on the network bridge, but reaches the outside all the same")
     # Clients know the ports that Docker has chosen.
     if ports := theirs.get("Endpoint", {}).get("Ports"):
         spec.setdefault("EndpointSpec", {})["Ports"] = ports
@@ -198,9 +226,32 @@ def _service(
                 note = f"a constraint names the ID of the node {host}: join that node first"
                 return Adoption("service", name, "cannot", (note,))
             constraints[:] = [one.replace(node["ID"], nodes[host]["ID"]) for one in constraints]
-    uncopied = tuple(
-        f"the data in {one['Source']} is not copied"
-        for one in task["ContainerSpec"].get("Mounts") or ()
-        if one.get("Source")
-    )
-    return Adoption("service", name, "make", uncopied, spec)
+    mounts = task["ContainerSpec"].get("Mounts") or ()
+    notes += [_adopt_mount(one) for one in mounts if one.get("Source")]
+    if (theirs.get("UpdateStatus") or {}).get("State") in {"updating", "paused"}:
+        notes.append("its update is unfinished in Docker, and here all tasks get the new spec")
+    return Adoption("service", name, "make", tuple(notes), spec)
+
+
+def _is_job(service: Json) -> bool:
+    """Tell whether a service is a job, or is used as one: its tasks have ended, and stay so."""
+    spec, counts = service["Spec"], service.get("ServiceStatus") or {}
+    mode = spec.get("Mode", {})
+    if mode.keys() & {"ReplicatedJob", "GlobalJob"}:
+        return True
+    condition = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition")
+    wants_tasks = mode.get("Replicated", {}).get("Replicas") != 0
+    return condition in {"none", "on-failure"} and wants_tasks and counts.get("RunningTasks") == 0
+
+
+def _adopt_mount(mount: Json) -> str:
+    """Change a mount for this swarm where it has to, and say what its user needs to know."""
+    source = mount["Source"]
+    if source in _DOCKER_SOCKETS:
+        # Docker's is missing here, or would let the service steer the former cluster.
+        mount["Source"] = DEFAULT_HOST.removeprefix("unix://")
+        return f"it gets {mount['Source']} in the place of {source}"
+    driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
+    if driver.get("Options") or driver.get("Name", "local") != "local":
+        return f"if the data in {source} is on a server, both swarms use it at once"
+    return f"the data in {source} is not copied"

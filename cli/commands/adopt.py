@@ -15,6 +15,7 @@ from cli.adoption import (
     by_name,
     file_references,
     plan_adoption,
+    without_dependents,
     without_missing,
 )
 from cli.commands import common
@@ -30,7 +31,10 @@ from proto.text import system_reason
 
 
 def _inventory(engine: Engine) -> dict[Kind, list[Json]]:
-    return {kind: engine.get(f"/{kind}s") or [] for kind in KINDS}
+    return {
+        kind: engine.get(f"/{kind}s", {"status": "true" if kind == "service" else None}) or []
+        for kind in KINDS
+    }
 
 
 def _read_docker(source: str, own_id: str) -> Inventory:
@@ -45,7 +49,9 @@ def _read_docker(source: str, own_id: str) -> Inventory:
             targets = {
                 one["Target"]
                 for service in found["service"]
-                for one in service["Spec"]["TaskTemplate"].get("Networks") or ()
+                for one in service["Spec"]["TaskTemplate"].get("Networks")
+                or service["Spec"].get("Networks")
+                or ()
             }
             for target in sorted(targets - {one["Id"] for one in found["network"]}):
                 network = docker.get(f"/networks/{quoted(target)}")
@@ -68,6 +74,22 @@ def _contents(directory: str, there: Inventory) -> dict[str, bytes]:
         return {path.name: read_content(str(path)) for path in paths if path.name in wanted}
     except OSError as error:
         raise CommandError(f"open {error.filename or directory}: {system_reason(error)}") from error
+
+
+def _checked(engine: Engine, plan: list[Adoption]) -> list[Adoption]:
+    """Leave behind what the daemon would refuse, so that the plan says so before it is agreed."""
+
+    def check(step: Adoption) -> Adoption:
+        if step.action == "make" and step.kind in {"network", "service"}:
+            try:
+                engine.post(f"/checks/v1/{step.kind}", step.body)
+            except DaemonError as error:
+                # An older daemon lacks the route, and refuses only when the object is made.
+                if not error.is_not_found:
+                    return Adoption(step.kind, step.name, "cannot", (error.reason,))
+        return step
+
+    return without_dependents(list(map(check, plan)))
 
 
 def _make(console: Console, flags: Flags, step: Adoption) -> None:
@@ -114,6 +136,7 @@ def _adopt(console: Console, flags: Flags, _arguments: list[str]) -> None:
     there = _read_docker(flags.text("from"), console.engine.get("/swarm")["ID"])
     contents = _contents(flags.text("secrets"), there)
     plan = plan_adoption(there, _inventory(console.engine), contents, runs_jobs=flags.is_on("jobs"))
+    plan = _checked(console.engine, plan)
     rows = [(one.action, one.kind, one.name, "; ".join(one.notes)) for one in plan]
     console.write(layout([("PLAN", "KIND", "NAME", "NOTES"), *rows]))
     console.line("\nImages, the data of volumes and logins for registries are not copied.")

@@ -49,7 +49,7 @@ from engine.requests import (
 from engine.routes.containers import found_container
 from engine.schema.exceptions import LOCAL_SCOPE
 from manager.control import Control
-from manager.control.networks import note_on
+from manager.control.networks import check_network_spec, note_on
 from overlay.parents import MODES
 from proto.errors import (
     ConflictError,
@@ -192,6 +192,12 @@ def _services_on(control: Control, network: Network) -> Json:
     }
 
 
+async def check(request: web.Request) -> web.StreamResponse:
+    """Refuse a spec that no network of a cluster could have. Docker has no such route."""
+    check_network_spec(network_spec_of(await json_body(request)))
+    return web.Response()
+
+
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a network: of the cluster with the driver overlay, of this node with `bridge`."""
     spec = network_spec_of(await json_body(request))
@@ -308,6 +314,7 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
 ROUTES = (
     ("GET", "/networks", list_all),
     ("POST", "/networks/create", create),
+    ("POST", "/checks/v1/network", check),
     ("POST", "/networks/prune", prune),
     ("POST", "/networks/{name}/{verb:connect|disconnect}", connect),
     ("GET", "/networks/{name}", inspect),

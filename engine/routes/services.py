@@ -93,6 +93,12 @@ async def history(request: web.Request) -> web.StreamResponse:
     )
 
 
+async def check(request: web.Request) -> web.StreamResponse:
+    """Refuse a spec that no service could have, and create nothing. Docker has no such route."""
+    backend_of(request).control().services.check(_spec_of(request, await json_body(request)))
+    return web.Response()
+
+
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a service."""
     control = backend_of(request).control()
@@ -224,6 +230,7 @@ async def remove(request: web.Request) -> web.StreamResponse:
 ROUTES = (
     ("GET", "/services", list_all),
     ("POST", "/services/create", create),
+    ("POST", "/checks/v1/service", check),
     ("GET", "/services/{id}", inspect),
     ("GET", "/services/{id}/history", history),
     ("POST", "/services/{id}/update", update),

@@ -72,6 +72,12 @@ class ServiceControl:
         """Count a service's tasks."""
         return changes.status_of(self._store.view(), service)
 
+    def check(self, spec: ServiceSpec) -> None:
+        """Raise what `create` would about a spec itself; other objects are not looked at."""
+        check_service_spec(spec)
+        refuse_unsupported(spec)
+        refuse_disallowed(self._store.view(), spec)
+
     async def create(
         self,
         spec: ServiceSpec,

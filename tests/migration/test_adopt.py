@@ -1,5 +1,6 @@
 """`swarm adopt` against a real Docker Swarm, that of Debian's docker.io."""
 
+import shlex
 import subprocess
 
 import pytest
@@ -32,6 +33,28 @@ volumes: {data: {}}
 configs: {page: {external: true}}
 secrets: {password: {external: true}}
 """
+SERVICE = "service create -d --no-resolve-image --replicas 0 --name"
+UNUSUAL = (
+    (
+        "network create -d overlay --opt encrypted --internal --subnet 10.89.0.0/24 "
+        "--ip-range 10.89.0.128/25 --aux-address router=10.89.0.9 sealed"
+    ),
+    "network create -d overlay --opt secure odd",
+    f"{SERVICE} on_odd --network odd bb:1",
+    f"{SERVICE} cloud --log-driver awslogs bb:1",
+    f"{SERVICE} bridged --network bridge bb:1",
+    f"{SERVICE} direct --endpoint-mode dnsrr -p mode=host,target=53,protocol=udp bb:1",
+    (
+        f"{SERVICE} rich --network sealed -p 9000-9002:9000-9002 -p 9000:9000/udp "
+        "--ulimit nofile=99:999 --sysctl net.core.somaxconn=9 --limit-pids 9 --limit-memory 64m "
+        "--health-cmd true --host a:192.0.2.1 --dns 192.0.2.2 --hostname {{.Node.Hostname}} "
+        "--placement-pref spread=node.labels.zone --generic-resource gpu=1 -l swarm.cronjob=1 "
+        "--log-driver json-file --log-opt max-size=1m --log-opt tag={{.Name}} "
+        "--log-opt compress=true --log-opt max-file=2 --mount type=tmpfs,dst=/t,tmpfs-size=1m "
+        "--mount type=bind,src=/var/run/docker.sock,dst=/s,consistency=cached bb:1"
+    ),
+    f"{SERVICE} once --replicas 1 --restart-condition none bb:1",
+)
 # The engine takes the host name of the lab's manager, as if that machine had moved.
 ENGINE = """
 hostname m1
@@ -118,3 +141,13 @@ def test_a_second_run_makes_what_the_first_could_not(cluster, source, eventually
     ports = cluster.api("m1", "GET", "/services/shop_web")["Endpoint"]["Ports"]
     assert {one["PublishedPort"] for one in ports} == {8080, 30000}
     assert cluster.swarm("m1", "stack", "ls").stdout.split()[-2:] == ["shop", "2"]
+
+
+def test_the_plan_says_what_would_be_refused(cluster, source):
+    """All that it promises is made, also of less usual specs."""
+    for line in UNUSUAL:
+        subprocess.run(["docker", "-H", source, *shlex.split(line)], check=True, timeout=120)
+    done = cluster.swarm("m1", "adopt", "--from", source, "--yes", check=False)
+    left = {line.split()[2] for line in done.stdout.splitlines() if line.startswith("cannot")}
+    assert left == {"odd", "on_odd", "cloud", "once"}, done.stdout
+    assert running(cluster).keys() >= {"bridged", "direct", "rich"}, done.stderr
