@@ -6,6 +6,7 @@ its sections, since the numbers of single items change with each edition.
 
 from __future__ import annotations
 
+import posixpath
 import stat
 from collections.abc import Iterator, Mapping
 
@@ -60,6 +61,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         nftables_error: why its rules cannot be read.
         dropping_chains: chains of other programs that drop containers' packets, with the remedy.
         certificate_age: the share of its certificate's life that has passed; None without one.
+        is_certificate_early: whether it is not valid yet by the node's clock.
         strays: control groups and directories that belong to no container.
         stopped: how many containers of users have ended and are kept.
         modes: the permissions of the API's socket and the state directory, by path.
@@ -80,6 +82,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     is_forwarding: bool = True
     dropping_chains: Mapping[str, str] = {}
     certificate_age: float | None = None
+    is_certificate_early: bool = False
     strays: tuple[str, ...] = ()
     stopped: int = 0
     modes: Mapping[str, int] = {}
@@ -92,7 +95,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def checks_of(node: NodeReadings) -> list[Check]:
-    """Return at least one check for each topic that concerns a single node."""
+    """Return at least one check for each topic that could be read from the node."""
     return [
         *or_else_ok("node", _state(node), "swarmd reports no trouble."),
         *or_else_ok("clock", _clock(node), "A time service sets the clock."),
@@ -100,8 +103,8 @@ def checks_of(node: NodeReadings) -> list[Check]:
         *or_else_ok("cgroups", _cgroups(node), "Processors, memory and processes can be limited."),
         *or_else_ok("kernel", _kernel(node), "It has what containers and networks need."),
         *or_else_ok("ports", _ports(node), "No manager's port is closed to the node."),
-        *or_else_ok("firewall", _firewall(node), "No other program's policy drops packets."),
-        *or_else_ok("certificates", _certificate(node), "No renewal is overdue."),
+        *or_else_ok("firewall", _firewall(node), "No policy in nftables drops forwarded packets."),
+        *_certificate(node),
         *or_else_ok("leftovers", _leftovers(node), "Removed containers have left nothing."),
         *or_else_ok("security", (*_daemon(node), *_containers(node)), "The node is hardened."),
     ]
@@ -181,13 +184,18 @@ def _firewall(node: NodeReadings) -> Iterator[Check]:
             "Run sysctl net.ipv4.ip_forward=1, and find what has switched it off.",
         )
     for chain, remedy in sorted(node.dropping_chains.items()):
-        what = f"The chain {chain} drops forwarded packets, and has no rule for containers."
+        what = f"The chain {chain} drops forwarded packets, also those of containers."
         yield Check("firewall", "warning", what, f"Let it {remedy}.")
 
 
 def _certificate(node: NodeReadings) -> Iterator[Check]:
+    if node.certificate_age is None:
+        return
+    if node.is_certificate_early:
+        what = "The node's certificate is not valid yet, so its clock or the leader's is wrong."
+        yield Check("certificates", "failure", what, "Set the clocks: timedatectl set-ntp true.")
     # A renewal may be due as late as `LIFE_MAX`, and gets half of the remaining time.
-    if node.certificate_age is not None and node.certificate_age > (1 + LIFE_MAX) / 2:
+    elif node.certificate_age > (1 + LIFE_MAX) / 2:
         grade: Grade = "failure" if node.certificate_age >= 1 else "warning"
         yield Check(
             "certificates",
@@ -196,6 +204,8 @@ def _certificate(node: NodeReadings) -> Iterator[Check]:
             "Check the clock, the way to the leader, and an external authority. A worker whose "
             "certificate has expired has to leave and join anew.",
         )
+    else:
+        yield Check("certificates", "ok", "No renewal is overdue.")
 
 
 def _leftovers(node: NodeReadings) -> Iterator[Check]:
@@ -247,10 +257,18 @@ def _daemon(node: NodeReadings) -> Iterator[Check]:
             yield Check("security", "advice", what, remedy)
 
 
+def _usual_path(path: str) -> str:
+    """Spell a path in one way; /var/run is a link to /run."""
+    path = posixpath.normpath(path)
+    return path.removeprefix("/var") if f"{path}/".startswith("/var/run/") else path
+
+
 def _containers(node: NodeReadings) -> Iterator[Check]:
     found: dict[tuple[str, str], list[str]] = {}
+    socket = _usual_path(node.socket)
     for one in node.running:
-        sources = {mount.source for mount in one.mounts}
+        sources = {_usual_path(mount.source) for mount in one.mounts}
+        has_socket = any(f"{socket}/".startswith(f"{source.rstrip('/')}/") for source in sources)
         for applies, what, remedy in (
             (one.is_privileged, "are privileged", "Give them single capabilities and devices."),
             (one.seccomp == "unconfined", "have no seccomp profile", "Give them one."),
@@ -259,7 +277,7 @@ def _containers(node: NodeReadings) -> Iterator[Check]:
                 "share namespaces with the node",
                 "Let them have their own.",
             ),
-            (node.socket in sources, "have the API's socket", "Put a filtering proxy in between."),
+            (has_socket, "have the API's socket", "Put a filtering proxy in between."),
             (bool(sources & _SYSTEM_PATHS), "mount system directories", "Mount single files."),
         ):
             if applies:

@@ -18,7 +18,7 @@ from node.checks import KERNEL_MODULES, DiskRoom, NodeReadings, checks_of
 from node.config import DaemonConfig
 from node.copies import CONNECT_SECONDS_MAX
 from overlay import rules
-from overlay.instance import is_node_link
+from overlay.instance import FORWARDING_LINKS, is_node_link
 from overlay.links import has_link_kind
 from overlay.nft import open_nft
 from pki.clocks import BACKDATE_SECONDS
@@ -78,6 +78,7 @@ async def check_node(
             troubles=tuple(filter(None, (info.swarm.error, *info.warnings))),
             closed_ports={one: why for one, why in zip(addresses, reasons, strict=True) if why},
             certificate_age=age,
+            is_certificate_early=credentials is not None and now < credentials.valid_from,
             strays=strays,
         )
     )
@@ -86,7 +87,7 @@ async def check_node(
 def _read(config: DaemonConfig, containers: Sequence[ContainerSummary]) -> NodeReadings:
     running = {one.id for one in containers if one.pid}
     try:
-        chains, nftables_error = _dropping_chains(config), ""
+        chains, nftables_error = _dropping_chains(), ""
     except SwarmError as error:
         chains, nftables_error = {}, error.message
     tracked_max = _setting("net/netfilter/nf_conntrack_max")
@@ -145,15 +146,15 @@ def _room(path: Path) -> DiskRoom:
     )
 
 
-def _dropping_chains(config: DaemonConfig) -> dict[str, str]:
-    """Return the chains that drop forwarded packets, unless their table names the node's bridge."""
-    bridge = config.instance.bridge
+def _dropping_chains() -> dict[str, str]:
+    """Return the chains that drop forwarded packets, unless their table names the node's links."""
+    found = {}
     with contextlib.closing(open_nft()) as nft:
-        return {
-            chain: rules.forward_remedy(bridge)
-            for chain in rules.forward_obstacles(nft.list_json("list chains"))
-            if f'"{bridge}' not in nft.list_json(f"list table {chain.rpartition(' ')[0]}")
-        }
+        for chain in rules.forward_obstacles(nft.list_json("list chains")):
+            table = nft.list_json(f"list table {chain.rpartition(' ')[0]}")
+            if not all(f'"{link}' in table for link in FORWARDING_LINKS):
+                found[chain] = rules.forward_remedy(chain)
+    return found
 
 
 async def _why_closed(address: str) -> str:

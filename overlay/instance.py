@@ -17,6 +17,9 @@ import msgspec
 from proto.errors import InvalidError
 from proto.objects import DATA_PATH_PORT
 
+FORWARDING_LINKS = ("gwbr", "swmesh")
+"""How the names of the links begin from and to which a node forwards packets."""
+
 _SUFFIX_CHARACTERS = 8
 # With `swmesh-` before them they are the 15 characters that a link's name may have.
 _SUFFIX = re.compile(rf"[a-z0-9]{{0,{_SUFFIX_CHARACTERS}}}")

@@ -347,9 +347,8 @@ class BridgeNetwork(NodeNetwork):
             links.carry_out(operation, self._instance, self._run, self._nft)
         self._bridge_index = links.bridge_index(self._instance)
         self._ensure_ipv6(gateway, self._table.ports)
-        bridge = self._instance.bridge
         for chain in rules.forward_obstacles(self._nft.list_json("list chains")):
-            log.warning("forward_chain_drops", chain=chain, remedy=rules.forward_remedy(bridge))
+            log.warning("forward_chain_drops", chain=chain, remedy=rules.forward_remedy(chain))
         self._table = _read_table(self._instance, self._nft)
         return plan, gateway
 

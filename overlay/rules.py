@@ -26,7 +26,7 @@ from typing import Any, Literal, get_args
 import msgspec
 
 from overlay.api import PortKey, PublishedPort
-from overlay.instance import Instance
+from overlay.instance import FORWARDING_LINKS, Instance
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.objects import ALL_ADDRESSES, are_addresses_apart
@@ -339,13 +339,16 @@ def forward_obstacles(listing: str) -> tuple[str, ...]:
     return tuple(sorted(found))
 
 
-def forward_remedy(bridge: str) -> str:
-    """Say what one of the `forward_obstacles` has to do."""
-    return (
-        f"accept packets from and to {bridge}, for example: iptables -I FORWARD -o {bridge} -j "
-        f"ACCEPT; iptables -I FORWARD -i {bridge} -j ACCEPT (firewalld: firewall-cmd "
-        f"--zone=trusted --add-interface={bridge})"
-    )
+def forward_remedy(chain: str) -> str:
+    """Say what one of the `forward_obstacles` has to do; a rule in another chain would not help."""
+    ways = [(link, way) for link in FORWARDING_LINKS for way in "io"]
+    if chain.split()[1] == "firewalld":
+        steps = [f"firewall-cmd --zone=trusted --add-interface={one}+" for one in FORWARDING_LINKS]
+    elif chain == "ip filter FORWARD":
+        steps = [f"iptables -I FORWARD -{way} {link}+ -j ACCEPT" for link, way in ways]
+    else:
+        steps = [f"nft insert rule {chain} {way}ifname '{link}*' accept" for link, way in ways]
+    return f"accept packets from and to the links of swarmd, for example: {'; '.join(steps)}"
 
 
 def _chain(key: Key) -> str:

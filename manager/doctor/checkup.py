@@ -67,17 +67,19 @@ async def check_cluster(
     for node, checks in zip(nodes, answers, strict=True):
         for check in dict.fromkeys(checks):
             shared.setdefault(check, []).append(node)
+    # A node that is not connected has its failure already.
+    away = set(cluster.names_of(node for node in nodes if not has_session(node.id)))
     faults = (
         Check("networks", "failure", one.problem, one.remedy, one.nodes)
         for one in diagnosis.findings
-        if one.kind != "clock"
+        if one.kind != "clock" and not (one.kind == "node" and away.issuperset(one.nodes))
     )
     return [
         *cluster.quorum_checks(*quorum),
         *cluster.version_checks(view, has_session),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
-        *or_else_ok("networks", faults, "Nodes that share an overlay network reach each other."),
+        *or_else_ok("networks", faults, "Connected nodes on an overlay network reach each other."),
         *(msgspec.structs.replace(one, nodes=cluster.names_of(on)) for one, on in shared.items()),
     ]
 

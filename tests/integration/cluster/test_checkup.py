@@ -56,7 +56,10 @@ def test_faults_of_a_worker_are_found(cluster, eventually):
     code, found = doctor(cluster, "w1")
     assert code == 2
     assert found >= {("firewall", ""), ("ports", "")}
+    # The routing mesh needs more than the bridge.
     worker.exec("nft", 'add rule inet other passing iifname "gwbr*" accept')
+    said = cluster.swarm("w1", "doctor", check=False).stdout
+    worker.exec("sh", "-ec", said.partition("for example: ")[2].partition(".\n")[0])
     assert ("firewall", "") not in doctor(cluster, "w1")[1]
 
 

@@ -6,7 +6,7 @@ from manager.authority.root import create_root
 from manager.doctor.cluster import clock_check, quorum_checks, root_checks
 from node.checks import DiskRoom, NodeReadings, checks_of
 from proto.objects import Cluster
-from worker.runtime.api import ContainerConfig
+from worker.runtime.api import ContainerConfig, ContainerMount
 
 
 @pytest.mark.parametrize(
@@ -23,6 +23,7 @@ from worker.runtime.api import ContainerConfig
         ({"is_forwarding": False}, "firewall", "failure"),
         ({"certificate_age": 0.95}, "certificates", "warning"),
         ({"certificate_age": 1.5}, "certificates", "failure"),
+        ({"certificate_age": -1.0, "is_certificate_early": True}, "certificates", "failure"),
         ({"stopped": 500}, "leftovers", "advice"),
         ({"insecure_registries": ("registry:5000",)}, "security", "advice"),
         ({"running": (ContainerConfig(id="c", is_privileged=True),)}, "security", "advice"),
@@ -52,3 +53,21 @@ def test_clocks_and_roots():
     assert [clock_check(off).grade for off in (-90, 0.2, 90)] == ["warning", "ok", "warning"]
     cluster = Cluster(id="c", root_ca_certificate_pem=create_root(1.8e9).certificate_pem)
     assert [next(root_checks(cluster, now)).grade for now in (1.8e9, 3e9)] == ["ok", "warning"]
+
+
+def test_a_certificate_that_cannot_be_read_is_not_called_ok():
+    """That of a locked manager may have expired long ago."""
+    assert "certificates" not in {one.topic for one in checks_of(NodeReadings(is_locked=True))}
+
+
+@pytest.mark.parametrize(
+    ("source", "has_it"),
+    [("/var/run/swarm/docker.sock", True), ("/run/swarm/", True), ("/", True), ("/run/s", False)],
+)
+def test_the_socket_is_found_by_any_path(source, has_it):
+    """Also in a directory that is mounted as a whole."""
+    container = ContainerConfig(
+        id="c", mounts=(ContainerMount(type="bind", source=source, target="/x"),)
+    )
+    checks = checks_of(NodeReadings(socket="/run/swarm/docker.sock", running=(container,)))
+    assert any("API's socket" in one.what for one in checks) is has_it
