@@ -26,12 +26,15 @@ Swarm {answer["ClusterID"]} restored as it was at {taken}
 The current node ({answer["NodeID"]}) is its only manager.
 
 Former nodes ({", ".join(answer["FormerNodes"])}):
-  All are workers now and count as down, so their tasks start elsewhere, except those with a
-  local volume. On each one that still exists, and still runs its containers, run:
+  All are workers now and soon count as down; then their tasks start elsewhere, except those
+  with a local volume. On each one that still exists, run:
 
     swarm rejoin {address}
 
-  Remove the others with swarm node rm, also those that you had removed since the backup.
+  That also removes its containers of services that were created since the backup.
+  Remove the other nodes with swarm node rm ID, also those that you had removed since then.
+Jobs:
+  Those that had not ended run again; scheduled runs that were due since then are left out.
 Join tokens:
   The former ones are refused; swarm join-token shows the new ones.
 Clients ({clients}):

@@ -19,6 +19,7 @@ from manager.control import Control
 from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
+from pki.identity import Credentials
 from proto.checks import Check
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
 from proto.logdrivers import LOG_DRIVERS
@@ -57,10 +58,24 @@ NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")
 LocalNodeState = Literal["inactive", "pending", "active", "error", "locked"]
 
 
+class RestoreRequest(msgspec.Struct, frozen=True):
+    """What a cluster is restored from.
+
+    Attributes:
+        view: the state in a backup.
+        credentials: those of a lost manager, for an external authority.
+        ignored: addresses at which, by the operator's word, no manager of that cluster answers.
+    """
+
+    view: View
+    credentials: Credentials | None = None
+    ignored: frozenset[str] = frozenset()
+
+
 class InitRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The request of `swarm init`; for "" and 0 the daemon uses its defaults.
 
-    `restored` is the state of a backup, which then has all settings of the cluster.
+    `restored` has the state of a backup, which then has all settings of the cluster.
     """
 
     listen_addr: str = ""
@@ -73,7 +88,7 @@ class InitRequest(msgspec.Struct, frozen=True, kw_only=True):
     auto_lock: bool = False
     availability: NodeAvailability = NodeAvailability.ACTIVE
     spec: ClusterSpec = ClusterSpec()
-    restored: View | None = None
+    restored: RestoreRequest | None = None
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):

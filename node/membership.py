@@ -22,9 +22,10 @@ import structlog
 from typing_extensions import override
 
 from disk.files import Files
+from engine.backend import RestoreRequest
 from manager.authority.issue import issue_certificate, tls_info_of
 from manager.authority.root import create_root
-from manager.store import Store, Transaction, View
+from manager.store import Store, Transaction
 from node.restoring import refuse_living, restore
 from node.tlskey import TLS_KEY, open_credentials, replace_exposed, tls_key
 from nodeport.admission import Admission
@@ -71,7 +72,7 @@ class NewCluster(msgspec.Struct, frozen=True, kw_only=True):
     default_address_pool: tuple[str, ...]
     subnet_size: int
     data_path_port: int
-    restored: View | None = None
+    restored: RestoreRequest | None = None
 
 
 class Founding(msgspec.Struct, frozen=True):
@@ -121,7 +122,7 @@ class ManagerMembership:
             kek = Kek.generate(rng.randbytes) if new.spec.auto_lock_managers else None
         else:
             await refuse_living(new.restored)
-            unlock_key = new.restored.require_cluster().unlock_key
+            unlock_key = new.restored.view.require_cluster().unlock_key
             kek = Kek.parse(unlock_key) if unlock_key else None
         keys = await asyncio.to_thread(KeyRing.create, directory, rng.randbytes, kek, files=files)
         cluster_id, node_id = ClusterID(new_id(rng)), NodeID(new_id(rng))

@@ -13,9 +13,11 @@ import ssl
 
 import msgspec
 
+from engine.backend import RestoreRequest
 from manager.authority.authority import CertificateAuthority
 from manager.control.nodes import demote_others
-from manager.store import Store, View
+from manager.orchestrator.runs import without_overdue
+from manager.store import Store
 from manager.store.backup import load_state
 from node.copies import certificate_at
 from pki.contexts import unverified_context
@@ -32,19 +34,23 @@ PROBES_MAX = 256
 """How many nodes are asked at the same time whether they are managers."""
 
 
-async def refuse_living(view: View) -> None:
+async def refuse_living(request: RestoreRequest) -> None:
     """Refuse to restore a cluster of which a manager answers: both would run all services.
 
     Workers are asked, too, since they may have been promoted after the backup. Certificates are not
-    verified, since the root may have been replaced, and a locked manager cannot show its own.
+    verified, since the root may have been replaced, and a locked manager cannot show its own. So
+    whoever has got the address of a lost node can look like a manager, and may have to be ignored.
 
     Raises:
         ConflictError: a manager answers.
     """
+    view = request.view
     cluster_id, turns = view.require_cluster().id, asyncio.Semaphore(PROBES_MAX)
     context = unverified_context()
 
     async def is_living(address: str) -> bool:
+        if address in request.ignored:
+            return False
         try:
             async with turns:
                 shown = await certificate_at(address, context)
@@ -65,7 +71,8 @@ async def refuse_living(view: View) -> None:
         raise ConflictError(
             f"a manager of this cluster still answers ({', '.join(living)}), and its state is "
             "newer than the backup: recover from it with swarm init --force-new-cluster, after "
-            "swarm unlock if it is locked; or stop swarmd there and restore again"
+            "swarm unlock if it is locked; or stop swarmd there and restore again. If you have "
+            "made sure that another program has that address now, add --ignore IP:PORT"
         )
 
 
@@ -76,12 +83,12 @@ def _api_address(node: Node) -> str:
 
 
 async def restore(
-    store: Store, view: View, manager: Node, *, clock: Clock, rng: random.Random
+    store: Store, request: RestoreRequest, manager: Node, *, clock: Clock, rng: random.Random
 ) -> Credentials:
     """Fill an empty store from a backup, with a new node as the only manager.
 
     Join tokens are replaced and clients are revoked, since either may have been withdrawn after the
-    backup was taken.
+    backup was taken. Runs of jobs that were due since then are left out, as they may have run.
 
     Returns:
         The certificate of the new manager.
@@ -90,6 +97,7 @@ async def restore(
         ResourceExhaustedError, UnavailableError: the disk failed, or an authority outside the
             cluster did not sign.
     """
+    view = request.view
     lost = view.require_cluster()
     cluster = msgspec.structs.replace(
         lost,
@@ -101,9 +109,12 @@ async def restore(
     )
     await load_state(store, cluster, view)
     await store.batch(view.clients, lambda tx, client: tx.delete(ClientCertificate, client.id))
+    await store.batch(view.services, lambda tx, one: tx.update(without_overdue(one, tx.now)))
     await store.update(lambda tx: demote_others(tx, tx.create(manager).id))
     key_pem, csr_pem = new_key_and_csr()
-    certificate_pem, roots_pem = await CertificateAuthority(store, clock, rng).renew(
-        manager.id, csr_pem
+    shown = request.credentials
+    authority = CertificateAuthority(
+        store, clock, rng, credentials=None if shown is None else lambda: shown
     )
+    certificate_pem, roots_pem = await authority.renew(manager.id, csr_pem)
     return Credentials(certificate_pem=certificate_pem, key_pem=key_pem, roots_pem=roots_pem)

@@ -113,6 +113,7 @@ def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
         "AdvertiseAddr": flags.text("advertise-addr"),
         "DataPathAddr": flags.text("data-path-addr"),
         "Availability": availability(flags),
+        "Ignore": ",".join(flags.many("ignore")),
     }
     with _opened(name) as file:
         key = _key_of(backupfile.read_header(file.readline(backupfile.HEADER_BYTES_MAX)), flags)
@@ -146,7 +147,12 @@ BACKUP = Spec(
 BACKUP_KEY = Spec(_backup_key, (), "FILE", least=1, most=1)
 RESTORE = Spec(
     _restore,
-    (*ADDRESSES, Flag("identity", "file", "Decrypt with this private key"), _PASSPHRASE),
+    (
+        *ADDRESSES,
+        Flag("identity", "file", "Decrypt with this private key"),
+        Flag("ignore", "list", "Go on although something answers at this IP:PORT", many=True),
+        _PASSPHRASE,
+    ),
     "[OPTIONS] FILE",
     least=1,
     most=1,

@@ -9,9 +9,9 @@ import asyncio
 
 from aiohttp import web
 
-from engine.backend import InitRequest
+from engine.backend import InitRequest, RestoreRequest
 from engine.convert.wire import WireInit, decoded
-from engine.requests import CLOCK, FRESHNESS, RNG, backend_of, json_response, to_the_end
+from engine.requests import CLOCK, FRESHNESS, PEERS, RNG, backend_of, json_response, to_the_end
 from engine.uploads import UPLOAD_PAUSE_SECONDS_MAX
 from proto.backups import BACKUP_BYTES_MAX, BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
 from proto.errors import InvalidError, UnavailableError
@@ -42,7 +42,8 @@ async def create(request: web.Request) -> web.StreamResponse:
             "this manager reaches no majority of the managers, so its state may be out of date: "
             "take the backup on another one, or accept that with --stale"
         )
-    backup = Backup(request.app[CLOCK].wall(), backend.control().cluster.state())
+    view, peers = backend.control().cluster.state(), request.app[PEERS]
+    backup = Backup(request.app[CLOCK].wall(), view, peers.credentials() if peers else None)
     body = await seal_backup(backup, key, request.app[RNG])
     return web.Response(body=body, content_type="application/octet-stream")
 
@@ -55,13 +56,13 @@ async def restore(request: web.Request) -> web.StreamResponse:
     given = {name: request.query[name] for name in _OF_THE_NODE if name in request.query}
     wire = decoded(given, WireInit)
     backup = await asyncio.to_thread(open_backup, await _whole_body(request), key)
-    view = backup.view
+    view, ignored = backup.view, frozenset(request.query.get("Ignore", "").split(","))
     init = InitRequest(
         listen_addr=wire.listen_addr,
         advertise_addr=wire.advertise_addr,
         data_path_addr=wire.data_path_addr,
         availability=wire.availability,
-        restored=view,
+        restored=RestoreRequest(view, backup.credentials, ignored),
     )
     node_id = await to_the_end(request, backend_of(request).swarm_init(init))
     return json_response(

@@ -81,6 +81,17 @@ def next_due(service: Service) -> float | None:
     return schedule.following(service.job_schedule.done_until)
 
 
+def without_overdue(service: Service, now: float) -> Service:
+    """Leave out what is due in a service from a backup: the lost cluster may have run it."""
+    schedule, known = schedule_of(service.spec.labels), service.job_schedule
+    due_at = None if schedule is None else schedule.latest(now)
+    if known is None or due_at is None or due_at <= known.done_until:
+        return service
+    run = _not_begun(due_at, now, RunOutcome.LEFT_OUT, "it may have run before the restore")
+    known = msgspec.structs.replace(known, done_until=due_at, runs=_latest((*known.runs, run)))
+    return msgspec.structs.replace(service, job_schedule=known)
+
+
 def follow_schedule(
     service: Service,
     tasks: Iterable[Task],

@@ -1,9 +1,8 @@
 """The cluster's state as the encrypted body of a backup, and its way into a new store.
 
-The body is a nonce and one AES-256-GCM message: the time of the backup and the chunks of a
-snapshot. Its key is drawn by the client for this one backup. So the state never leaves a manager in
-the clear, and no manager learns the passphrase or the private key that protects the file
-(`cli/backupfile.py`).
+The body is a nonce and one AES-256-GCM message: a `_BackupBody`. Its key is drawn by the client for
+this one backup. So the state never leaves a manager in the clear, and no manager learns the
+passphrase or the private key that protects the file (`cli/backupfile.py`).
 """
 
 from __future__ import annotations
@@ -19,6 +18,7 @@ from manager.store.snapshot import Restorer, snapshot_chunks
 from manager.store.store import Store
 from manager.store.tables import View
 from manager.store.transaction import Transaction
+from pki.identity import Credentials
 from proto.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 from proto.errors import CorruptError, InvalidError, ResourceExhaustedError
 from proto.objects import Cluster
@@ -34,10 +34,23 @@ _PURPOSE = b"swarm backup body 1"
 
 
 class Backup(msgspec.Struct, frozen=True):
-    """A cluster's state as it was at `taken_at`, in seconds since the epoch."""
+    """A cluster's state as it was at `taken_at`, in seconds since the epoch.
+
+    `credentials` are those of the manager that took it. They are saved only if the cluster has an
+    external authority, which would sign nothing for a new manager that it cannot recognise.
+    """
 
     taken_at: float
     view: View
+    credentials: Credentials | None = None
+
+
+class _BackupBody(msgspec.Struct, frozen=True, array_like=True):
+    """A `Backup` with its state as the chunks of a snapshot. Fields are only ever appended."""
+
+    taken_at: float
+    chunks: list[bytes]
+    credentials: Credentials | None = None
 
 
 async def seal_backup(backup: Backup, key: bytes, rng: random.Random) -> bytes:
@@ -47,7 +60,8 @@ async def seal_backup(backup: Backup, key: bytes, rng: random.Random) -> bytes:
         ResourceExhaustedError: the state is too large.
     """
     chunks = [chunk async for chunk in snapshot_chunks(backup.view)]
-    plain = msgspec.msgpack.encode((backup.taken_at, chunks))
+    credentials = backup.credentials if backup.view.require_cluster().spec.external_cas else None
+    plain = msgspec.msgpack.encode(_BackupBody(backup.taken_at, chunks, credentials))
     if len(plain) > BACKUP_BYTES_MAX - 1024:
         raise ResourceExhaustedError(
             f"the state takes more than the {BACKUP_BYTES_MAX >> 20} MiB of a backup: remove "
@@ -67,14 +81,14 @@ def open_backup(body: bytes | bytearray, key: bytes) -> Backup:
     restorer, data = Restorer(), memoryview(body)
     try:
         plain = AESGCM(key).decrypt(data[:NONCE_BYTES], data[NONCE_BYTES:], _PURPOSE)
-        taken_at, chunks = msgspec.msgpack.decode(plain, type=tuple[float, list[bytes]])
-        restorer.load_snapshot(chunks)
+        saved = msgspec.msgpack.decode(plain, type=_BackupBody)
+        restorer.load_snapshot(saved.chunks)
     except (InvalidTag, ValueError, CorruptError) as error:
         raise InvalidError("the backup is damaged or incomplete: use another copy") from error
     view = restorer.to_view()
     if len(view.clusters) != 1:
         raise InvalidError("the backup holds no cluster: use another one")
-    return Backup(taken_at, view)
+    return Backup(saved.taken_at, view, saved.credentials)
 
 
 async def load_state(store: Store, cluster: Cluster, view: View) -> None:

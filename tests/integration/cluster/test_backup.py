@@ -85,6 +85,8 @@ def test_what_cannot_be_restored_leaves_nothing(cluster, saved):
         ("m3", whole, "open sesame", "still answers (m1 at"),
     ):
         assert sentence in refusal(cluster, name, "restore", *PHRASE, path, data=phrase)
+    ignore = ("--ignore", f"{cluster.host('m1').address}:2377")
+    assert "still answers (m2 at" in refusal(cluster, "m3", *saved["restore"], *ignore)
     assert (cluster.state("m3"), cluster.files("m3")) == ("inactive", [])
 
 
