@@ -174,7 +174,7 @@ class Manager:
 
     async def start(self) -> None:
         """Start the manager; open the node port at once if there are other nodes."""
-        if len(self.raft.membership.members) != 1 or len(self.store.view().nodes) > 1:
+        if not self.is_alone or len(self.store.view().nodes) > 1:
             await self.open_node_port()
         term = self.store.term
         if term:
@@ -187,7 +187,7 @@ class Manager:
     @property
     def is_alone(self) -> bool:
         """Whether there is no other manager."""
-        return len(self.raft.membership.members) == 1
+        return len(self.raft.membership.members) == 1 and not self.raft.is_newcomer
 
     @property
     def is_voter(self) -> bool:
@@ -469,7 +469,7 @@ class Manager:
             return True
         view = self.store.view()
         return (
-            bool(self.raft.membership.members)
+            not self.raft.is_newcomer
             and view.cluster is not None
             and self.store.applied_index >= self.raft.membership_index
         )
@@ -497,7 +497,9 @@ class Manager:
         )
 
     def peers(self) -> tuple[ManagerPeer, ...]:
-        """List the managers that agents may use, this one included."""
+        """List the managers that agents may use, this one included; none if they are not known."""
+        if self.raft.is_newcomer:
+            return ()
         return tuple(
             ManagerPeer(NodeID(member.node_id), member.address)
             for member in self.raft.membership.members

@@ -107,10 +107,10 @@ async def restore(
             manager=new_join_token(lost.root_ca_certificate_pem, rng),
         ),
     )
-    await load_state(store, cluster, view)
+    await load_state(store, cluster, manager, view)
     await store.batch(view.clients, lambda tx, client: tx.delete(ClientCertificate, client.id))
     await store.batch(view.services, lambda tx, one: tx.update(without_overdue(one, tx.now)))
-    await store.update(lambda tx: demote_others(tx, tx.create(manager).id))
+    await store.update(lambda tx: demote_others(tx, manager.id))
     key_pem, csr_pem = new_key_and_csr()
     shown = request.credentials
     authority = CertificateAuthority(

@@ -33,6 +33,15 @@ PARTING_SECONDS = 2.0
 class PeerConnections(MemberState):
     """The layer of peers; see the module."""
 
+    @property
+    def is_newcomer(self) -> bool:
+        """Whether the log does not reach the entry yet that has added this member.
+
+        Until then its membership is one of the past, which may lack the present leader.
+        """
+        membership = self._core.membership
+        return membership.find(self._me.id) is None and self._me.id not in membership.removed
+
     def is_allowed(self, node_id: NodeName) -> bool:
         """Tell whether messages from a manager are accepted.
 
@@ -127,7 +136,7 @@ class PeerConnections(MemberState):
                 self._link(member)
         members = {member.node_id for member in membership.members}
         gone = [node_id for node_id in self._linked if node_id not in members]
-        if gone and membership.members:
+        if gone and not self.is_newcomer:
             part = functools.partial(self._part, gone)
             self._loop.call_later(PARTING_SECONDS, self._guarded, part)
 

@@ -21,7 +21,7 @@ from manager.store.transaction import Transaction
 from pki.identity import Credentials
 from proto.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 from proto.errors import CorruptError, InvalidError, ResourceExhaustedError
-from proto.objects import Cluster
+from proto.objects import Cluster, Node
 
 VERSION_GAP = 1_000_000_000
 """How far the versions of a restored cluster begin after that of its backup.
@@ -91,11 +91,17 @@ def open_backup(body: bytes | bytearray, key: bytes) -> Backup:
     return Backup(saved.taken_at, view, saved.credentials)
 
 
-async def load_state(store: Store, cluster: Cluster, view: View) -> None:
+async def load_state(store: Store, cluster: Cluster, manager: Node, view: View) -> None:
     """Fill an empty store with `cluster` and all other objects of a view, with their versions.
 
-    They go through the log, like any change, so that managers who join later get them.
+    They go through the log, like any change, so that managers who join later get them. As in a new
+    cluster, the first entry has the row of `manager`: no state may lack that of a member.
     """
-    await store.update(lambda tx: tx.begin_at(view.version + VERSION_GAP, cluster))
+
+    def begin(tx: Transaction) -> None:
+        tx.begin_at(view.version + VERSION_GAP, cluster)
+        tx.create(manager)
+
+    await store.update(begin)
     rows = (row for table in view.tables if table is not view.clusters for row in table)
     await store.batch(rows, Transaction.restore)

@@ -13,6 +13,11 @@ def cluster(make_cluster, rootfs):
     """Two locked managers and a worker, with a service that has data there; m3 is a spare."""
     cluster = make_cluster("bak", 3, 1, is_formed=False)
     cluster.init("m1", AutoLockManagers=True)
+    # So that the restored state reaches a new manager in several parts.
+    for number in range(16):
+        cluster.api(
+            "m1", "POST", "/secrets/create", {"Name": f"s{number}", "Data": "eHh4" * 150_000}
+        )
     cluster.join("m2", "m1", cluster.tokens("m1")["Manager"])
     cluster.join("w1", "m1", cluster.tokens("m1")["Worker"])
     cluster.docker("w1", "import", str(rootfs), "bb:1")
@@ -145,3 +150,13 @@ def test_a_former_manager_comes_back_as_a_worker_and_can_be_promoted(cluster, sa
     eventually(lambda: cluster.is_manager("m2"))
     url = "/services?consistency=stale"
     eventually(lambda: cluster.api("m2", "GET", url) == cluster.api("m3", "GET", url))
+
+
+def test_a_new_manager_follows_a_leader_that_came_after_the_restore(cluster, eventually):
+    """In the beginning of the log that leader is no member, and no manager."""
+    cluster.swarm("m3", "node", "demote", "m3")
+    eventually(lambda: not cluster.is_manager("m3"))
+    cluster.swarm("m2", "node", "promote", "w1")
+    eventually(lambda: cluster.is_manager("w1"))
+    url = "/secrets?consistency=stale"
+    eventually(lambda: cluster.api("w1", "GET", url) == cluster.api("m2", "GET", url))

@@ -373,6 +373,29 @@ def test_leadership_is_handed_over_to_whom_one_wants(play):
     play(story)
 
 
+def test_a_newcomer_keeps_a_leader_that_its_part_of_the_log_does_not_have_yet(play):
+    """However long the rest takes to arrive."""
+
+    async def story(group):
+        founder = await group.form("a")
+        for _ in range(8):
+            await founder.propose(bytes(1 << 20))
+        group.peers |= {name: group.new_peer(name) for name in "bc"}
+        await group.join("b")
+        await founder.node.transfer_leadership()
+        leader = (await group.leader("b")).node
+        member_id = await leader.add_learner("c", "c:1")
+        await group["c"].start("join", member_id=member_id, peers=leader.membership.members)
+        await group.until(lambda: group["c"].node.membership.members)
+        group.isolate("c")
+        await asyncio.sleep(5)
+        assert len(group["c"].node.membership.members) == 1
+        group.heal()
+        await group.agree()
+
+    play(story)
+
+
 def test_members_come_and_go(play):
     """Joining is idempotent, removal is for ever, an address can change, all is told to links."""
 
