@@ -207,14 +207,14 @@ def _service(
         return Adoption("service", name, "cannot", ("a job would run again: allow it with --jobs",))
     networks = {one["Id"]: one["Name"] for one in source["network"]}
     # Clients of old versions have put the networks beside the task.
-    attachments, notes = spec.pop("Networks", None), []
+    attachments, remarks = spec.pop("Networks", None), []
     if attachments := task.get("Networks") or attachments:
         named = [
             {**one, "Target": networks.get(one["Target"], one["Target"])} for one in attachments
         ]
         task["Networks"] = [one for one in named if one["Target"] != "bridge"]
         if task["Networks"] != named:
-            notes.append("it is not on the network bridge, but reaches the outside all the same")
+            remarks.append("it is not on the network bridge, but reaches the outside all the same")
     # Clients know the ports that Docker has chosen.
     if ports := theirs.get("Endpoint", {}).get("Ports"):
         spec.setdefault("EndpointSpec", {})["Ports"] = ports
@@ -227,10 +227,10 @@ def _service(
                 return Adoption("service", name, "cannot", (note,))
             constraints[:] = [one.replace(node["ID"], nodes[host]["ID"]) for one in constraints]
     mounts = task["ContainerSpec"].get("Mounts") or ()
-    notes += [_adopt_mount(one) for one in mounts if one.get("Source")]
+    remarks += [_adopt_mount(one) for one in mounts if one.get("Source")]
     if (theirs.get("UpdateStatus") or {}).get("State") in {"updating", "paused"}:
-        notes.append("its update is unfinished in Docker, and here all tasks get the new spec")
-    return Adoption("service", name, "make", tuple(notes), spec)
+        remarks.append("its update is unfinished in Docker, and here all tasks get the new spec")
+    return Adoption("service", name, "make", tuple(remarks), spec)
 
 
 def _is_job(service: Json) -> bool:
