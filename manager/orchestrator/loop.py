@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Iterable
 from functools import partial
 from itertools import islice
 
@@ -41,7 +42,7 @@ from manager.orchestrator.storing import (
 )
 from manager.orchestrator.times import ClockWatch, Times
 from manager.store.history import unused_specs
-from manager.store.occupancy import most_important_first, needs_in, residents_in
+from manager.store.occupancy import most_important_first, needs_in, priority_in, residents_in
 from manager.store.store import Store
 from manager.store.tables import View
 from manager.store.watch import Change, Event, Resync, Watch
@@ -71,6 +72,8 @@ REST_SECONDS_MIN, REST_SECONDS_MAX = 0.01, 0.5
 TURN_SECONDS = 0.01
 # How late the end of that turn may be on a manager that keeps up with its nodes.
 LATE_SECONDS_MAX = 0.05
+# How long free room waits at most until it is offered to all services that wait for some.
+OFFER_SECONDS_MAX = 10.0
 # How many plans wait for the log at a time.
 PROPOSED_MAX = 64
 # From so many tasks on, a service's slots are kept from pass to pass (`kept.py`).
@@ -108,9 +111,11 @@ class Orchestrator:
         self._wakes: dict[ServiceID, float] = {}
         # Until when services have no other pass, by the monotonic clock.
         self._rests: dict[ServiceID, float] = {}
-        # The services whose tasks wait for room, and whether there is more since the last look.
-        self._short: dict[ServiceID, None] = {}
+        # The services whose tasks wait for room, with the seconds that their last passes took;
+        # whether there is more since they were last offered some, and when they may be again.
+        self._short: dict[ServiceID, float] = {}
         self._has_room = False
+        self._offer_at = float("-inf")
         self._global: dict[ServiceID, None] = {}
         self._dependents = Dependents()
         # None while it has to be counted anew.
@@ -148,15 +153,26 @@ class Orchestrator:
     def _take_all(self, watch: Watch) -> None:
         for event in watch.drain():
             self._take(event)
-        if self._has_room:
-            # Others would take the room while those that wait for it rest.
-            self._dirty.update(self._short)
-            self._rests = {k: until for k, until in self._rests.items() if k not in self._short}
+        now = self._clock.monotonic()
+        if self._has_room and now >= self._offer_at:
+            self._offer_room(self._short)
             self._has_room = False
+            # If hundreds wait in vain, the end of each task would otherwise cost all their passes.
+            seconds = sum(self._short.values())
+            if seconds > TURN_SECONDS:
+                self._offer_at = now + min(seconds * REST_FACTOR, OFFER_SECONDS_MAX)
+
+    def _offer_room(self, services: Iterable[ServiceID]) -> None:
+        """Give services a pass at once, since others would take the room while they rest."""
+        for service_id in services:
+            self._dirty[service_id] = None
+            self._rests.pop(service_id, None)
 
     def _seconds_to_wake(self) -> float | None:
         now = self._clock.monotonic()
         times = [self._rests[service_id] - now for service_id in self._dirty]
+        if self._has_room:
+            times.append(self._offer_at - now)
         if self._wakes:
             times += (min(self._wakes.values()) - self._clock.wall(), CLOCK_UNREAD_SECONDS_MAX)
         return max(min(times), 0.0) if times else None
@@ -253,7 +269,8 @@ class Orchestrator:
         global services.
         """
         marked = {task.service_id for task in self._store.head().tasks.find("node_id", node_id)}
-        for service_id in (*sorted(marked), *self._short, *self._global):
+        self._has_room = True
+        for service_id in (*sorted(marked), *self._global):
             self._dirty[service_id] = None
 
     async def _work(self, watch: Watch) -> None:
@@ -267,6 +284,11 @@ class Orchestrator:
                 self._dirty[service_id] = None
             if not (ready := self._ready()):
                 return
+            if self._has_room:
+                rank = partial(priority_in, self._store.head())
+                lowest = min(map(rank, ready))
+                self._offer_room(one for one in self._short if rank(one) > lowest)
+                ready = self._ready()
             # Each service has one pass in a round, so that none keeps the others waiting.
             for service_id in most_important_first(self._store.head(), ready):
                 if not 0 < len(self._proposed) < PROPOSED_MAX or self._proposed[0].done():
@@ -403,7 +425,7 @@ class Orchestrator:
         if wakes := [at for at in asked if at is not None]:
             self._wakes[service_id] = min(wakes)
         if plan.is_short:
-            self._short[service_id] = None
+            self._short[service_id] = took
         for part in split(plan):
             await self._take_turns()
             if not await self._propose(part, watch):

@@ -19,12 +19,13 @@ def most_important_first(view: View, services: Iterable[ServiceID]) -> list[Serv
 
     Removed services come first, since they give room. Equal ones stay in their order.
     """
+    return sorted(services, key=lambda service_id: -priority_in(view, service_id))
 
-    def rank(service_id: ServiceID) -> int:
-        service = view.services.get(service_id)
-        return -PRIORITY.of(service.spec.labels) if service is not None else -PRIORITY.most - 1
 
-    return sorted(services, key=rank)
+def priority_in(view: View, service_id: ServiceID) -> int:
+    """Return the priority of a service; that of a removed one is above all others."""
+    service = view.services.get(service_id)
+    return PRIORITY.of(service.spec.labels) if service is not None else PRIORITY.most + 1
 
 
 def needs_in(view: View, task: Task) -> Needs:

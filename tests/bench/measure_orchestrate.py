@@ -130,13 +130,25 @@ def bad(cluster, _options):
         watch(cluster, name)
         remove(cluster, "bad")
     disturb(cluster)
-    with cluster.measured("many_services"):
-        for number in range(10_000):
-            api.create(f"web{number}", 1)
+    with cluster.measured("many_services") as figures:
+        times = [api.create(f"web{number}", 1) for number in range(10_000)]
+        figures["first_thousand"] = milliseconds(times[:1_000])
         cluster.until_running(10_000)
     watch(cluster, "after_many_services")
-    with cluster.measured("create") as figures:
-        figures.update(milliseconds(api.create(f"more{number}", 1) for number in range(1_000)))
+    for name, replicas in (("create_without_task", 0), ("create", 1)):
+        with cluster.measured(name) as figures:
+            figures.update(milliseconds(api.create(f"{name}{n}", replicas) for n in range(1_000)))
+    cluster.figures["disk"] = milliseconds(syncs(cluster.root / "synced"))
+
+
+def syncs(path):
+    """Yield how long the disk alone takes for small writes."""
+    with path.open("wb", buffering=0) as file:
+        for _ in range(1_000):
+            began = time.perf_counter()
+            file.write(bytes(1_000))
+            os.fdatasync(file)
+            yield time.perf_counter() - began
 
 
 def disturb(cluster):

@@ -7,7 +7,8 @@ nodes died), `down100` (a hundred did: 500 of the 1,000 tasks are replaced in th
 `pending` (none of 10,000 finds a node), `history` (five rows a slot). `global`: a service on 1,000
 nodes. Of 100 services with 100 tasks each on a real store: `turn`, the longest turn of the loop
 while a node with 10 tasks of 10 services dies and they are replaced; `turn_burst`, the same with 50
-nodes at once; `services`, how many were looked at when the one died.
+nodes at once; `services`, how many were looked at when the one died. `kept` and `kept_history`:
+`quiet` with slots that are kept from pass to pass, as the loop does; with 100,000 ended tasks.
 """
 
 import asyncio
@@ -21,6 +22,7 @@ import msgspec
 import structlog
 
 from manager.orchestrator import loop as loop_module
+from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.step import step
@@ -119,8 +121,8 @@ def one_service(replicas=TASKS, *, stale=False, is_global=False, tasks=None, **s
     return view_of([(row, versions)], tasks)
 
 
-def with_history(rows):
-    numbers = range(TASKS, TASKS * 5)
+def with_history(rows, each=5):
+    numbers = range(TASKS, TASKS * each)
     ended = {"state": TaskState.FAILED, "desired": TaskState.SHUTDOWN}
     return [
         *(task(n, ServiceID("web"), n % TASKS + 1, **ended) for n in numbers),
@@ -128,7 +130,7 @@ def with_history(rows):
     ]
 
 
-def step_ms(view, *, down=0):
+def step_ms(view, *, down=0, kept=None):
     usage = Usage(
         view.tasks,
         lambda one: needs_of(
@@ -138,16 +140,19 @@ def step_ms(view, *, down=0):
     nodes = Nodes(
         node(n, state=NodeState.DOWN if n < down else NodeState.READY) for n in range(NODES)
     )
+    for one in view.tasks if kept else ():
+        kept.put(one.id, one)
     gc.collect()
     gc.freeze()
     times = []
     for _ in range(RUNS):
         begin = time.process_time()
         step(
-            state_of(view, ServiceID("web")),
+            state_of(view, ServiceID("web"), kept and kept.tasks),
             nodes=nodes,
             usage=usage,
-            history_limit=5,
+            history_limit=11,
+            kept=kept,
             now=NOW,
             rng=random.Random(1),
         )
@@ -167,6 +172,8 @@ def steps():
         "create": step_ms(one_service(tasks=[])),
         "pending": step_ms(one_service(state=TaskState.PENDING), down=NODES),
         "history": step_ms(one_service(tasks=with_history(quiet))),
+        "kept": step_ms(quiet, kept=KeptSlots()),
+        "kept_history": step_ms(one_service(tasks=with_history(quiet, 11)), kept=KeptSlots()),
         "global": step_ms(one_service(NODES, is_global=True)),
     }
 

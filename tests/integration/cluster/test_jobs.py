@@ -1,5 +1,8 @@
 """Jobs: tasks that run until they have completed, through the stock client."""
 
+from contextlib import closing
+
+import docker
 import pytest
 
 
@@ -95,3 +98,15 @@ def test_a_job_runs_when_its_schedule_says_so(cluster, eventually):
     cluster.docker("m1", "service", "update", "-d", "--force", "nightly")
     eventually(lambda: [run["Outcome"] for run in job()["Runs"]] == ["complete"])
     assert [state for _, state in tasks(cluster, "nightly")] == ["Complete"]
+
+
+def test_a_job_of_docker_py_completes(cluster, eventually):
+    """It names the numbers of a job in its own way."""
+    with closing(docker.DockerClient(f"unix://{cluster.host('m1').socket}")) as client:
+        mode = docker.types.ServiceMode("replicated-job", replicas=3, concurrency=2)
+        job = client.services.create("bb:1", "true", name="py", mode=mode)
+        eventually(
+            lambda: [task["Status"]["State"] for task in job.tasks()] == ["complete"] * 3,
+            what="three tasks have completed",
+        )
+        job.remove()

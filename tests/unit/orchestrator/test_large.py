@@ -148,3 +148,32 @@ def test_the_spread_stays_within_one_task_through_a_thousand_events(make_world):
         places = Counter(task.node_id for task in world.running())
         counts = [places[f"node{number}"] for number in range(4) if number != drained]
         assert max(counts) - min(counts) <= 1
+
+
+async def test_many_services_that_wait_in_vain_get_no_pass_for_each_free_place(led, monkeypatch):
+    """But one that is more important than a newcomer gets its pass first."""
+    store, _ = led
+    passes = []
+
+    def slow(state, **others):
+        passes.append(state.service_id)
+        monkeypatch.setattr(StandingClock, "moment", StandingClock.moment + 0.001)
+        return step.step(state, **others)
+
+    def join(name):
+        return write(Node(id=name, status=NodeStatus(state=NodeState.READY)))
+
+    monkeypatch.setattr(loop, "step", slow)
+    monkeypatch.setattr(loop, "REST_SECONDS_MAX", 0)
+    rows = [row for n in range(30) for row in service(f"s{n}", replicas=1, nano_cpus=10**10)]
+    rows[0] = replace(rows[0], spec=replace(rows[0].spec, labels={"swarm.priority": "80"}))
+    await change(store, write(*rows))
+    await change(store, join("n3"))
+    passes.clear()
+    await change(store, join("n4"))
+    await change(store, write(*service("new", replicas=1)))
+    assert (passes[0], set(passes)) == ("s0", {"s0", "new"})
+    monkeypatch.setattr(StandingClock, "moment", loop.OFFER_SECONDS_MAX + 1)
+    async with asyncio.timeout(60):
+        while "s29" not in passes:
+            await settle()
