@@ -10,6 +10,7 @@ them.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 
@@ -37,9 +38,12 @@ SENT_NODES_MAX, SENT_CHANGES_MAX = 40, 1000
 """How much is sent at a time. Other nodes wait for their turn, and their changes gather meanwhile:
 ten tasks in one message cost little more than one."""
 
-FLOOD_CHANGES_MIN, FLOOD_SECONDS = 200, 0.15
-"""While so many changes come between two turns, and nodes queue, more are about to follow. The
-turns are then further apart, so that a node gets its share of a large service in few messages."""
+FLOOD_CHANGES_MIN, FLOOD_SECONDS = 600, 0.15
+"""While so many changes come in a second, and nodes queue, more are about to follow. The turns are
+then further apart, so that a node gets its share of many new tasks in few messages."""
+
+ROUND_SECONDS_MAX = 3.0
+"""Changes of networks reach all nodes within this time even then, since drains wait for them."""
 
 
 def is_visible(task: Task | None, node_id: NodeID) -> bool:
@@ -122,7 +126,9 @@ class PendingChanges:
         """Begin without any change."""
         # How many changes each node has, the one that has waited longest first.
         self._nodes: dict[NodeID, int] = {}
-        self._added = 0
+        # The changes of about the last second.
+        self._added = 0.0
+        self._flood_seconds = FLOOD_SECONDS
         self._last_at = 0.0
         self._last_node_count = 0
 
@@ -134,13 +140,15 @@ class PendingChanges:
     def add_all(self, node_ids: AbstractSet[NodeID]) -> None:
         """Give nodes a turn, unless they wait for one."""
         self._nodes |= dict.fromkeys(sorted(node_ids - self._nodes.keys()), 1)
+        turns = len(self._nodes) // SENT_NODES_MAX + 1
+        self._flood_seconds = min(max(ROUND_SECONDS_MAX / turns, GATHER_SECONDS_MAX), FLOOD_SECONDS)
 
     def due_at(self, now: float) -> float | None:
         """Return when to send the changes that wait; None if there are none."""
         if not self._nodes:
             return None
         if self._added >= FLOOD_CHANGES_MIN and len(self._nodes) > SENT_NODES_MAX:
-            return max(now, self._last_at + FLOOD_SECONDS)
+            return max(now, self._last_at + self._flood_seconds)
         return flush_at(now, self._last_at, self._last_node_count)
 
     def take(self, now: float) -> list[NodeID]:
@@ -150,8 +158,10 @@ class PendingChanges:
         while self._nodes and len(nodes) < SENT_NODES_MAX and changes < SENT_CHANGES_MAX:
             nodes.append(next(iter(self._nodes)))
             changes += min(self._nodes.pop(nodes[-1]), CHANGES_MAX)
+        self._added *= math.exp(self._last_at - now)
         self._last_at, self._last_node_count = now, len(nodes)
-        self._added //= 2
+        if not self._nodes:
+            self._flood_seconds = FLOOD_SECONDS
         return nodes
 
 

@@ -76,6 +76,8 @@ LATE_SECONDS_MAX = 0.05
 OFFER_SECONDS_MAX = 10.0
 # How many plans wait for the log at a time.
 PROPOSED_MAX = 64
+# How many services that have not changed get a pass in one round.
+CHECKED_MAX = 50
 # From so many tasks on, a service's slots are kept from pass to pass (`kept.py`).
 KEPT_TASKS_MIN = 1000
 # How many tasks are counted or divided between two turns of other asyncio tasks.
@@ -108,6 +110,9 @@ class Orchestrator:
         self._watch = ClockWatch(self._known_since, clock.monotonic())
         self._rng = rng
         self._dirty: dict[ServiceID, None] = {}
+        # Those that get a pass only in case they need one, as from a new leader: some in each
+        # round, so that what has really changed does not wait for thousands.
+        self._unchecked: list[ServiceID] = []
         self._wakes: dict[ServiceID, float] = {}
         # Until when services have no other pass, by the monotonic clock.
         self._rests: dict[ServiceID, float] = {}
@@ -213,8 +218,12 @@ class Orchestrator:
         # If the manager stopped while a service was removed, only its spec versions may be left.
         marked |= {row.service_id for row in view.spec_versions}
         # Sorted, so that a simulation with the same seed takes the same course.
-        for service_id in sorted(marked):
-            self._dirty[service_id] = None
+        self._unchecked = most_important_first(view, sorted(marked))
+        self._check_some()
+
+    def _check_some(self) -> None:
+        self._dirty |= dict.fromkeys(self._unchecked[:CHECKED_MAX])
+        del self._unchecked[:CHECKED_MAX]
 
     def _take(self, event: Event | Resync) -> None:
         if isinstance(event, Resync) or self._usage is None:
@@ -278,6 +287,7 @@ class Orchestrator:
         self._turn_at = self._clock.monotonic()
         while True:
             await self._catch_up(watch)
+            self._check_some()
             now = self._times().now
             for service_id in [one for one, at in self._wakes.items() if at <= now]:
                 del self._wakes[service_id]

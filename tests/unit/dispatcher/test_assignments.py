@@ -3,6 +3,7 @@
 import pytest
 
 from manager.dispatcher.assignments import (
+    FLOOD_SECONDS,
     GATHER_SECONDS_MAX,
     GATHER_SECONDS_PER_NODE,
     SENT_NODES_MAX,
@@ -161,3 +162,13 @@ def test_a_gap_in_the_chain_ends_it():
     assert not chain.accept(is_complete=False, applies_to=3, results_in=4)
     assert not chain.accept(is_complete=False, applies_to=2, results_in=3)
     assert chain.accept(is_complete=True, applies_to=3, results_in=4)
+
+
+def test_a_flood_of_changes_gathers_unless_an_update_waits_for_them():
+    """An update would make no further ones meanwhile."""
+    for is_awaited, seconds in ((False, FLOOD_SECONDS), (True, GATHER_SECONDS_MAX)):
+        pending = PendingChanges()
+        for number in range(1000):
+            pending.add(f"n{number}", is_awaited=is_awaited)
+        pending.take(0.0)
+        assert seconds == pending.due_at(0.0)

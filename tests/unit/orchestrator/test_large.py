@@ -177,3 +177,23 @@ async def test_many_services_that_wait_in_vain_get_no_pass_for_each_free_place(l
     async with asyncio.timeout(60):
         while "s29" not in passes:
             await settle()
+
+
+async def test_a_new_service_does_not_wait_until_all_others_are_checked(led, monkeypatch):
+    """Each of them gets its pass all the same."""
+    store, _ = led
+    await change(store, write(*(row for n in range(20) for row in service(f"s{n}", replicas=0))))
+    passes = []
+
+    def noted(state, **others):
+        passes.append(state.service_id)
+        return step.step(state, **others)
+
+    def both(tx):
+        tx.update(replace(tx.cluster, spec=replace(tx.cluster.spec, labels={"a": "b"})))
+        write(*service("web", replicas=0))(tx)
+
+    monkeypatch.setattr(loop, "step", noted)
+    monkeypatch.setattr(loop, "CHECKED_MAX", 2)
+    await change(store, both)
+    assert (passes.index("web"), len(set(passes))) == (2, 21)
