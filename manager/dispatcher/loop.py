@@ -61,6 +61,7 @@ from manager.dispatcher.events import (
     WriteStored,
 )
 from manager.dispatcher.machine import DispatcherMachine
+from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.writer import Writer
 from manager.dispatcher.writes import operations_of
 from manager.store.store import Store
@@ -75,6 +76,7 @@ from proto.ids import NodeID
 from proto.managers import ManagerPeer
 from proto.metrics import Histogram
 from proto.objects import AttachmentRequest, Cluster, Network, Node, NodeDescription, Service, Task
+from proto.pacing import Breaks
 from proto.states import TaskState
 from proto.usage import REPORTED_MAX, LatestUsage, TaskUsage
 from proto.waiting import until_first
@@ -83,6 +85,9 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 START_SECONDS_MAX = 2.0
 """How long a registration waits for a new leader's dispatcher to start before it is refused."""
+
+READ_TASKS_MAX = 2000
+"""The networks of more tasks are read in a thread: a leader that is silent for a second is none."""
 
 TIMER_SECONDS = 0.000_001
 """How much too early a timer of the event loop may come."""
@@ -149,8 +154,17 @@ class Dispatcher:
         self._check_leader()
         term = self._store.term
         async with self._store.watch(Task, Node, Cluster, Service, Network) as watch:
+            networks = None
+            if len(watch.view.tasks) > READ_TASKS_MAX:
+                networks = await asyncio.to_thread(NetworkDirectory, watch.view, Breaks())
             leadership = _Leadership(
-                self._clock, self._rng, self._writer, self._facts, self.sending, usage=self._usage
+                self._clock,
+                self._rng,
+                self._writer,
+                self._facts,
+                self.sending,
+                usage=self._usage,
+                networks=networks,
             )
             self._leadership = leadership
             self._started.set()
@@ -278,9 +292,10 @@ class _Leadership:
         sending: Histogram,
         *,
         usage: LatestUsage,
+        networks: NetworkDirectory | None,
     ) -> None:
         self._usage = usage
-        self.machine = DispatcherMachine(facts(), clock.monotonic(), rng)
+        self.machine = DispatcherMachine(facts(), clock.monotonic(), rng, networks)
         self.subscribers = Subscribers(self)
         self._clock = clock
         self._writer = writer

@@ -137,13 +137,20 @@ class _Common(msgspec.Struct, frozen=True):
 class DispatcherMachine:
     """The dispatcher of one leadership; the module's docstring describes it."""
 
-    def __init__(self, facts: ClusterFacts, now: float, rng: random.Random) -> None:
+    def __init__(
+        self,
+        facts: ClusterFacts,
+        now: float,
+        rng: random.Random,
+        networks: NetworkDirectory | None = None,
+    ) -> None:
         """Begin a leadership; the first event has to be `TimerExpired`.
 
         Args:
             facts: the facts about the cluster.
             now: seconds, monotonic.
             rng: draws the periods of heartbeats and the IDs of sessions.
+            networks: those of the state before the first `StoreChanged`, if they are read already.
         """
         self._rng = rng
         self._facts = facts
@@ -166,7 +173,7 @@ class DispatcherMachine:
         self._pending = PendingChanges()
         # The nodes that are sent changes of networks when it is their turn.
         self._unaware: set[NodeID] = set()
-        self._networks = NetworkDirectory(facts.view)
+        self._networks = networks or NetworkDirectory(facts.view)
         self._draining = DrainingTasks()
         self._next_review = now + REVIEW_SECONDS
         self._has_begun = False

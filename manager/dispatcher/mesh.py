@@ -7,6 +7,7 @@ it on each node. It distributes connections to the nodes in proportion to these 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 import msgspec
 
@@ -30,13 +31,14 @@ class MeshPorts:
         ports: the published ports, by number and protocol.
     """
 
-    def __init__(self, view: View, version: int) -> None:
+    def __init__(self, view: View, version: int, checkpoint: Callable[[], None]) -> None:
         """Read all services and tasks of a state; `version` is that of the first entries."""
         self.ports: VersionedMap[PortKey, MeshPort] = VersionedMap()
         self._published: dict[ServiceID, dict[PortKey, MeshPort]] = {}
         self._serving: dict[ServiceID, dict[TaskID, NodeID]] = {}
         self._stale: set[ServiceID] = set()
         for service in view.services:
+            checkpoint()
             self.put_service(view, service)
         self.settle(version)
 

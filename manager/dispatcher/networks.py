@@ -16,7 +16,7 @@ finds that a node has failed, all other nodes stop sending clients there.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import msgspec
@@ -94,8 +94,8 @@ class NetworkDirectory:
         version: grows with each change, and is at least the version of the state.
     """
 
-    def __init__(self, view: View) -> None:
-        """Read all networks, services and tasks of a state."""
+    def __init__(self, view: View, checkpoint: Callable[[], None] = lambda: None) -> None:
+        """Read all networks, services and tasks of a state, calling `checkpoint` between them."""
         self.version = max(1, view.version)  # Version 0 is that of a node that knows nothing.
         self._view = view
         self._contents: dict[NetworkID, _Contents] = {}
@@ -106,10 +106,11 @@ class NetworkDirectory:
         self._peers_on: dict[frozenset[NetworkID], frozenset[OverlayPeer]] = {}
         for network in view.networks:
             self._put_network(network, is_gone=False)
-        self._mesh = MeshPorts(view, self.version)
+        self._mesh = MeshPorts(view, self.version, checkpoint)
         for service in view.services:
             self._put_service(service)
         for task in view.tasks:
+            checkpoint()
             if task.networks:
                 self._put_task(task)
         # The places of each node's stand-alone containers: network and container.

@@ -46,9 +46,6 @@ REGISTER_SECONDS_MAX = 16.0
 """The upper limit of that time, which doubles after each time-out: a node that gives up and tries
 again only adds to the load of a busy manager."""
 
-RETURN_SECONDS = 1.0
-"""Within so many seconds a node asks the manager of its last session for another one."""
-
 CUT_SECONDS_MAX = 30.0
 """How many seconds `register` waits if no manager can be reached at all."""
 
@@ -111,7 +108,7 @@ class DispatcherClient:
         self._session: _ClientSession | None = None
         self._instance = new_id(rng)
         self._is_closed = False
-        self._spread_seconds = 0.0
+        self._spread_seconds = self._heartbeat_seconds = 0.0
         # The manager of the last session, unless that has said that it leads no more.
         self._leader: ManagerPeer | None = None
         self._register_seconds = REGISTER_SECONDS
@@ -160,12 +157,12 @@ class DispatcherClient:
         """Open a session with the first manager that accepts it, which is the leader."""
         pause = self._rng.uniform(0, self._spread_seconds)
         former, self._leader = self._leader, None
-        if former is not None and pause > RETURN_SECONDS:
+        if former is not None and pause > self._heartbeat_seconds:
             # If only this node has lost its session, it would be taken for dead during the pause.
             turn_at = self._clock.monotonic() + pause
-            await asyncio.sleep(self._rng.uniform(0, RETURN_SECONDS))
+            await asyncio.sleep(self._rng.uniform(0, self._heartbeat_seconds))
             try:
-                return await self._open(former, description, timeout=2 * RETURN_SECONDS)
+                return await self._open(former, description, timeout=REGISTER_SECONDS / 2)
             except (TimeoutError, UnavailableError):
                 pause = turn_at - self._clock.monotonic()
         await asyncio.sleep(pause)
@@ -213,6 +210,7 @@ class DispatcherClient:
     def _take(self, info: SessionInfo) -> None:
         self._remotes.replace(info.managers)
         self._spread_seconds = info.spread_seconds
+        self._heartbeat_seconds = info.heartbeat_seconds
         self._on_session(info)
 
     async def assignments(self, node_id: NodeID) -> AsyncIterator[Orders]:

@@ -11,7 +11,7 @@ and for a change of it; `loaded`, idle with all tasks; `lists`, what `service ls
 `service ps` and `node ps` ask for. `leader_mib` and `follower_mib` are resident memory, `log_mib`
 the leader's log and snapshots on the disk. `failover`: the leader is killed; `write_s` until a new
 service is stored, `task_s` until its task runs, `sessions_s` until all nodes are back. A size that
-is not through within the time has `gave_up`.
+is not through within the time has `gave_up`. `elections` counts the leaders that it took.
 """
 
 import argparse
@@ -32,6 +32,7 @@ SIZES = (100, 300, 1_000, 3_000)
 REPLICAS, CLIENTS = 100, 8
 QUICK_NODES_MAX, SLOW_HEARTBEAT_SECONDS = 1_000, 5
 IDLE_SECONDS, PROBE_SECONDS = 5.0, 0.05
+ELECTIONS_MAX = 5
 PICTURE = Path(__file__).parents[2] / "docs" / "scale.svg"
 PANELS = {
     "All tasks running, s": {"elapsed": "create.wall_s", "leader's processor": "create.cpu_s"},
@@ -92,21 +93,30 @@ def fail_over(cluster, nodes):
     began = time.monotonic()
     cluster.managers.remove(cluster.leader)
     cluster.leader.kill()
-    cluster.find_leader()
-    with cluster.measured("failover") as figures:
-        cluster.api.create("after", 1)
-        figures["write_s"] = round(time.monotonic() - began, 2)
+    figures = {"elections": 0}
 
-        def is_whole(seen):
-            reached = {
-                "task_s": seen["running"] > nodes * REPLICAS,
-                "sessions_s": seen["sessions"] == nodes,
-            }
-            for name in filter(reached.get, reached):
-                figures.setdefault(name, round(time.monotonic() - began, 2))
-            return all(reached.values())
+    def is_whole(seen):
+        reached = {
+            "write_s": True,
+            "task_s": seen["running"] > nodes * REPLICAS,
+            "sessions_s": seen["sessions"] == nodes,
+        }
+        for name in filter(reached.get, reached):
+            figures.setdefault(name, round(time.monotonic() - began, 2))
+        return all(reached.values())
 
-        cluster.until(is_whole)
+    while True:
+        cluster.find_leader()
+        figures["elections"] += 1
+        try:
+            with cluster.measured("failover") as of_leader:
+                cluster.api.create(f"after{figures['elections']}", 1)
+                cluster.until(is_whole)
+                of_leader.update(figures)
+                return
+        except (TimeoutError, RefusedError):
+            if figures["elections"] == ELECTIONS_MAX or cluster.leader.ask("look")["is_leader"]:
+                raise
 
 
 def measure(cluster, nodes, *, is_light):
@@ -125,6 +135,7 @@ def measure(cluster, nodes, *, is_light):
         "follower_mib": round(cluster.managers[-1].rss_mib()),
         "log_mib": round(sum(one.stat().st_blocks for one in files) * 512 / 2**20, 1),
     }
+    print({key: value for key, value in cluster.figures.items() if "mib" in key}, file=sys.stderr)
     lists(cluster)
     fail_over(cluster, nodes)
 

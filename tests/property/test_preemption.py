@@ -139,7 +139,10 @@ def test_explain_says_who_would_make_room():
     small = service("a", 40, 1, 1)
     view, _ = settled(state(service("batch", 10, 1, 4), service("web", 50, 1, 4), small, nodes=3))
     view = with_services(view, service("db", 90, 1, 4))
-    answers = [(one.turn, one.obstacle.partition("; ")[2]) for _, one in explain(view, "db", BEGAN)]
+    answers = [
+        (one.turn, one.obstacle.partition("; ")[2])
+        for _, one in explain(view, "db", BEGAN, lambda: None)
+    ]
     assert answers == [
         (1, "batch.1 would make room (lower priority)"),
         (2, "a.1 would make room (lower priority)"),
