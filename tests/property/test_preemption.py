@@ -148,7 +148,7 @@ def test_explain_says_who_would_make_room():
         (2, "a.1 would make room (lower priority)"),
         (3, "web.1 would make room (lower priority)"),
     ]
-    answers = [(one.turn, one.obstacle) for _, one in explain(view, "web", BEGAN)]
+    answers = [(one.turn, one.obstacle) for _, one in explain(view, "web", BEGAN, lambda: None)]
     assert [turn for turn, _ in answers] == [1, 2, 0]
 
 
