@@ -103,6 +103,9 @@ def test_a_broken_log_is_opened_anew_and_the_daemon_can_be_stopped_meanwhile(tmp
         await simulation.start()
         broken = simulation.store
         await asyncio.sleep(1)
+        # A real log has ended all its proposals before it says that it has failed.
+        while broken.head() is not broken.view():  # noqa: ASYNC110 -- in virtual time
+            await asyncio.sleep(0.01)
         simulation.loop.call_in(simulation._program, lambda: broken.fail(UnavailableError("gone")))
         await asyncio.sleep(30)
         assert simulation.store is not broken
