@@ -361,12 +361,11 @@ class Host:
 
     def begin_daemon(self, *options: str) -> None:
         """Start `swarmd` in the host without waiting until it answers."""
-        daemon = str(Path(sys.executable).parent / "swarmd")
         with self.log.open("ab") as log:
             self._daemon = spawn(
                 self.enter(
                     [
-                        *(daemon, "--state-dir", str(self.state), "--run-dir", str(self.run)),
+                        *("swarmd", "--state-dir", str(self.state), "--run-dir", str(self.run)),
                         # It is alone in its network namespace, and so has the plain names.
                         *("--instance", "", "--cgroup-parent", self.cgroup_parent, *options),
                     ]

@@ -205,8 +205,7 @@ class _ClusterSetup:
 
     def _addresses(self, facts: MachineFacts) -> dict[str, str]:
         address = self._flags.text("interface") or facts.address
-        listen = f"[::]:{MANAGER_PORT}" if ":" in address else LISTEN_DEFAULT
-        return {"ListenAddr": listen, "AdvertiseAddr": address}
+        return {"ListenAddr": LISTEN_DEFAULT, "AdvertiseAddr": address}
 
     def _join(self, facts: MachineFacts, manager: Console) -> None:
         managers = manager.engine.get("/info")["Swarm"]["RemoteManagers"]

@@ -185,7 +185,9 @@ def test_the_firewalls_let_the_stack_through_and_nothing_else(operator, machines
     machines.on("m1", "swarm stack deploy --wait -c - app", input=STACK.read_text())
     machines.on("m1", "swarm service scale app_web=5")
     assert {machines.page(host) for host in FIRST * 5} == {PAGE}
-    machines.on("m1", "swarm network doctor; swarm service scale app_web=3")
+    machines.on("m1", "swarm network create --opt encrypted safe")
+    machines.on("m1", "swarm service create --name all --mode global --network safe web:1")
+    machines.on("m1", "swarm network doctor; swarm service rm all; swarm service scale app_web=3")
     for host, port in (("m1", 2377), ("m2", 2378), ("w1", 9323), ("w2", 9323)):
         connect = f"exec 3<>/dev/tcp/{host}/{port}"
         machines.on(host, f"bash -c '{connect}'")

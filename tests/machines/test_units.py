@@ -35,13 +35,17 @@ def test_the_analyzer_agrees_with_the_documents(lab):
 
 
 def test_containers_outlive_whatever_happens_to_the_daemon(lab):
-    """It is reloaded, killed, stopped and woken by a client, and upgraded."""
+    """It is reloaded, killed, stopped and woken by a client, and upgraded, which a timer outlives."""
     process = lab.on("m1", SLEEPER)
     lab.on("m1", "systemctl reload swarmd; systemctl kill --kill-who=main -s KILL swarmd")
     assert "web" in lab.on("m1", "swarm service ls")
     assert "web" in lab.on("m1", "systemctl stop swarmd; swarm service ls")
     successor_of(package_of("bookworm"), lab.lab.host("m1").run / "next")
+    assert lab.on("m1", "systemctl is-active swarm-backup.timer", fails=True) == "inactive\n"
+    lab.on("m1", "systemctl enable --now swarm-backup.timer")
     lab.on("m1", f"{APT} install /run/swarm/next/*.deb")
+    lab.on("m1", "systemctl is-active swarm-backup.timer")
+    lab.on("m1", "systemctl disable --now swarm-backup.timer")
     assert "next" in lab.on("m1", "swarm version --format '{{json .Server}}'")
     assert lab.on("m1", SLEEPER) == process
     assert "NOTIFY_SOCKET" not in lab.on("m1", "swarm exec web env")
@@ -71,7 +75,6 @@ def test_a_client_waits_for_the_daemon_which_says_when_it_is_ready(lab):
 
 def test_scheduled_backups_keep_the_last_ones(lab):
     """A failure deletes none, other files stay, and what is kept can be restored."""
-    assert lab.on("m1", "systemctl is-enabled swarm-backup.timer", fails=True) == "disabled\n"
     lab.on("m1", "swarm backup-key /root/key; cp /root/key.pub /etc/swarm/backup.pub")
     lab.on("m1", "sed -i s/KEEP=14/KEEP=2/ /etc/default/swarm-backup")
     listed = "ls /var/backups/swarm"
