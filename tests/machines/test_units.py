@@ -35,7 +35,7 @@ def test_the_analyzer_agrees_with_the_documents(lab):
 
 
 def test_containers_outlive_whatever_happens_to_the_daemon(lab):
-    """It is reloaded, killed, stopped and woken by a client, and upgraded, which a timer outlives."""
+    """It is reloaded, killed, stopped and woken by a client, and upgraded; a timer goes on."""
     process = lab.on("m1", SLEEPER)
     lab.on("m1", "systemctl reload swarmd; systemctl kill --kill-who=main -s KILL swarmd")
     assert "web" in lab.on("m1", "swarm service ls")
