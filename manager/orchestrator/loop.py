@@ -319,7 +319,9 @@ class Orchestrator:
         the pause ends late, the manager is behind with the nodes, and more tasks would add to that.
         """
         now = self._clock.monotonic()
-        seconds, until = now - self._turn_at, now + REST_SECONDS_MAX
+        seconds = now - self._turn_at
+        # No longer: tasks that trickle go in a message each, which keeps the manager behind.
+        until = now + min(2 * seconds, REST_SECONDS_MAX)
         while seconds >= TURN_SECONDS and now < until:
             due = min(now + seconds, until)
             await asyncio.sleep(due - now)

@@ -141,14 +141,14 @@ def measure(cluster, nodes, *, is_light):
 
 
 def drawn(sizes):
-    """Return the picture of the sizes that were measured to the end."""
+    """Return the picture of all that was measured."""
 
     def points(path):
         for nodes, figures in sizes.items():
-            if "gave_up" not in figures:
-                value = figures
-                for name in path.split("."):
-                    value = value[name]
+            value = figures
+            for name in path.split("."):
+                value = value.get(name, {})
+            if value:
                 yield int(nodes), value
 
     panels = [
@@ -177,7 +177,7 @@ def main():
                 cluster.figures["gave_up"] = str(error)
             sizes[nodes] = cluster.figures
     print(json.dumps({"name": "scale", "sizes": sizes, "load": round(os.getloadavg()[0], 2)}))
-    if sum("gave_up" not in figures for figures in sizes.values()) >= len(SIZES):
+    if len(sizes) >= len(SIZES):
         PICTURE.write_text(drawn(sizes))
 
 

@@ -202,13 +202,13 @@ class MemoryLog:
 
 
 class StandingClock:
-    """Time does not pass."""
+    """The date stands still; the loop measures its own work, to take its breaks."""
 
     def wall(self):
         return NOW
 
     def monotonic(self):
-        return 0.0
+        return time.monotonic()
 
 
 class SlowestTurn(asyncio.SelectorEventLoop):
@@ -223,11 +223,11 @@ class SlowestTurn(asyncio.SelectorEventLoop):
 
 
 async def settled(store):
-    version = None
-    while version != store.head().version:
-        version = store.head().version
-        for _ in range(200):
-            await asyncio.sleep(0)
+    """Wait until the store has not changed for longer than the loop ever rests."""
+    seen = None
+    while seen is not store.view():
+        seen = store.view()
+        await asyncio.sleep(3 * loop_module.REST_SECONDS_MAX)
 
 
 async def turns(down):
