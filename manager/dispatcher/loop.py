@@ -87,7 +87,7 @@ START_SECONDS_MAX = 2.0
 """How long a registration waits for a new leader's dispatcher to start before it is refused."""
 
 READ_TASKS_MAX = 2000
-"""The networks of more tasks are read in a thread: a leader that is silent for a second is none."""
+"""The networks of more tasks are read in a thread: a leader silent for a second is replaced."""
 
 TIMER_SECONDS = 0.000_001
 """How much too early a timer of the event loop may come."""
