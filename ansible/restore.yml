@@ -10,7 +10,7 @@
       ansible.builtin.assert:
         that:
           - swarm_backup_file is defined and [inventory_dir, swarm_backup_file] | path_join is file
-          - "[inventory_dir, swarm_backup_identity] | path_join is file if swarm_backup_identity is defined else swarm_backup_passphrase is defined"
+          - "([inventory_dir, swarm_backup_identity] | path_join is file) if swarm_backup_identity is defined else swarm_backup_passphrase is defined"
           - ansible_limit is undefined
         fail_msg: Name the files swarm_backup_file and swarm_backup_identity (or set swarm_backup_passphrase), and use no --limit.
         quiet: true
