@@ -532,7 +532,7 @@ def test_every_read_is_known_as_the_clusters_or_the_nodes_own() -> None:
     """A new kind of object has to be named in either list: the default would be stale reads."""
     own = {
         *("_ping", "containers", "distribution", "events", "exec", "images", "info", "join"),
-        *("metrics", "plugins", "system", "version", "volumes"),
+        *("checks", "metrics", "plugins", "system", "version", "volumes"),
     }
     routes = make_app(FakeBackend()).router.routes()
     paths = [
