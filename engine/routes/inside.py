@@ -163,9 +163,9 @@ _KINDS = {"changed": 0, "added": 1, "deleted": 2}
 
 async def changes(request: web.Request) -> web.StreamResponse:
     """List the paths that a container has changed in the file system of its image."""
-    container = _found(request)
-    _refuse_task(container)
-    found = await backend_of(request).standalone.changes(container.id)
+    container, backend = _found(request), backend_of(request)
+    of_task = backend.container_config(container.id) if container.task_id else None
+    found = await backend.standalone.changes(container.id, of_task.layers if of_task else ())
     return json_response(
         [{"Path": well_formed(path), "Kind": _KINDS[kind]} for path, kind in found] or None
     )

@@ -750,11 +750,16 @@ class StandaloneContainers:
 
     # --- files and streams ---
 
-    async def changes(self, container_id: ContainerID) -> list[tuple[str, ChangeKind]]:
-        """Return the paths that a container has changed in its image's file system."""
-        one = self._get(container_id)
-        upper = Path(self.runtime.upper_of(one.id))
-        return await asyncio.to_thread(changes_of, upper, one.record.layers)
+    async def changes(
+        self, container_id: ContainerID, task_layers: tuple[str, ...] = ()
+    ) -> list[tuple[str, ChangeKind]]:
+        """Return the paths that a container has changed in its image's file system.
+
+        A task's container has no record here, so the caller names the layers of its image.
+        """
+        layers = task_layers or self._get(container_id).record.layers
+        upper = Path(self.runtime.upper_of(container_id))
+        return await asyncio.to_thread(changes_of, upper, layers)
 
     async def layer(self, container_id: ContainerID, *, is_paused: bool) -> AsyncGenerator[bytes]:
         """Yield what a container has changed as an image's layer; it may be paused meanwhile."""

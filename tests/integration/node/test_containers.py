@@ -287,6 +287,8 @@ def test_the_tasks_of_a_swarm_beside_them(node, eventually):
     (task,) = node.api.containers.list(filters={"is-task": "true"})
     with pytest.raises(docker.errors.APIError, match="belongs to a task"):
         task.rename("other")
+    node.docker("exec", task.id, "touch", "/etc/new")
+    assert {"C /etc", "A /etc/new"} <= set(node.docker("diff", task.id).stdout.splitlines())
     task.stop(timeout=0)
     eventually(
         lambda: [one for one in node.running("web") if one != before], what="it was replaced"
