@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from tests.machines.whole import APT, package_of, run, successor_of, whole_lab
+from tests.machines.whole import APT, eventually, package_of, run, successor_of, whole_lab
 from tests.packages import ROOT
 
 pytestmark = pytest.mark.integration
@@ -65,6 +65,7 @@ def test_the_life_of_an_installation(lab, suite):
 
     shell("service swarmd start")
     lab.lab.kill_daemon("m1")
+    eventually(lambda: not shell("pgrep -x swarmd || true"), "init has reaped the daemon")
     shell("! service swarmd status && service swarmd start && service swarmd status")
 
     successor_of(package_of(suite), lab.lab.host("m1").run / "next")
