@@ -34,6 +34,7 @@ OPERANDS = {
     "CONFIG": CONFIGS,
     "CONTAINER": CONTAINERS,
     "CONTEXT": CONTEXTS,
+    "FILE": FILES,
     "IMAGE": IMAGES,
     "NAME": IMAGES,
     "NETWORK": NETWORKS,
@@ -119,7 +120,8 @@ def possibilities(
 
 
 def _of_flag(flag: Flag) -> Possibilities:
-    kind = _FLAGS.get(flag.name.removesuffix("-add").removesuffix("-rm"))
+    name = flag.name.removesuffix("-add").removesuffix("-rm")
+    kind = FILES if flag.kind in {"file", "dir"} else _FLAGS.get(name)
     if kind is not None:
         return Possibilities((kind,))
     choices = dict.fromkeys(_CHOICE.findall(_EXAMPLE.sub("", flag.help)))

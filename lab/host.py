@@ -378,15 +378,17 @@ class Host:
 
     def wait_daemon(self) -> None:
         """Wait until `swarmd` answers."""
-        message = f"swarmd of {self.name} did not start; its log is {self.log}"
-        wait_for(self._answers, message, seconds=30.0, poll_seconds=0.02)
+        message = f"swarmd of {self.name} did not start"
+        try:
+            wait_for(self._answers, message, seconds=30.0, poll_seconds=0.02)
+        except RuntimeFailedError as error:
+            # A lab that fails to come up removes its logs.
+            tail = self.log.read_text(errors="replace")[-2000:]
+            raise RuntimeFailedError(f"{error.message}:\n{tail}") from error
 
     def _answers(self) -> bool:
         if self._daemon is not None and self._daemon.poll() is not None:
-            tail = self.log.read_text(errors="replace")[-2000:]
-            raise RuntimeFailedError(
-                f"swarmd of {self.name} ended with {self._daemon.returncode}:\n{tail}"
-            )
+            raise RuntimeFailedError(f"swarmd of {self.name} ended with {self._daemon.returncode}")
         try:
             with socket.socket(socket.AF_UNIX) as connection:
                 connection.settimeout(_PING_SECONDS_MAX)

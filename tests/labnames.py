@@ -1,10 +1,12 @@
 """The names of the labs that tests make, by which the next run finds those of a killed one."""
 
+import contextlib
 import os
 import re
 from pathlib import Path
 
 from lab.lab import labs
+from proto.errors import NotFoundError, UnavailableError
 
 _OF_TEST = re.compile(r"[a-z0-9]+-p(\d+)")
 
@@ -19,4 +21,6 @@ def remove_leftovers() -> None:
     for lab in labs():
         found = _OF_TEST.fullmatch(lab.name)
         if found is not None and not Path("/proc", found[1]).exists():
-            lab.down()
+            # Several runs begin at once, and another one may be removing it, or be done.
+            with contextlib.suppress(NotFoundError, UnavailableError):
+                lab.down()
