@@ -154,7 +154,8 @@ class Manager:
             self.store,
             clock=clock,
             rng=rng,
-            managers=self.peers,
+            # A learner may lead a moment after it has got its vote.
+            managers=lambda: self.peers(has_learners=True),
             renewing=self._rotator.renewing,
             unreachable=self._unreachable,
             usage=self._usage,
@@ -496,14 +497,14 @@ class Manager:
             )
         )
 
-    def peers(self) -> tuple[ManagerPeer, ...]:
+    def peers(self, *, has_learners: bool = False) -> tuple[ManagerPeer, ...]:
         """List the managers that agents may use, this one included; none if they are not known."""
         if self.raft.is_newcomer:
             return ()
         return tuple(
             ManagerPeer(NodeID(member.node_id), member.address)
             for member in self.raft.membership.members
-            if member.node_id and member.is_voter
+            if member.node_id and (member.is_voter or has_learners)
         )
 
     def leader_node_id(self) -> NodeID:

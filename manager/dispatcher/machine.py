@@ -156,8 +156,8 @@ class DispatcherMachine:
         self._facts = facts
         self._wall_offset = facts.wall - now
         self._common: _Common | None = None
-        # Whether nodes were told to measure what their tasks use.
-        self._was_measuring = False
+        # Whether nodes were told to measure what their tasks use, and of which managers.
+        self._told = (False, facts.managers)
         self._heartbeats = _heartbeats_of(facts.view)
         self._detector = FailureDetector(facts.view, self._heartbeats.timeout_seconds, now)
         self._sessions: dict[SessionID, Session] = {}
@@ -493,10 +493,13 @@ class DispatcherMachine:
         """Tell whether a service is scaled by what its tasks use."""
         return bool(self._view.services.count("autoscaled", True))
 
-    def _tell_of_measuring(self, now: float) -> None:
-        """Tell nodes at once when they are to measure their tasks, or to stop that."""
-        if self._is_measuring() is not self._was_measuring:
-            self._was_measuring = self._is_measuring()
+    def _tell_urgent(self, now: float) -> None:
+        """Tell nodes at once whether they are to measure their tasks, and of other managers.
+
+        Before the next review, the only manager that a node knows may have been demoted.
+        """
+        if self._told != (present := (self._is_measuring(), self._facts.managers)):
+            self._told = present
             self._review(now)
 
     def _update_info(self, session: Session, node: Node) -> None:
@@ -539,7 +542,7 @@ class DispatcherMachine:
                     self._cluster_changed(now)
                 case _:
                     pass
-        self._tell_of_measuring(now)
+        self._tell_urgent(now)
         concerned = self._networks.apply(self._view, changes) & self._of_node.keys()
         if len(concerned) > SENT_NODES_MAX:
             self._pending.add_all(concerned)

@@ -101,6 +101,14 @@ def test_a_promotion_that_is_taken_back_stops(group, eventually):
     assert not group.is_manager("w2")
 
 
+def test_workers_know_a_manager_before_it_has_a_vote(make_cluster, eventually):
+    """Right after that the only other manager may be demoted, and nobody could tell them then."""
+    cluster = make_cluster("t2l", 1, 2, is_formed=True)
+    with port_taken(cluster, "w2", 2377):
+        change(cluster, "w2", "manager")
+        eventually(lambda: len(cluster.api("w1", "GET", "/info")["Swarm"]["RemoteManagers"]) == 2)
+
+
 def test_who_is_demoted_and_promoted_at_once_is_a_manager(group, eventually):
     """Though the group let it go in between, perhaps without its noticing."""
     change(group, "w1", "manager")

@@ -20,7 +20,7 @@ from manager.store.codec import (
     encode_rows,
 )
 from manager.store.tables import TABLES
-from proto.errors import CorruptError
+from proto.errors import CorruptError, PreconditionError
 
 replace = msgspec.structs.replace
 _POSITIONS = pytest.mark.parametrize("position", range(len(TABLES)))
@@ -86,7 +86,7 @@ def test_fields_of_a_newer_version_are_ignored(position: int, objects_of: Any):
 
 @given(st.binary(max_size=60))
 def test_rubbish_is_refused_in_one_way(data: bytes):
-    """Any bytes are an entry or a `CorruptError`, nothing else."""
+    """Any bytes are an entry, damaged, or of a newer feature level; nothing else."""
     for candidate in (data, b"\x01" + data):
-        with contextlib.suppress(CorruptError):
+        with contextlib.suppress(CorruptError, PreconditionError):
             decode_entry(candidate, 7)
