@@ -223,6 +223,11 @@ class Lab:
             yield
         finally:
             has_ended.set()
+            # asyncio needs some turns to hand over a connection that it has accepted, and leaks it
+            # if the server is closed meanwhile.
+            asyncio.get_running_loop().remove_reader(listener)
+            for _ in range(5):
+                await asyncio.sleep(0)
             server.close()
             for writer in writers:
                 writer.close()
