@@ -36,6 +36,13 @@ from proto.states import TaskState
 ANSWER_SECONDS_MAX = 8.0
 """How long a node may take for one test, which itself lasts two seconds."""
 
+HANDSHAKE_SECONDS = 5.0
+"""The pause before a test is repeated in which an encrypted network has lost packets.
+
+A test makes both ends of an idle tunnel begin a handshake at the same moment. If these cross,
+neither succeeds, and WireGuard tries again after this time. That must not look like a firewall.
+"""
+
 Examine = Callable[[NodeID, Examination], Awaitable[ExaminationResult]]
 _Reports = Mapping[NodeID, Sequence[NetworkReport]]
 
@@ -88,6 +95,14 @@ class NetworkDoctor:
                 one.id: one for ids in members.values() for one in map(view.nodes.get, ids) if one
             }
             reports = await self._test(nodes.values(), members)
+            encrypted = {network.id for network in networks if network.spec.is_encrypted}
+            if any(
+                report.faults and report.network_id in encrypted
+                for of_node in reports.values()
+                for report in of_node
+            ):
+                await asyncio.sleep(HANDSHAKE_SECONDS)
+                reports = await self._test(nodes.values(), members)
             tested = _tested(view, networks, reports)
             found = await self._sizes(nodes, members, tested)
         names = {
