@@ -8,6 +8,8 @@ the same order, since all of them have one task more.
 
 from __future__ import annotations
 
+import heapq
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from proto.ids import NodeID
@@ -35,15 +37,14 @@ def emptiest(
         usage: what tasks take of the nodes; it may not change meanwhile.
         choose: gives the next task to a node; returns False if the node has no room.
     """
-    known: Mapping[NodeID, int] = usage.of_service(group.service_id)
-    if group.rejections:
-        known = {**known, **group.rejections}
-    levels: dict[_Level, list[Candidate]] = {}
+    counts, rejections = usage.of_service(group.service_id), group.rejections
+    known = {**counts, **rejections} if rejections else counts
+    # The nodes that begin at a later level are only looked at when that is reached.
+    later: defaultdict[_Level, list[NodeID]] = defaultdict(list)
     for node_id in known:
         if node_id in suitable:
-            one = Candidate(suitable[node_id], usage, group)
-            levels.setdefault((one.rejections, one.service_tasks), []).append(one)
-    unsorted = frozenset(levels)
+            later[rejections.get(node_id, 0), counts.get(node_id, 0)].append(node_id)
+    levels: dict[_Level, list[Candidate]] = {}
     level: _Level = (0, 0)
     # A node that has rejected such tasks, or has one, is at a later level than these.
     nodes: Iterable[Candidate] = (
@@ -58,9 +59,11 @@ def emptiest(
                 following.append(one)
                 yield one
         levels = {level: some for level, some in levels.items() if some}
-        if not levels:
+        if not levels and not later:
             return
-        level = min(levels)
-        nodes = levels.pop(level)
-        if level in unsorted:
-            nodes.sort(key=Candidate.rank)
+        level = min((*levels, *later))
+        nodes = levels.pop(level, [])
+        if level in later:
+            ranked = sorted((usage.of(node_id).tasks, node_id) for node_id in later.pop(level))
+            others = (Candidate(suitable[node_id], usage, group) for _, node_id in ranked)
+            nodes = heapq.merge(nodes, others, key=Candidate.rank) if nodes else others

@@ -93,12 +93,13 @@ TIMER_SECONDS = 0.000_001
 """How much too early a timer of the event loop may come."""
 
 GC_SESSIONS_MIN = 100
-GC_THRESHOLDS = (10_000, 3, 1_000)
+GC_THRESHOLDS = (4_000, 1, 5_000)
 """The thresholds of the garbage collector from `GC_SESSIONS_MIN` sessions on.
 
 Each session consists of some fifty objects with a long life. With Python's default thresholds the
 collector visits all of them again and again while many nodes register, and stops the event loop for
-up to half a second. Then nodes take the manager for dead and register again.
+up to half a second. Then nodes take the manager for dead and register again. The young generations
+stay small, since the collector takes a microsecond or two for each of their objects.
 """
 
 

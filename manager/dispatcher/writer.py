@@ -3,7 +3,7 @@
 The writes that arrive while a batch is being stored form the next batch. So a single write does not
 wait for others, and thousands of nodes that register at the same time share transactions. Writes
 are applied in the order in which they arrived. A write that raises an error or is too large is
-undone, and the others of its batch are stored.
+undone, and the others of its batch are stored. In a large cluster a pause follows each batch.
 """
 
 from __future__ import annotations
@@ -30,6 +30,11 @@ WAITING_MAX = 200_000
 WRITE_BYTES_MAX = 512 * 1024
 """How many bytes one write may add to a transaction, which has 1.5 MiB at most. A larger one would
 make all writes of its transaction fail."""
+
+PAUSE_SECONDS_PER_NODE, PAUSE_SECONDS_MAX = 0.000_05, 0.05
+PAUSE_NODES_MIN = 100
+"""For how long writes gather after a batch, from so many nodes on. A transaction costs as much as
+ten statuses in it, and a disk is quick enough to give each report of hundreds of nodes its own."""
 
 Write = Callable[[Transaction], Any]
 
@@ -82,6 +87,8 @@ class Writer:
                 await asyncio.sleep(0)
                 jobs, self._jobs = self._jobs, []
                 await self._write(jobs)
+                if (nodes := len(self._store.view().nodes)) >= PAUSE_NODES_MIN:
+                    await asyncio.sleep(min(nodes * PAUSE_SECONDS_PER_NODE, PAUSE_SECONDS_MAX))
         finally:
             self._task = None
 

@@ -115,7 +115,11 @@ class Draft:
         self.quiet = parts.quiet
         self.stale = parts.stale
         self.deferred = parts.deferred
+        # No task of a stale slot has begun to run after this time.
+        self.stale_since = parts.stale_since
         self._history = parts.history
+        self._troubled = parts.troubled
+        self._starting = parts.starting
         self._unplaced = parts.unplaced
         self._before: dict[TaskID, Task] = {}
         self._tasks: dict[TaskID, Task] = {}
@@ -161,9 +165,14 @@ class Draft:
         """Iterate over the tasks of open slots, in no particular order."""
         return iter(tuple(self._tasks.values()))
 
-    def history(self) -> Iterator[Task]:
-        """Iterate over the ended tasks of quiet and stale slots."""
-        return chain.from_iterable(self._history.values())
+    def troubled(self) -> Iterator[Task]:
+        """Iterate over former tasks of quiet and stale slots: all whose state is not SHUTDOWN."""
+        tasks = chain.from_iterable(self._history.get(slot, ()) for slot in self._troubled)
+        return (task for task in tasks if task.status.state is not TaskState.SHUTDOWN)
+
+    def starting(self, kind: Mapping[Slot, Task]) -> dict[Slot, Task]:
+        """Return those of `quiet` or of `stale` whose task does not run yet."""
+        return {slot: kind[slot] for slot in self._starting if slot in kind}
 
     def unplaced(self) -> list[Task]:
         """Return the tasks of quiet slots that wait for a node."""

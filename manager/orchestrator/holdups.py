@@ -46,7 +46,7 @@ def draining_slots(draft: Draft) -> set[Slot]:
     assert draft.service is not None
     timeout = DRAIN_TIMEOUT.of(draft.service.spec.labels)
     found = set()
-    for task in (*draft.tasks(), *draft.history()):
+    for task in (*draft.tasks(), *draft.troubled()):
         if task.desired_state is TaskState.SHUTDOWN and task.status.state is TaskState.RUNNING:
             until = draft.times.begin(draft.changed_at(task)) + timeout
             if until > draft.now and task.node_id in draft.nodes.answering:

@@ -50,6 +50,9 @@ class KeptSlots:
         self._quiet: dict[Slot, Task] = {}
         self._stale: dict[Slot, Task] = {}
         self._history: dict[Slot, list[Task]] = {}
+        self._troubled: dict[Slot, None] = {}
+        self._starting: dict[Slot, None] = {}
+        self._stale_since = 0.0
         self._unplaced: dict[Slot, None] = {}
 
     @property
@@ -100,17 +103,18 @@ class KeptSlots:
         if self._basis != (basis := (service.spec_version, spec, history_limit)):
             self._basis = basis
             self._changed |= dict.fromkeys(self._of_slot)
+            self._stale_since = 0.0
         if nodes.by_id is not self._nodes:
             for node_id, task_ids in self._on_node.items():
                 if nodes.by_id.get(node_id) is not self._nodes.get(node_id):
                     self._changed |= {slot_of(self._tasks[one]): None for one in task_ids}
             self._nodes = nodes.by_id
         tasks: list[Task] = []
+        marks = (self._filled, self._troubled, self._starting, self._unplaced)
         for slot in list(islice(self._changed, slots_max)):
             del self._changed[slot]
-            for kind in (self._open, self._quiet, self._stale, self._history, self._unplaced):
+            for kind in (self._open, self._quiet, self._stale, self._history, *marks):
                 kind.pop(slot, None)
-            self._filled.pop(slot, None)
             tasks += map(self._tasks.__getitem__, self._of_slot.get(slot, ()))
         some = msgspec.structs.replace(state, tasks=tasks)
         parts = partition(some, nodes, Versions(state, nodes, rules), history_limit=history_limit)
@@ -121,6 +125,9 @@ class KeptSlots:
         self._quiet |= parts.quiet
         self._stale |= parts.stale
         self._history |= parts.history
+        self._troubled |= dict.fromkeys(parts.troubled)
+        self._starting |= dict.fromkeys(parts.starting)
+        self._stale_since = max(self._stale_since, parts.stale_since)
         self._unplaced |= dict.fromkeys(parts.unplaced)
         return not self._changed
 
@@ -148,6 +155,9 @@ class KeptSlots:
             quiet=self._quiet.copy(),
             stale=self._stale.copy(),
             history=self._history.copy(),
+            troubled=list(self._troubled),
+            starting=list(self._starting),
+            stale_since=self._stale_since,
             unplaced=list(self._unplaced),
             deferred=deferred,
         )

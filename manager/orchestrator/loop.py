@@ -67,6 +67,8 @@ CLOCK_UNREAD_SECONDS_MAX = 60.0
 # longer than the maximum. While thousands of tasks start, something changes at each moment,
 # and with a pass for each change the manager would do little else. Small services need no rest.
 REST_FACTOR = 9
+# A large service rests so many times longer after a pass that has changed no task.
+VAIN_FACTOR = 5
 REST_SECONDS_MIN, REST_SECONDS_MAX = 0.01, 0.5
 # For how many seconds passes follow one another before other asyncio tasks get their turn.
 TURN_SECONDS = 0.01
@@ -448,7 +450,8 @@ class Orchestrator:
         if plan.is_partial:
             self._dirty[service_id] = None
         else:
-            self._rest(service_id, took)
+            is_in_vain = kept is not None and not (plan.created or plan.updated or plan.deleted)
+            self._rest(service_id, took * (VAIN_FACTOR if is_in_vain else 1))
 
     async def _propose(self, plan: ServicePlan, watch: Watch) -> bool:
         """Propose a plan and count its tasks; tell whether it was still fit to be stored."""

@@ -39,6 +39,9 @@ class Partition(msgspec.Struct):
         quiet: the wanted task of each quiet slot.
         stale: the wanted task of each stale slot.
         history: the other tasks of quiet and stale slots.
+        troubled: the slots with a task in `history` that has not simply been shut down.
+        starting: the quiet and stale slots whose task does not run yet.
+        stale_since: no task in `stale` has begun to run after this time.
         unplaced: the quiet slots whose task waits for a node.
         deferred: open slots that are left to other passes, and only counted (`kept.py`).
     """
@@ -47,6 +50,9 @@ class Partition(msgspec.Struct):
     quiet: dict[Slot, Task] = {}
     stale: dict[Slot, Task] = {}
     history: dict[Slot, list[Task]] = {}
+    troubled: list[Slot] = []
+    starting: list[Slot] = []
+    stale_since: float = 0.0
     unplaced: list[Slot] = []
     deferred: Collection[Slot] = ()
 
@@ -103,7 +109,7 @@ class Versions:
         return frozenset(n for n in self._nodes.keeping if may_stay(spec.task, by_id[n]))
 
 
-def partition(
+def partition(  # noqa: C901 -- one loop, for speed
     state: ServiceState,
     nodes: Nodes,
     versions: Versions,
@@ -132,6 +138,8 @@ def partition(
     dead: defaultdict[int | NodeID, list[Task]] = defaultdict(list)
     opened: dict[Slot, None] = {}
     unplaced: list[Slot] = []
+    starting: list[Slot] = []
+    troubled: dict[Slot, None] = {}
     known = nodes.by_id
     for task in state.tasks:
         desired = task.desired_state
@@ -139,6 +147,8 @@ def partition(
             # It has been stopped, so it belongs to the history. (A task whose node was removed has
             # yet to be marked as orphaned, or to be deleted, so that one is left to the pass.)
             dead[task.slot or task.node_id].append(task)
+            if task.status.state is not _SHUTDOWN:
+                troubled[slot_of(task)] = None
             continue
         number = task.slot
         slot = (number, NO_NODE) if number else (0, task.node_id)
@@ -153,6 +163,8 @@ def partition(
             if status.state is _RUNNING or _ASSIGNED <= status.state < _RUNNING:
                 if task.node_id in kind[0] and not status.is_outdated:
                     kind[1][slot] = task
+                    if status.state is not _RUNNING:
+                        starting.append(slot)
                     continue
             elif status.state is _PENDING and _is_waiting(task, versions):
                 quiet[slot] = task
@@ -164,7 +176,16 @@ def partition(
     history = _history(dead.values(), (quiet, stale), opened, rest, history_limit)
     rest.extend([quiet.pop(slot) for slot in opened if slot in quiet])
     rest.extend([stale.pop(slot) for slot in opened if slot in stale])
-    return Partition(open=rest, quiet=quiet, stale=stale, history=history, unplaced=unplaced)
+    return Partition(
+        open=rest,
+        quiet=quiet,
+        stale=stale,
+        history=history,
+        troubled=[slot for slot in troubled if slot in history],
+        starting=[slot for slot in (*starting, *unplaced) if slot not in opened],
+        stale_since=max((task.status.running_at for task in stale.values()), default=0.0),
+        unplaced=unplaced,
+    )
 
 
 def leftovers(state: ServiceState, nodes: Nodes) -> Iterator[Task]:

@@ -34,6 +34,8 @@ def reap(draft: Draft, *, history_limit: int) -> None:
     windows = windows_of(service) if service is not None and is_job(service.spec.mode) else ()
     for tasks in draft.slots().values():
         surplus = len(tasks) - history_limit
+        if surplus <= 0:
+            continue
         kept = (
             tasks[-1],
             _newest_attempt(draft, tasks),

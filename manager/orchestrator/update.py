@@ -24,7 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
-from itertools import chain
+from itertools import chain, filterfalse
 from math import inf
 from operator import itemgetter
 
@@ -170,7 +170,11 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
     assert draft.service is not None
     slot_count = len(fresh) + len(dirty) + len(draft.waiting)
     running = TaskState.RUNNING
-    starting = {slot: task for slot, task in fresh.items() if task.status.state < running}
+    starting = draft.starting(draft.quiet) | {
+        slot: fresh[slot]
+        for slot in filterfalse(draft.quiet.__contains__, fresh)
+        if fresh[slot].status.state < running
+    }
     failed, stuck = _failures(draft), stuck_tasks(draft, starting.values())
     if _has_failed(draft, failed, stuck, slot_count):
         return
@@ -336,12 +340,19 @@ def _in_order(draft: Draft, dirty: dict[Slot, Task]) -> Iterator[Slot]:
     begin, is_set, running = draft.times.begin, draft.times.is_set, TaskState.RUNNING
     since = draft.now - config_of(draft.service).monitor_ns / NANOSECONDS
     ranks: list[list[Slot]] = [[], [], [], []]
-    for slot, task in dirty.items():
+    doubtful = dirty
+    if not is_set and draft.stale_since <= since:
+        # Of thousands of stale slots only those whose tasks do not run are worth a look.
+        opened = filterfalse(draft.stale.__contains__, dirty)
+        slots = (*opened, *filter(dirty.__contains__, draft.starting(draft.stale)))
+        doubtful = {slot: dirty[slot] for slot in slots}
+        ranks[-1] += filterfalse(doubtful.__contains__, dirty)
+    for slot, task in doubtful.items():
         at = task.status.running_at
         is_proven = (not is_set and at <= since) or begin(at) <= since
         ranks[2 * (task.status.state is running) + is_proven].append(slot)
-    for slots in ranks:
-        yield from sorted(slots, key=itemgetter(1 if draft.rules.is_bound_to_nodes else 0))
+    for rank in ranks:
+        yield from sorted(rank, key=itemgetter(1 if draft.rules.is_bound_to_nodes else 0))
 
 
 def _start_beside(draft: Draft, slot: Slot, old: Task, rows: list[Task]) -> bool:
@@ -391,7 +402,7 @@ def _newest_attempt(draft: Draft, rows: list[Task]) -> Task | None:
 
 def _failures(draft: Draft) -> list[Task]:
     """Return the failed tasks of this update, oldest first."""
-    tasks = chain(draft.tasks(), draft.history())
+    tasks = chain(draft.tasks(), draft.troubled())
     failed = [task for task in tasks if task.status.state in _FAILURES and is_failure(draft, task)]
     return sorted(failed, key=lambda task: (task.created_at, task.id))
 

@@ -2,17 +2,17 @@
 
 The client looks for the leader among the managers that it knows. It sends heartbeats as often as
 the manager asks for, and the node's description whenever that changes. It notices a dead manager
-within two seconds, by pings of the connection and by data that is not acknowledged. After a session
-has ended, the agent decides when to register again.
+within two seconds, by pings of the connection and by data that is not acknowledged. In a large
+cluster it pings more rarely. After a session has ended, the agent decides when to register again.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 
+import msgspec
 import structlog
 from grpc import aio
 
@@ -52,6 +52,10 @@ CUT_SECONDS_MAX = 30.0
 ACK_SECONDS_MAX = 5.0
 GOODBYE_SECONDS_MAX = 1.0
 MESSAGES_MAX = 64
+
+RARER_FACTOR_MIN = 2
+"""A new session is opened again if its pings could be so many times rarer. Their period is a
+setting of the connection, and only a session tells how large the cluster is."""
 
 Call = aio.StreamStreamCall[pb.FromAgent, pb.ToAgent]
 
@@ -186,8 +190,14 @@ class DispatcherClient:
     async def _open(
         self, peer: ManagerPeer, description: NodeDescription, *, timeout: float
     ) -> Node:
-        session = self._new_session(peer)
-        info = await session.open(description, self._address, timeout=timeout)
+        while True:
+            silence_seconds = self._silence_seconds()
+            session = self._new_session(peer, silence_seconds)
+            info = await session.open(description, self._address, timeout=timeout)
+            self._spread_seconds = info.spread_seconds
+            if self._silence_seconds() < RARER_FACTOR_MIN * silence_seconds:
+                break
+            await session.close()
         self._remotes.observe(peer.address, is_good=True)
         self._session, self._leader = session, peer
         self._register_seconds = REGISTER_SECONDS
@@ -196,8 +206,18 @@ class DispatcherClient:
         log.info("dispatcher_found", address=peer.address, session_id=info.session_id)
         return info.node
 
-    def _new_session(self, peer: ManagerPeer) -> _ClientSession:
-        channel = open_channel(peer, self._cluster_id, self._credentials(), self._limits)
+    def _silence_seconds(self) -> float:
+        """Return after how much silence the manager gets a ping.
+
+        Pings in each second would cost it a third of what its nodes cost. Only they notice a
+        manager whose process is stopped while its kernel goes on, and a new leader waits for twice
+        the time over which its nodes spread their return: once for this, and once for that.
+        """
+        return max(self._limits.silence_seconds, self._spread_seconds)
+
+    def _new_session(self, peer: ManagerPeer, silence_seconds: float) -> _ClientSession:
+        limits = msgspec.structs.replace(self._limits, silence_seconds=silence_seconds)
+        channel = open_channel(peer, self._cluster_id, self._credentials(), limits)
         return _ClientSession(
             channel,
             describe=self._describe,
@@ -307,7 +327,8 @@ class _ClientSession:
         self._acks: dict[int, asyncio.Future[None]] = {}
         self._number = 0
         self._heartbeat_seconds = 1.0
-        self._has_new_period = asyncio.Event()
+        self._is_beat_due = asyncio.Event()
+        self._next_beat: asyncio.TimerHandle | None = None
         self._writing = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -377,6 +398,7 @@ class _ClientSession:
         stored: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._acks[number] = stored
         try:
+            self._put_off_beat()  # The manager takes a report for a heartbeat.
             await self._write(wire.status_report(number, updates))
             async with asyncio.timeout(ACK_SECONDS_MAX):
                 await asyncio.wait((stored, self._ended), return_when=asyncio.FIRST_COMPLETED)
@@ -418,6 +440,8 @@ class _ClientSession:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        if self._next_beat is not None:
+            self._next_beat.cancel()
         if self._call is not None:
             self._call.cancel()
         await self._channel.close(None)
@@ -479,7 +503,8 @@ class _ClientSession:
                 info = wire.session_of(message.session)
                 if info.heartbeat_seconds != self._heartbeat_seconds:
                     self._heartbeat_seconds = info.heartbeat_seconds
-                    self._has_new_period.set()
+                    # The manager uses a new time-out from the next heartbeat on.
+                    self._is_beat_due.set()
                 self._on_session(info)
             case "log_request" | "connection_request":
                 self._on_task_request(wire.task_request_of(message))
@@ -490,12 +515,17 @@ class _ClientSession:
 
     async def _beat(self) -> None:
         while True:
-            # The manager uses a new time-out from the next heartbeat on, so that is sent at once.
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._heartbeat_seconds):
-                    await self._has_new_period.wait()
-            self._has_new_period.clear()
+            self._put_off_beat()
+            await self._is_beat_due.wait()
+            self._is_beat_due.clear()
             await self._write(wire.HEARTBEAT)
+
+    def _put_off_beat(self) -> None:
+        """Have the next heartbeat sent a whole period from now."""
+        if self._next_beat is not None:
+            self._next_beat.cancel()
+        loop = asyncio.get_running_loop()
+        self._next_beat = loop.call_later(self._heartbeat_seconds, self._is_beat_due.set)
 
     async def _describe_again(self, description: NodeDescription) -> None:
         await keep_described(
