@@ -297,6 +297,9 @@ class Backend(Protocol):
     ) -> AsyncIterator[LogRecord]:
         """Yield the output of a container of this node."""
 
+    def expect_command(self) -> None:
+        """Get ready for a user's command that may follow in a moment; this only saves time."""
+
     async def begin_command(self, container_id: ContainerID, command: ExecCommand) -> Execution:
         """Begin a user's command in a running container of this node."""
 

@@ -521,6 +521,10 @@ class SwarmNode:
             return self._parts.resources.lines(container.task_id, options)
         return self.standalone.logs(container.id, options)
 
+    def expect_command(self) -> None:
+        """Get ready for a user's command that may follow in a moment."""
+        self.standalone.runtime.expect_process()
+
     async def begin_command(self, container_id: ContainerID, command: ExecCommand) -> Execution:
         """Begin a user's command in a container."""
         return await self.standalone.begin_command(container_id, command)

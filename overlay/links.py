@@ -11,8 +11,10 @@ import errno
 import ipaddress
 import os
 import socket
+import threading
 import time
 from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import assert_never
 
@@ -61,14 +63,15 @@ def observe(instance: Instance, run: Path, table: TableState) -> Observed:
     for path, _ in kernel_settings(instance):
         with contextlib.suppress(FileNotFoundError):
             settings[path] = (_SYSCTL / path).read_text().strip()
-    found = sorted(run.iterdir()) if run.is_dir() else []
     return Observed(
         instance=instance,
         links=links,
         addresses=addresses,
         routes=tuple(item for item in routes if item is not None),
         namespaces={
-            path.name: netns.is_pinned(path) for path in found if names.is_namespace_name(path.name)
+            name: is_pinned
+            for name, is_pinned in netns.pins_in(run).items()
+            if names.is_namespace_name(name)
         },
         settings=settings,
         table=table,
@@ -411,11 +414,43 @@ def tear_down(run: Path, container_ids: Sequence[ContainerID]) -> None:
     Raises:
         OSError: the kernel refused.
     """
-    with NetlinkSocket() as host:
-        # The links by hand: a process that still runs in a namespace would keep its link alive.
-        delete_links(host, [names.link_name(container_id) for container_id in container_ids])
+    # The links by hand: a process that still runs in a namespace would keep its link alive.
+    _delete_promptly([names.link_name(container_id) for container_id in container_ids])
     for container_id in container_ids:
         netns.unpin(run / container_id)
+
+
+def _delete_promptly(link_names: Sequence[str]) -> None:
+    """Delete links, and return as soon as they are gone.
+
+    The kernel answers the request 20 ms later, when it has also freed their memory (`rcu_barrier`
+    in `netdev_run_todo`). So another thread waits for that answer.
+
+    Raises:
+        OSError: the kernel refused.
+    """
+    answer: Future[None] = Future()
+
+    def delete() -> None:
+        try:
+            with NetlinkSocket() as route:
+                _delete_marked(route)
+        except OSError as error:
+            answer.set_exception(error)
+        else:
+            answer.set_result(None)
+
+    with NetlinkSocket() as route:
+        marked = _mark_for_deletion(route, link_names)
+        if not marked:
+            return
+        threading.Thread(target=delete, name="swarm-link-removal", daemon=True).start()
+        # One request deletes all of them, under a lock for which this question waits.
+        question = [rt.get_link(marked[-1])]
+        while not wait([answer], _CARRIER_PAUSE_SECONDS).done:
+            if any(error.errno == errno.ENODEV for error in route.attempt(question)):
+                return
+        answer.result()
 
 
 def accept_detours(name: str) -> None:
@@ -542,6 +577,22 @@ def delete_links(route: NetlinkSocket, names: Sequence[str]) -> None:
     Raises:
         NetlinkError: the kernel refused.
     """
-    for error in route.attempt([*map(rt.mark_for_deletion, names), rt.delete_marked()]):
-        if error.errno != errno.ENODEV:
-            raise error
+    if _mark_for_deletion(route, names):
+        _delete_marked(route)
+
+
+def _mark_for_deletion(route: NetlinkSocket, names: Sequence[str]) -> list[str]:
+    """Mark links, and return the names of those that exist."""
+    return [name for name in names if _is_done(route, rt.mark_for_deletion(name))]
+
+
+def _delete_marked(route: NetlinkSocket) -> None:
+    _is_done(route, rt.delete_marked())
+
+
+def _is_done(route: NetlinkSocket, message: rt.Message) -> bool:
+    """Carry out a message; return False if there is no such link."""
+    errors = route.attempt([message])
+    if errors and errors[0].errno != errno.ENODEV:
+        raise errors[0]
+    return not errors

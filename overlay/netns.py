@@ -133,6 +133,17 @@ def is_pinned(path: Path) -> bool:
         return False
 
 
+def pins_in(directory: Path) -> dict[str, bool]:
+    """Return the names in a directory, sorted, each with what `is_pinned` says; quick for many."""
+    found = {}
+    with contextlib.suppress(FileNotFoundError), os.scandir(directory) as entries:
+        device = directory.stat().st_dev
+        for entry in entries:
+            with contextlib.suppress(FileNotFoundError):
+                found[entry.name] = entry.stat().st_dev != device
+    return dict(sorted(found.items()))
+
+
 def _assert_own_thread() -> None:
     assert threading.get_ident() != threading.main_thread().ident
 

@@ -363,6 +363,7 @@ class Runner:
         self, assignment: Assignment, image: Image, contents: Mapping[str, FileContent]
     ) -> Prepared:
         container_id = container_id_of(assignment.task.id)
+        self._runtime.expect_process()
         if not all(one.addresses for one in places_of(assignment.task)):
             with self.waits.on(assignment.task.id, "its networks to be known"):
                 places = await self._network.place(container_id, places_of(assignment.task))

@@ -76,6 +76,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         )
     if container.state != "running":
         raise ConflictError(f"container {container.id} is not running")
+    backend_of(request).expect_command()
     command = ExecCommand(
         argv=asked.cmd,
         env=asked.env or (),

@@ -159,6 +159,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a container."""
     backend = backend_of(request)
     container = found_container(backend, request.match_info["name"])
+    if container.state == "running":
+        backend.expect_command()  # This is what `docker exec` asks first.
     config = backend.container_config(container.id)
     if config is None and container.task_id:
         raise NotFoundError("container", container.id, f"No such container: {container.id}")

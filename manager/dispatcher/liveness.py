@@ -1,7 +1,7 @@
 """Heartbeats and their timeouts. Pure.
 
 A leader gets thousands of heartbeats in a second, so a heartbeat only sets one time in a
-dictionary. The timeouts are kept in a timer wheel: each node is in a bucket for the quarter of a
+dictionary. The timeouts are kept in a timer wheel: each node is in a bucket for the sixteenth of a
 second in which its timeout would end. When that time has come, the nodes that sent a heartbeat
 since are moved to a later bucket, and the others have timed out. `detector` decides what that means
 for a node.
@@ -17,7 +17,7 @@ from nodeport.allowance import Rate
 from proto.ids import NodeID
 from proto.objects import NANOSECONDS, ClusterSpec
 
-BUCKET_SECONDS = 0.25
+BUCKET_SECONDS = 1 / 16
 
 REGISTRATIONS_BURST = 20
 REGISTRATIONS_PER_SECOND = 2.0

@@ -204,6 +204,9 @@ def remove_directories(path: str | Path) -> None:
     Raises:
         OSError: a directory is in use, or was created meanwhile.
     """
+    with contextlib.suppress(OSError):  # Most have none, and listing their files takes long.
+        os.rmdir(path)  # noqa: PTH106 -- it may be text
+        return
     try:
         top = os.open(path, DIRECTORY_FLAGS)
         try:

@@ -466,6 +466,9 @@ class Runtime(Protocol):
 
     name: str
 
+    def expect_process(self) -> None:
+        """Get ready for a container or a command that is likely to be started in a moment."""
+
     async def make_namespaces(
         self, container_id: ContainerID, joined: ContainerID | None = None
     ) -> UserNamespace | None:

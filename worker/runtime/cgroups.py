@@ -24,6 +24,7 @@ MOUNT_POINT = Path("/sys/fs/cgroup")
 _RETRIES_MAX = 55
 _RETRY_SECONDS = 0.002
 _RETRY_SECONDS_MAX = 0.1
+_MOVE_PAUSES_SECONDS = (0.0, 0.004, 0.004, 0.004)
 
 
 class Layout(msgspec.Struct, frozen=True):
@@ -116,15 +117,20 @@ def expect_moves(layout: Layout) -> None:
     The first move after a pause waits until all processors have passed a certain point, which takes
     5 to 10 ms; those that follow closely wait for nothing. A container's first process is moved by
     the runtime, while everybody waits for it. This call takes the waiting upon itself: it "moves"
-    this process to the cgroup that it is in already, which changes nothing.
+    this process to the cgroup that it is in already, which changes nothing. The kernel stays ready
+    for about as long as it has waited, so that is repeated a few times.
 
     Source: `cgroup_threadgroup_rwsem` in kernel/cgroup/cgroup.c, and kernel/rcu/sync.c.
     """
     # It only saves time. Whatever is wrong with the cgroups, the runtime will say.
     with contextlib.suppress(OSError):
         directory = own_directory(layout, Path("/proc/self/cgroup").read_text())
-        if directory is not None:
-            (directory / "cgroup.procs").write_text(str(os.getpid()))
+        if directory is None:
+            return
+        with (directory / "cgroup.procs").open("wb", buffering=0) as members:
+            for pause in _MOVE_PAUSES_SECONDS:
+                time.sleep(pause)
+                members.write(b"0")  # The number of whoever writes.
 
 
 def oom_kills(layout: Layout, path: str) -> int:

@@ -25,7 +25,7 @@ def devices_of(config: ContainerConfig) -> tuple[DeviceFile, ...]:
     Raises:
         RuntimeFailedError: a device does not exist; the message is Docker's.
     """
-    found = {one.path: one for one in _all() if config.is_privileged}
+    found = {one.path: one for one in _all()} if config.is_privileged else {}
     for mapping in config.devices:
         for one in _mapped(mapping):
             found[one.path] = one

@@ -34,7 +34,7 @@ from worker.runtime.console import TerminalSocket
 from worker.runtime.directory import ContainerDirectory, read_pid, write_private
 
 BEGIN_SECONDS_MAX = 30.0
-_POLL_SECONDS = 0.002
+_POLL_SECONDS = 0.001
 _BUFFER_BYTES = 1 << 15
 # Source: pipe(7), "Pipe capacity".
 _PIPE_BYTES = 1 << 16

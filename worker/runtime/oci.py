@@ -234,7 +234,7 @@ class OciRuntime:
         # Incomplete containers that a killed daemon has left.
         self._leftovers = [name for name in os.listdir(root) if name.startswith(".")]  # noqa: PTH208 -- names
 
-    def _expect_moves(self) -> None:
+    def expect_process(self) -> None:
         """Let the kernel get ready for the runtime's move to a cgroup while we prepare it."""
         if self._expected is None or self._expected.done():
             self._expected = jobthread.begin(partial(cgroups.expect_moves, self._layout))
@@ -311,7 +311,7 @@ class OciRuntime:
             after_step=self.after_step,
             files=files,
         )
-        self._expect_moves()
+        self.expect_process()
         try:
             async with self._filling(config):
                 await self._threads.run(config.id, preparation.run)
@@ -678,7 +678,7 @@ class OciRuntime:
         Raises:
             RuntimeFailedError: the container is not running, or the command cannot be run.
         """
-        self._expect_moves()
+        self.expect_process()
         directory, config, document = await self._for_command(container_id, command)
         return await interactive.begin(
             self._binaries, directory, config, document, command, scratch=self._scratch

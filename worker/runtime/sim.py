@@ -119,6 +119,9 @@ class SimRuntime:
         """Return the signals that a container has received."""
         return tuple(self._containers[container_id].signals)
 
+    def expect_process(self) -> None:
+        """Do nothing: simulated containers have no control groups."""
+
     async def make_namespaces(
         self, container_id: ContainerID, joined: ContainerID | None = None
     ) -> UserNamespace | None:

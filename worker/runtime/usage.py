@@ -115,11 +115,11 @@ def _read_v2(directory: str) -> ResourceUsage:
     )
 
 
-def _lines(path: str) -> list[str]:
+def _lines(path: str, *, is_table: bool = False) -> list[str]:
     """Return a file's lines; empty if the machine has no such file, or the container has ended.
 
     `docker stats` reads a dozen files of each container every second. `Path.read_text` takes twice
-    as long.
+    as long. The kernel gives a file whole, unless it `is_table`, which it gives page by page.
     """
     pieces = []
     try:
@@ -127,6 +127,8 @@ def _lines(path: str) -> list[str]:
         try:
             while piece := os.read(descriptor, _READ_BYTES):
                 pieces.append(piece)
+                if not is_table and len(piece) < _READ_BYTES:
+                    break
         finally:
             os.close(descriptor)
     except OSError:
@@ -168,7 +170,7 @@ def _cpus() -> int:
 
 def _interfaces(pid: int) -> Iterator[InterfaceUsage]:
     """Read the counters of a process's network interfaces, but the loopback device."""
-    for line in _lines(f"/proc/{pid}/net/dev")[2:]:
+    for line in _lines(f"/proc/{pid}/net/dev", is_table=True)[2:]:
         name, _, rest = line.partition(":")
         counts = [int(word) for word in rest.split()]
         if name.strip() != "lo" and len(counts) == _INTERFACE_FIELDS:

@@ -16,7 +16,7 @@ from proto.objects import Mount
 from worker.runtime.api import ConsoleRuntime, ContainerConsole
 from worker.standalone.planning import planned_mounts
 from worker.standalone.record import Record
-from worker.summary import UP, ContainerSummary, HealthResult, StateWord
+from worker.summary import UP, ContainerSummary, HealthResult, NetworkMembership, StateWord
 from worker.task.health import Health, HealthMonitor
 
 UNWANTED_SECONDS_MAX = 2.0
@@ -42,6 +42,7 @@ class StandaloneContainer:
         work: waits for the end of its process, or for the next restart.
         is_starting: whether its process is being started.
         is_kept: whether it stays after its end, although it was to be removed then.
+        memberships: its networks as lists have shown them last, after the record that they are for.
     """
 
     def __init__(self, record: Record) -> None:
@@ -57,6 +58,7 @@ class StandaloneContainer:
         self.work: asyncio.Task[None] | None = None
         self.is_starting = False
         self.is_kept = False
+        self.memberships: tuple[Record | None, tuple[NetworkMembership, ...]] = (None, ())
         self._removers = 0
         self._start_limit: asyncio.Timeout | None = None
         self._consoles: list[asyncio.Future[ContainerConsole]] = []

@@ -303,7 +303,13 @@ class StandaloneContainers:
         return {one.record.name for one in self._all.values()}
 
     def _described(self, one: StandaloneContainer) -> ContainerSummary:
-        found = self.networks.memberships(one.record, is_up=one.pid > 0)
+        record, is_up = one.record, one.pid > 0
+        known, found = one.memberships
+        if known is not record or not is_up:
+            found = self.networks.memberships(record, is_up=is_up)
+            # The node's own networks neither change nor go while a container runs on them.
+            is_lasting = is_up and not record.attachments and self._has_networks.is_set()
+            one.memberships = (record if is_lasting else None, found)
         return msgspec.structs.replace(one.summary(), memberships=found)
 
     def counts(self) -> tuple[int, int, int]:

@@ -134,6 +134,7 @@ class ContainerRuns:
         """
         former = one.record
         one.is_starting = True
+        self._runtime.expect_process()
         try:
             config = await self._configured(one)
             async with one.while_wanted():
