@@ -93,7 +93,7 @@ TIMER_SECONDS = 0.000_001
 """How much too early a timer of the event loop may come."""
 
 GC_SESSIONS_MIN = 100
-GC_THRESHOLDS = (4_000, 1, 5_000)
+GC_THRESHOLDS = (4_000, 1, 50_000)
 """The thresholds of the garbage collector from `GC_SESSIONS_MIN` sessions on.
 
 Each session consists of some fifty objects with a long life. With Python's default thresholds the
@@ -101,6 +101,10 @@ collector visits all of them again and again while many nodes register, and stop
 up to half a second. Then nodes take the manager for dead and register again. The young generations
 stay small, since the collector takes a microsecond or two for each of their objects.
 """
+
+GC_CHANGES_MAX = 400
+"""After so many changes of the store the young generations are collected in any case. Python counts
+new objects less the freed ones, so while new rows replace old ones they would grow unnoticed."""
 
 
 class Dispatcher:
@@ -327,8 +331,14 @@ class _Leadership:
 
     async def follow(self, watch: Watch) -> None:
         """Pass changes of the store to the machine."""
-        async for events in watch:
-            self.handle(StoreChanged((*events, *watch.drain()), self.facts))
+        changes = 0
+        async for first in watch:
+            events = (*first, *watch.drain())
+            self.handle(StoreChanged(events, self.facts))
+            changes += len(events)
+            if changes >= GC_CHANGES_MAX and len(self._sessions) >= GC_SESSIONS_MIN:
+                changes = 0
+                gc.collect(1)
 
     async def keep_time(self) -> None:
         """Send the machine `TimerExpired` at the time that it has asked for.

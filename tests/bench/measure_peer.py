@@ -52,6 +52,8 @@ ROWS = (
     ("kill_worker", "replaced_running_s", "worker killed, to its tasks RUNNING elsewhere", 0.13),
     ("idle", "manager_MiB", "an idle manager (RSS)", 0.45),
     ("idle", "worker_MiB", "an idle worker (RSS)", 0.45),
+    ("used", "manager_MiB", "an idle manager after these tasks", 0.45),
+    ("used", "worker_MiB", "an idle worker after these tasks", 0.45),
     ("many", "task_MiB", "a task, beside its own processes (PSS)", 0.05),
 )
 
@@ -202,9 +204,12 @@ def unobserved(measure, cluster, repetitions):
         return measure.rolling(cluster, repetitions)
 
 
-OWN_STEPS = {step.__name__: step for step in (idle, many, one_finely, unobserved)}
-# Memory comes first, and what kills comes last.
-STEPS = ("idle", *dict.fromkeys(row[0] for row in ROWS if row[0] != "idle"))
+OWN_STEPS = {step.__name__: step for step in (idle, many, one_finely, unobserved)} | {"used": idle}
+# What kills comes last, since the memory is to be that of daemons which have done all the rest.
+STEPS = (
+    *("idle", "one", "one_finely", "many", "scale", "update", "unobserved", "drain", "used"),
+    *("kill_leader", "kill_worker"),
+)
 
 
 def run_step(measure, cluster, step, repetitions):

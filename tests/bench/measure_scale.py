@@ -2,8 +2,8 @@
 
 Prints one JSON line, and draws it into `docs/scale.svg`. The managers are real, the nodes have real
 sessions (see `simnodes`), and with `--agents` real agents. There is a service of 100 replicas for
-each node. All processes share the machine, which cannot carry a heartbeat and a ping in each second
-for more than 1,000 nodes: beyond that both come every five seconds. Eight clients create services.
+each node. All processes share the machine, which cannot carry a heartbeat in each second
+for more than 1,000 nodes: beyond that one comes every five seconds. Eight clients create services.
 
 For each size, with the fields of `measure_orchestrate`: `join`; `idle`, only heartbeats; `create`,
 until all tasks run, with `read` and `write`, how long another client waits meanwhile for a service

@@ -126,8 +126,7 @@ class SimCluster:
 
     def start_nodes(self, nodes, apart=0, *, is_light=False, heartbeat_seconds=1):
         """Start the agents; the last `apart` of them are in a process of their own."""
-        cluster = self.leader.ask("expect", nodes=nodes)
-        cluster |= {"is_light": is_light, "heartbeat_seconds": heartbeat_seconds}
+        cluster = self.leader.ask("expect", nodes=nodes) | {"is_light": is_light}
         swarm = self.api.call("GET", "/swarm")
         swarm["Spec"]["Dispatcher"]["HeartbeatPeriod"] = heartbeat_seconds * 10**9
         self.api.call("POST", f"/swarm/update?version={swarm['Version']['Index']}", swarm["Spec"])

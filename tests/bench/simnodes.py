@@ -541,7 +541,6 @@ class SimNode:
 
     def __init__(self, number, directory, cluster, turn):
         from manager.authority.issue import issue_certificate
-        from nodeport.channel import ChannelLimits
         from nodeport.remotes import Remotes
         from nodeport.sessions.client import DispatcherClient
         from pki.identity import WORKER_ROLE, Credentials
@@ -583,7 +582,6 @@ class SimNode:
             rng=rng,
             on_session=lambda _told: None,
             describe=lambda: description,
-            limits=ChannelLimits(silence_seconds=cluster["heartbeat_seconds"]),
         )
         self.client.assignments = taking_turns(self.client.assignments, turn)
         if cluster["is_light"]:

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -368,3 +368,31 @@ async def test_a_node_of_a_large_cluster_returns_to_its_leader_without_waiting_f
         for _ in range(2):
             await one.register("w1", NodeDescription())
     assert len({info.session_id for info in told}) == 2
+
+
+@pytest.mark.parametrize(("spread", "pings"), [(0.0, [1.0]), (1.5, [1.0]), (5.0, [1.0, 5.0])])
+async def test_a_node_of_a_large_cluster_pings_rarely(manager, client, monkeypatch, spread, pings):
+    """It connects once more for that, when its first session has said how large the cluster is."""
+    monkeypatch.setattr("manager.dispatcher.machine.spread_seconds", lambda _nodes: spread)
+    opening = Mock(wraps=clients.open_channel)
+    monkeypatch.setattr(clients, "open_channel", opening)
+    one = client("w1", manager)
+
+    await one.register("w1", NodeDescription())
+
+    assert pings == [call.args[-1].silence_seconds for call in opening.call_args_list]
+    messages = one.assignments("w1")
+    assert isinstance(await anext(messages), CompleteAssignments)
+    await messages.aclose()
+
+
+async def test_a_report_takes_the_place_of_a_heartbeat(manager, client):
+    """The next one is due a whole period after it."""
+    one = client("w1", manager)
+    await one.register("w1", NodeDescription())
+    await asyncio.sleep(0.1)
+    session, before = one._session, asyncio.get_running_loop().time()
+
+    await one.update_statuses("w1", [])
+
+    assert session._next_beat.when() >= before + session._heartbeat_seconds

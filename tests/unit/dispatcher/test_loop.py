@@ -102,6 +102,22 @@ def test_many_registrations_share_transactions(play):
     play(scenario)
 
 
+def test_writes_of_a_large_cluster_gather_although_the_disk_is_quick(play):
+    """One comes in each millisecond, and a transaction has 25 of them."""
+
+    async def scenario(world):
+        names = [f"m{i:03}" for i in range(500)]
+        await world.add_nodes(*names)
+        before = len(world.log.entries)
+        async with asyncio.TaskGroup() as group:
+            for name in names:
+                group.create_task(world.register(name))
+                await asyncio.sleep(0.001)
+        assert len(world.log.entries) - before <= 22
+
+    play(scenario)
+
+
 def test_an_unknown_node_is_denied_and_harms_no_other(play):
     """One that was removed is refused, in the same batch as one that is welcome."""
 

@@ -295,6 +295,9 @@ class FakeBackend:
         self.init_request: InitRequest | None = None
         self.join_request: JoinRequest | None = None
 
+    def expect_command(self) -> None:
+        """Have no kernel to prepare."""
+
     def container_config(self, container_id: ContainerID) -> ContainerConfig:
         """Have made each container in the same way."""
         return ContainerConfig(id=container_id, argv=("sleep", "9"))

@@ -29,3 +29,9 @@ def test_directories_without_devices_are_not_searched(path: str) -> None:
     """A whole file system would take minutes, in which the container can neither start nor go."""
     with pytest.raises(RuntimeFailedError, match="error gathering device information"):
         devices_of(config(path))
+
+
+def test_only_a_privileged_container_has_all_devices_listed(monkeypatch) -> None:
+    """A machine may have thousands, and each start would wait for them."""
+    monkeypatch.setattr("os.walk", lambda _top: pytest.fail("all devices are listed"))
+    assert [one.path for one in devices_of(config("/dev/null"))] == ["/x"]
