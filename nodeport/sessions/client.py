@@ -57,6 +57,9 @@ RARER_FACTOR_MIN = 2
 """A new session is opened again if its pings could be so many times rarer. Their period is a
 setting of the connection, and only a session tells how large the cluster is."""
 
+BUSY_SECONDS_MIN = 0.25
+"""A manager that has taken so long to open a session is spared the second one."""
+
 Call = aio.StreamStreamCall[pb.FromAgent, pb.ToAgent]
 
 
@@ -191,11 +194,12 @@ class DispatcherClient:
         self, peer: ManagerPeer, description: NodeDescription, *, timeout: float
     ) -> Node:
         while True:
-            silence_seconds = self._silence_seconds()
+            silence_seconds, began = self._silence_seconds(), self._clock.monotonic()
             session = self._new_session(peer, silence_seconds)
             info = await session.open(description, self._address, timeout=timeout)
             self._spread_seconds = info.spread_seconds
-            if self._silence_seconds() < RARER_FACTOR_MIN * silence_seconds:
+            is_busy = self._clock.monotonic() - began > BUSY_SECONDS_MIN
+            if is_busy or self._silence_seconds() < RARER_FACTOR_MIN * silence_seconds:
                 break
             await session.close()
         self._remotes.observe(peer.address, is_good=True)

@@ -14,7 +14,8 @@ from pathlib import Path
 from simnodes import IMAGE, Process, free_port
 
 PROCESSES_MIN, NODES_PER_PROCESS = 4, 250
-ARRIVALS_PER_SECOND = 100
+# Both ends of more handshakes would take more than two processors.
+ARRIVALS_PER_SECOND = 40
 SETTLE_SECONDS = 2.0
 POLL_SECONDS, PROGRESS_SECONDS = 0.1, 10.0
 WAIT_SECONDS_MAX = 600.0

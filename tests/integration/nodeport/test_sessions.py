@@ -370,9 +370,13 @@ async def test_a_node_of_a_large_cluster_returns_to_its_leader_without_waiting_f
     assert len({info.session_id for info in told}) == 2
 
 
-@pytest.mark.parametrize(("spread", "pings"), [(0.0, [1.0]), (1.5, [1.0]), (5.0, [1.0, 5.0])])
-async def test_a_node_of_a_large_cluster_pings_rarely(manager, client, monkeypatch, spread, pings):
-    """It connects once more for that, when its first session has said how large the cluster is."""
+@pytest.mark.parametrize(
+    "case", [(0.0, 60, [1.0]), (1.5, 60, [1.0]), (5.0, 60, [1.0, 5.0]), (5.0, 0, [1.0])]
+)
+async def test_a_node_of_a_large_cluster_pings_rarely(manager, client, monkeypatch, case):
+    """It connects once more for that when it has learned the size, unless its manager is busy."""
+    spread, busy_seconds, pings = case
+    monkeypatch.setattr(clients, "BUSY_SECONDS_MIN", busy_seconds)
     monkeypatch.setattr("manager.dispatcher.machine.spread_seconds", lambda _nodes: spread)
     opening = Mock(wraps=clients.open_channel)
     monkeypatch.setattr(clients, "open_channel", opening)
