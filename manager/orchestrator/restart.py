@@ -27,7 +27,8 @@ RESTARTS_KEPT_MAX = 100
 """How many times of restarts a task holds. If a policy allows more restarts than this within its
 window, the window is shortened in proportion."""
 
-
+# More than any delay needs to reach its limit; a thousand would not fit into a float.
+_DOUBLINGS_MAX = 64
 _BY_ITSELF = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 
 
@@ -122,7 +123,7 @@ def restart_delay_seconds(newest: Task, policy: RestartPolicy, rng: random.Rando
     is_limited = policy.max_attempts and policy.window_ns
     if not failures or not _is_quick_failure(newest) or is_limited:
         return base
-    delay = min(base * 2.0**failures, max(DELAY_SECONDS_MAX, base))
+    delay = min(base * 2.0 ** min(failures, _DOUBLINGS_MAX), max(DELAY_SECONDS_MAX, base))
     return delay * (1 + JITTER * (2 * rng.random() - 1))
 
 

@@ -7,6 +7,7 @@ from proto.errors import InvalidError
 from proto.fixed_addresses import IPV4_OPTION
 from proto.objects import (
     NANOSECONDS,
+    Attempts,
     NetworkAttachmentConfig,
     NodeState,
     NodeStatus,
@@ -206,6 +207,19 @@ def test_a_crashing_task_waits_longer_each_time(make_world):
 
     for delay, plain in zip(delays, [5, 10, 20, 40, 60, 60, 60], strict=True):
         assert 0.9 * plain <= delay <= 1.1 * plain
+
+
+def test_a_task_that_has_crashed_for_days_is_still_restarted(make_world):
+    """Thousands of failures in a row lead to the longest delay, like a few."""
+    world = make_world(replicas=1)
+    world.settle()
+    (task,) = world.running()
+    world.tasks[task.id] = msgspec.structs.replace(task, attempts=Attempts(failures=5000))
+    world.report(task, TaskState.FAILED)
+
+    (successor,) = world.step().created
+
+    assert 54 <= successor.not_before - world.now <= 66
 
 
 def test_a_restart_without_delay_starts_at_once(make_world):
