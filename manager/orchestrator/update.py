@@ -30,7 +30,7 @@ from operator import itemgetter
 
 import msgspec
 
-from manager.orchestrator.canary import present_step, room_in_step
+from manager.orchestrator.canary import keeps_versions, present_step, room_in_step
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.holdups import draining_slots, stuck_tasks
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
@@ -270,7 +270,11 @@ def _end_pair(draft: Draft, wanted: list[Task]) -> Task:
     # A task of the present spec is the newest, even if clocks were set back meanwhile.
     tasks = sorted(wanted, key=lambda task: not is_dirty(draft, task))
     newest = tasks[-1]
-    if is_dirty(draft, newest):
+    if is_dirty(draft, newest) and newest.moved_from and keeps_versions(service):
+        # The slot moves to another node with the version that it has.
+        if newest.status.state is not TaskState.RUNNING:
+            return tasks[0]
+    elif is_dirty(draft, newest):
         # Another update began before the newest task ran. Keep one that runs, if there is one.
         newest = next((t for t in tasks if t.status.state is TaskState.RUNNING), newest)
     elif newest.status.state is TaskState.RUNNING:
@@ -320,7 +324,9 @@ def _switch(draft: Draft, dirty: dict[Slot, Task], *, room: int, room_for_runnin
         if room <= 0 or not draft.has_room() or (is_running and room_for_running <= 0):
             break
         rows = draft.open(slot)
-        (old,) = filter(is_wanted, rows)
+        old, *moving = filter(is_wanted, rows)
+        for task in moving:
+            draft.want(task, TaskState.SHUTDOWN)
         if start_first:
             taken = int(_start_beside(draft, slot, old, rows))
         else:

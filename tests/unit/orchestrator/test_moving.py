@@ -233,3 +233,20 @@ def test_a_pass_looks_for_few_moves_of_a_large_service(make_world, monkeypatch):
     assert (len(plan.created), plan.is_partial) == (1, True)
     walk(world)
     assert places(world) == {"node0": 4, "node1": 4, "node2": 4}
+
+
+@pytest.mark.parametrize("steps", ["1,pause", "1,1h"])
+def test_a_careful_drain_during_a_trial_moves_tasks_with_their_version(make_world, steps):
+    """Each moves once, while the update is paused or waits after a step."""
+    world = crowded(make_world, empty=0)
+    world.change(image="web:2", labels={"swarm.update.steps": steps})
+    world.settle()
+    known = set(world.tasks)
+    world.set_node(2, labels=LATE)
+    world.drain(2)
+
+    world.settle()
+
+    assert places(world) == {"node0": 3, "node1": 3}
+    assert len(world.tasks.keys() - known) == 2
+    assert [world.image(task) for task in world.running()].count("web:2") == 1
