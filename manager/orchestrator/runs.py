@@ -12,11 +12,12 @@ All functions are pure.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 import msgspec
 
+from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import NO_NODE, Slot, is_over, is_wanted, number_of, slot_of
 from manager.orchestrator.restart import is_replaced, policy_of_job
 from proto.choices import OVERLAP, STARTING_DEADLINE
@@ -32,6 +33,7 @@ from proto.objects import (
 )
 from proto.schedules import schedule_of
 from proto.states import TaskState
+from scheduler import eligible
 
 RUNS_KEPT = 10
 RUNS_AT_ONCE_MAX = 20
@@ -96,7 +98,7 @@ def follow_schedule(
     service: Service,
     tasks: Iterable[Task],
     specs: Mapping[int, ServiceSpec],
-    nodes: Collection[Slot],
+    nodes: Nodes,
     *,
     now: float,
     version: int,
@@ -107,7 +109,7 @@ def follow_schedule(
         service: the job.
         tasks: all its tasks.
         specs: the versions of its spec, by number.
-        nodes: the slots that a job on each node has now.
+        nodes: all nodes.
         now: seconds since the epoch.
         version: for the tasks of a run that begins, higher than those of all before.
 
@@ -127,7 +129,12 @@ def follow_schedule(
         # What was due by another schedule, or by a wrong clock, says nothing about this one.
         known = msgspec.structs.replace(known, schedule=schedule, done_until=now)
     rows = list(tasks)
-    runs = tuple(_judged(run, rows, specs, nodes, now) for run in known.runs)
+    runs = tuple(
+        _judged(run, service.spec, rows, specs, nodes, now=now)
+        if run.outcome is RunOutcome.RUNNING
+        else run
+        for run in known.runs
+    )
     due_at = schedule.latest(now)
     if counter != known.force_update:
         due_at = now
@@ -210,14 +217,14 @@ def _latest(runs: tuple[JobRun, ...]) -> tuple[JobRun, ...]:
 
 def _judged(
     run: JobRun,
+    spec: ServiceSpec,
     tasks: Iterable[Task],
     specs: Mapping[int, ServiceSpec],
-    nodes: Collection[Slot],
+    nodes: Nodes,
+    *,
     now: float,
 ) -> JobRun:
-    """Return a run with its outcome if it has ended."""
-    if run.outcome is not RunOutcome.RUNNING:
-        return run
+    """Return a run that was in progress, with its outcome if it has ended."""
     window = _window(run)
     if any(is_wanted(task) and not is_over(task) and window.has_task(task) for task in tasks):
         return run  # Each pass over a large job gets here, and few get any further.
@@ -226,15 +233,21 @@ def _judged(
         if window.has_task(task):
             slots[slot_of(task)].append(task)
     wanted = {(number, NO_NODE) for number in range(window.first, window.last + 1)}
-    if not (wanted if run.slots else set(nodes)) <= slots.keys():
+    if not run.slots:
+        wanted = {(0, node_id) for node_id in eligible(spec.task, nodes.all)}
+    if not wanted <= slots.keys():
         return run
+    if not slots:
+        reason = "no node could take a task"
+        return msgspec.structs.replace(run, ended_at=now, outcome=RunOutcome.FAILED, reason=reason)
     completed = {slot for slot, rows in slots.items() if any(map(_is_complete, rows))}
     for slot in slots.keys() - completed:
         newest = max(slots[slot], key=lambda task: (number_of(task), task.created_at))
-        if not run.slots and slot not in nodes and not is_wanted(newest):
+        if slot not in wanted and not is_wanted(newest):
             continue  # The node was drained or lost, so no other task follows there.
-        policy = specs[newest.spec_version].task.restart
-        if not is_over(newest) or _is_followed(newest, policy):
+        # A node that is down will not say how the task has ended.
+        may_run = not is_over(newest) and newest.node_id in nodes.answering
+        if may_run or _is_followed(newest, specs[newest.spec_version].task.restart):
             return run
     outcome = RunOutcome.COMPLETE if completed >= slots.keys() else RunOutcome.FAILED
     return msgspec.structs.replace(run, ended_at=now, outcome=outcome)

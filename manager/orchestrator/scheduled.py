@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.plan import Slot
 from manager.orchestrator.runs import follow_schedule, next_due
 from manager.store.history import present_version
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.ids import ServiceID
-from proto.objects import GlobalJobMode, Service, is_job
+from proto.objects import Service, is_job
 from proto.schedules import schedule_of
-from scheduler import eligible
 
 
 def has_due_run(view: View, service_id: ServiceID, nodes: Nodes, now: float) -> bool:
@@ -44,14 +42,11 @@ def _changed(
         return None
     if service.job_schedule is None and schedule_of(service.spec.labels) is None:
         return None
-    here = frozenset[Slot]()
-    if isinstance(service.spec.mode, GlobalJobMode):
-        here = frozenset((0, node_id) for node_id in eligible(service.spec.task, nodes.all))
     return follow_schedule(
         service,
         view.tasks.find("service_id", service_id),
         {row.spec_version: row.spec for row in view.spec_versions.find("service_id", service_id)},
-        here,
+        nodes,
         now=now,
         version=version,
     )

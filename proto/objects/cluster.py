@@ -303,7 +303,7 @@ class JobRun(Stored, frozen=True):
         first: the number of its first slot, less one.
         slots: how many slots it has; 0 for one on each node.
         started_at: when it began; 0 if it did not.
-        reason: why it did not begin.
+        reason: why it did not begin, or had no task.
     """
 
     spec_version: int = 0

@@ -47,7 +47,7 @@ def _followed(world):
         world.service,
         world.tasks.values(),
         world.specs,
-        _slots(world),
+        Nodes(world.nodes),
         now=world.now,
         version=max(world.specs) + 1,
     )
@@ -279,6 +279,27 @@ def test_a_run_ends_though_a_node_was_drained_meanwhile(total):
     tick(world, MINUTE)
     end(world)
     assert outcomes(world)[1:] == ["complete"]
+
+
+def test_a_run_whose_only_attempt_has_lost_its_node_has_failed():
+    """The next run does not wait for the day after which the node's tasks are given up."""
+    world = scheduled()
+    tick(world, MINUTE)
+    world.set_node(0, state=NodeState.DOWN)
+    tick(world)
+    tick(world, MINUTE)
+    assert outcomes(world) == ["failed", "running"]
+
+
+def test_a_run_on_no_node_is_not_complete():
+    """Whoever looks at the list of runs must not believe that the work was done."""
+    world = scheduled(total=0)
+    for node in range(2):
+        world.drain(node)
+    tick(world, MINUTE)
+    tick(world)
+    (run,) = world.service.job_schedule.runs
+    assert (run.outcome, run.reason) == (RunOutcome.FAILED, "no node could take a task")
 
 
 def test_a_job_that_is_scaled_to_0_has_no_runs():
