@@ -408,7 +408,7 @@ def status_of(view: View, service: Service) -> ServiceStatus:
             return ServiceStatus(
                 running_tasks=running, desired_tasks=desired, retry_at=_retry_at(tasks)
             )
-        case ReplicatedJobMode(max_concurrent=concurrent, total_completions=total):
+        case ReplicatedJobMode(at_once=concurrent, total_completions=total):
             completed = _completed(service, tasks)
             desired = min(concurrent, max(total - completed, 0)) if is_in_progress(service) else 0
             return ServiceStatus(

@@ -315,10 +315,15 @@ class GlobalMode(Stored, frozen=True, tag="global"):
 
 
 class ReplicatedJobMode(Stored, frozen=True, tag="replicated-job"):
-    """Tasks that run to completion, `max_concurrent` at a time."""
+    """Tasks that run to completion, `max_concurrent` at a time; 0 means all at once."""
 
     max_concurrent: int = 1
     total_completions: int = 1
+
+    @property
+    def at_once(self) -> int:
+        """How many tasks may run at a time."""
+        return self.max_concurrent or self.total_completions
 
 
 class GlobalJobMode(Stored, frozen=True, tag="global-job"):

@@ -28,7 +28,7 @@ def mode_of(mode: ServiceMode) -> Mode:
         case GlobalMode():
             return Global()
         case ReplicatedJobMode():
-            return ReplicatedJob(mode.total_completions, mode.max_concurrent)
+            return ReplicatedJob(mode.total_completions, mode.at_once)
         case GlobalJobMode():
             return GlobalJob()
         case _:

@@ -213,3 +213,8 @@ def test_a_completion_is_kept_whatever_the_history_limit():
     world.report(first, TaskState.COMPLETE)
     world.settle()
     assert [task for task in world.running() if task.id != second.id] == []
+
+
+def test_without_a_limit_all_tasks_run_at_once():
+    """So it is with a job that was created with no replicas, and is scaled later."""
+    assert finish(job(total_completions=3, max_concurrent=0)) == 3
