@@ -23,6 +23,7 @@ from manager.orchestrator.plan import (
     ServicePlan,
     ServiceState,
     Slot,
+    is_over,
     is_wanted,
     number_of,
     slot_of,
@@ -251,6 +252,10 @@ class Draft:
             # This pass has just begun a rollback, and `difference` compares with the spec before.
             return False
         return self.difference(task.spec_version) is Difference.CONTENTS
+
+    def is_gone(self, task: Task) -> bool:
+        """Tell whether a task cannot be running, or its node will not report when it ends."""
+        return is_over(task) or task.node_id not in self.nodes.answering
 
     def has_room(self) -> bool:
         """Tell whether this pass may create another task; if not, ask for another pass."""

@@ -12,33 +12,58 @@ finish (`DRAIN_DELAY`), which can take hours.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from math import inf
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import Slot, slot_of
+from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from proto.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
-from proto.objects import Task
+from proto.objects import NANOSECONDS, Task
 from proto.states import TaskState
+
+REPORTS_SECONDS = 30.0
+"""How long a new leader gives nodes to report the tasks that have started while none was there."""
 
 
 def stuck_tasks(draft: Draft, tasks: Iterable[Task]) -> list[Task]:
     """Return the tasks that should run, and have not come nearer to that for too long.
 
-    A task with the desired state READY waits for the one before it, which may take its time.
+    A task with the desired state READY waits for the one before it, which has its own time first.
     """
     assert draft.service is not None
     timeout = UPDATE_TIMEOUT.of(draft.service.spec.labels)
     if not timeout:
         return []
+    earliest = draft.times.known_since + min(timeout, REPORTS_SECONDS)
     found = []
     for task in tasks:
-        if task.status.state < TaskState.RUNNING and task.desired_state is TaskState.RUNNING:
-            since = max(task.created_at, task.not_before, draft.changed_at(task))
-            until = draft.times.begin(since) + timeout
+        if task.status.state < TaskState.RUNNING:
+            until = max(_due(draft, task) + timeout, earliest)
             if until <= draft.now:
                 found.append(task)
-            else:
+            elif until < inf:
                 draft.wake(until)
     return found
+
+
+def _due(draft: Draft, task: Task) -> float:
+    """Return from when on a task that does not run yet is late."""
+    begin, rows = draft.times.begin, draft.former(slot_of(task))
+    ending = [one for one in rows if not is_wanted(one) and not draft.is_gone(one)]
+    is_released = task.desired_state is TaskState.RUNNING
+    if is_released and task.status.state >= TaskState.ASSIGNED:
+        return begin(max(task.created_at, task.not_before, draft.changed_at(task)))
+    if not is_released and not ending:
+        return inf  # It starts when its restart delay is over.
+    # The row of a waiting task changes with each node that comes or goes, which is no progress.
+    ends = [begin(one.status.timestamp) for one in rows if one.status.state.is_terminal]
+    ends += [begin(task.created_at) + _stop_seconds(draft, one) for one in ending]
+    return max(draft.times.end(task.created_at, task.not_before), begin(task.created_at), *ends)
+
+
+def _stop_seconds(draft: Draft, task: Task) -> float:
+    """Return how long a task may take to end, beyond the usual moment."""
+    grace_ns = draft.spec_of(task).task.container.stop_grace_period_ns or 0
+    return task.drain_seconds + grace_ns / NANOSECONDS
 
 
 def draining_slots(draft: Draft) -> set[Slot]:

@@ -13,7 +13,7 @@ import msgspec
 
 from manager.orchestrator.canary import keeps_versions
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import Slot, is_over, is_wanted, slot_of
+from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.restart import is_ended_by_itself, is_replaced, restart_delay_seconds
 from manager.orchestrator.update import is_dirty, is_start_first
 from proto.objects import Task
@@ -131,7 +131,7 @@ def release(draft: Draft) -> None:
     leaving = {
         slot_of(task)
         for task in draft.tasks()
-        if task.desired_state is TaskState.REMOVE and not is_gone(draft, task)
+        if task.desired_state is TaskState.REMOVE and not draft.is_gone(task)
     }
     for slot, tasks in draft.slots().items():
         for position, task in enumerate(tasks):
@@ -141,11 +141,6 @@ def release(draft: Draft) -> None:
             if not_before > draft.now:
                 draft.wake(not_before)
                 continue
-            is_free = slot not in leaving and all(is_gone(draft, t) for t in tasks[:position])
+            is_free = slot not in leaving and all(draft.is_gone(t) for t in tasks[:position])
             if start_first or is_free:
                 draft.want(task, TaskState.RUNNING)
-
-
-def is_gone(draft: Draft, task: Task) -> bool:
-    """Tell whether a task cannot be running, or its node will not report when it ends."""
-    return is_over(task) or task.node_id not in draft.nodes.answering

@@ -430,6 +430,8 @@ def _has_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_count:
     else:
         first = min(stuck, key=lambda task: (task.created_at, task.id))
         reason = first.status.err or f"it is {first.status.state.name.lower()}"
+        if first.desired_state is TaskState.READY:
+            reason = "the task before it does not end"
         seconds = UPDATE_TIMEOUT.of(service.spec.labels)
         cause = f"since task {first.id} did not run within {seconds:g} s: {reason}"
     if config.failure_action == "rollback" and not is_rollback and service.previous_spec:

@@ -22,7 +22,7 @@ from manager.orchestrator.modes.globally import Global
 from manager.orchestrator.modes.replicated import Replicated
 from manager.orchestrator.plan import NO_NODE, Slot, is_wanted, slot_of
 from manager.orchestrator.runs import Window, windows_of
-from manager.orchestrator.slots import is_gone, sort_slots, succeed
+from manager.orchestrator.slots import sort_slots, succeed
 from proto.objects import Task
 from proto.states import TaskState
 
@@ -58,7 +58,7 @@ class ReplicatedJob(Replicated, frozen=True):
     ) -> None:
         """Fill the slots of one run; tasks of slots that `others` have do not count for it."""
         # A task that is to stop may still run, also one of a slot that is not needed any more.
-        busy = {slot_of(t) for t in draft.tasks() if is_wanted(t) or not is_gone(draft, t)}
+        busy = {slot_of(t) for t in draft.tasks() if is_wanted(t) or not draft.is_gone(t)}
         busy |= draft.quiet.keys()
         busy -= {slot for slot in busy if any(other.has(slot) for other in others)}
         room = self.concurrent - len(busy)

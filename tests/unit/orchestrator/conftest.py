@@ -15,6 +15,7 @@ from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServicePlan, ServiceState
 from manager.orchestrator.step import AddressSource, step
+from manager.orchestrator.times import Times
 from manager.store import View
 from proto.ids import NodeID, SecretID, ServiceID, TaskID
 from proto.objects import (
@@ -71,6 +72,7 @@ class World:
         # Of nodes that are added.
         self.numbers = itertools.count(10)
         self.now = 1000.0
+        self.leads_since = 0.0
         self.history_limit = 5
         self.addresses: AddressSource = lambda _spec, _task: ()
         # What an update waits for.
@@ -114,6 +116,7 @@ class World:
                 usage=usage,
                 history_limit=self.history_limit,
                 now=self.now,
+                times=Times(self.now, self.leads_since),
                 rng=rng,
                 addresses=self.addresses,
                 is_thorough=rng is thorough,

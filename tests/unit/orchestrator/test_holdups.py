@@ -129,6 +129,47 @@ def test_a_task_that_never_starts_times_out(make_world):
         assert f"did not run within {seconds} s: no suitable node" in message
 
 
+def test_a_node_that_comes_and_goes_does_not_put_the_time_out_off(make_world):
+    """The reason of the waiting task changes each time, and it comes no nearer to running."""
+    world = make_world(replicas=1, nodes=2)
+    world.settle()
+    world.change(resources=TOO_MUCH, update=START_FIRST)
+    for minute in range(12):
+        world.set_node(1, state=NodeState.DOWN if minute % 2 else NodeState.READY)
+        world.step()
+        world.now += 60
+
+    assert world.service.update_status.state == "paused"
+
+
+def test_a_task_that_never_ends_does_not_hold_its_successor_up_for_ever(make_world):
+    """It has the time for its connections, and then as long as a task may take to start."""
+    world = make_world(replicas=1)
+    world.settle()
+    world.change(image="web:2", labels={"swarm.drain.delay": "1h"})
+    world.step()
+    world.now += 3600 + 599
+    assert world.step().wake_at == world.now + 1
+
+    world.now += 1
+    world.step()
+
+    assert world.service.update_status.message.endswith("the task before it does not end")
+
+
+def test_a_new_leader_hears_the_nodes_before_a_task_has_timed_out(make_world):
+    """The task may have started in the hour in which there was no leader."""
+    world = make_world(replicas=1)
+    world.settle()
+    world.change(image="web:2", update=START_FIRST)
+    world.step()
+    world.now += 3600
+    world.leads_since = world.now
+
+    assert world.step().wake_at == world.now + 30
+    assert world.service.update_status.state == "updating"
+
+
 def test_a_tolerated_one_lets_the_others_pass(make_world):
     """With the action continue, the update ends without the task that no node takes."""
     world = make_world(replicas=3, nodes=3)
