@@ -21,6 +21,15 @@ from scheduler import NodeChoice, TaskGroup, Usage, confirm, needs_of
 GIVEN_WAY = "stopped before its successor runs, which needs its port or its place on the node"
 
 
+def is_awaiting_way(draft: Draft, task: Task) -> bool:
+    """Tell whether the task that has given way to this one has yet to end.
+
+    The limit of tasks on a node counts only those that are wanted, and would let both run.
+    """
+    rows = draft.former(slot_of(task))
+    return any(old.status.err == GIVEN_WAY and not draft.is_gone(old) for old in rows)
+
+
 def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
     """Stop the task that runs in a waiting task's slot, if that makes room for the waiting one.
 

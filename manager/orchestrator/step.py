@@ -18,7 +18,7 @@ import msgspec
 
 from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.draft import PLACED_MAX, Draft
-from manager.orchestrator.giving_way import give_way
+from manager.orchestrator.giving_way import give_way, is_awaiting_way
 from manager.orchestrator.homes import home_of, is_bound, remember_homes, stay
 from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
@@ -166,6 +166,8 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage, obstacle: Obstacle | Non
     """Place the PENDING tasks that are wanted, sorted by slot, unless they have to wait."""
     pending = [t for t in draft.tasks() if t.status.state is TaskState.PENDING and is_wanted(t)]
     pending += draft.unplaced()
+    if draft.service is not None and draft.service.spec.task.placement.max_replicas_per_node:
+        pending = [task for task in pending if not is_awaiting_way(draft, task)]
     if not pending:
         return
     if obstacle is not None:

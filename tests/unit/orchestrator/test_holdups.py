@@ -77,6 +77,10 @@ def test_a_full_node_says_why_a_task_was_stopped_first(make_world):
 
     (old,) = [task for task in world.tasks.values() if task.desired_state is TaskState.SHUTDOWN]
     assert old.status.err == GIVEN_WAY
+    world.step()
+    assert [task.status.state for task in world.wanted() if task.slot == old.slot] == [
+        TaskState.PENDING
+    ]
     world.settle()
     assert _images(world) == ["web:2"] * 2
 
