@@ -29,7 +29,6 @@ from manager.orchestrator.plan import (
     slot_of,
 )
 from manager.orchestrator.quiet import Partition, Versions, leftovers, partition, partition_of_job
-from manager.orchestrator.restart import attempts_after, policy_of_job
 from manager.orchestrator.rules import ModeRules
 from manager.orchestrator.times import Times
 from proto.choices import DRAIN_DELAY
@@ -44,6 +43,7 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.restarts import attempts_after, policy_of_job
 from proto.states import DESIRED_STATES, Actor, TaskState, check_transition
 from scheduler import Difference, Resident, Residents
 

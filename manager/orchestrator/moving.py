@@ -25,16 +25,16 @@ import msgspec
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.homes import is_bound
 from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
-from manager.orchestrator.restart import (
+from manager.orchestrator.slots import version_after
+from manager.orchestrator.update import config_of, has_lone_volume, is_active, is_dirty, is_paused
+from proto.fixed_addresses import has_fixed_address
+from proto.objects import NANOSECONDS, Rebalance, Task
+from proto.restarts import (
     is_ended_by_itself,
     is_moved,
     is_replaced,
     restart_delay_seconds,
 )
-from manager.orchestrator.slots import version_after
-from manager.orchestrator.update import config_of, has_lone_volume, is_active, is_dirty, is_paused
-from proto.fixed_addresses import has_fixed_address
-from proto.objects import NANOSECONDS, Rebalance, Task
 from proto.states import TaskState
 from scheduler import Usage, group_of, moved, next_move
 

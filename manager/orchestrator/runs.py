@@ -19,7 +19,6 @@ import msgspec
 
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import NO_NODE, Slot, is_over, is_wanted, number_of, slot_of
-from manager.orchestrator.restart import is_replaced, policy_of_job
 from proto.choices import OVERLAP, STARTING_DEADLINE
 from proto.objects import (
     JobRun,
@@ -31,6 +30,7 @@ from proto.objects import (
     ServiceSpec,
     Task,
 )
+from proto.restarts import is_replaced, policy_of_job
 from proto.schedules import schedule_of
 from proto.states import TaskState
 from scheduler import eligible

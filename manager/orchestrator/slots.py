@@ -14,9 +14,9 @@ import msgspec
 from manager.orchestrator.canary import keeps_versions
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
-from manager.orchestrator.restart import is_ended_by_itself, is_replaced, restart_delay_seconds
 from manager.orchestrator.update import is_dirty, is_start_first
 from proto.objects import Task
+from proto.restarts import is_ended_by_itself, is_replaced, restart_delay_seconds
 from proto.states import TaskState
 from scheduler import Difference
 

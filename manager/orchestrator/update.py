@@ -34,9 +34,9 @@ from manager.orchestrator.canary import keeps_versions, present_step, room_in_st
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.holdups import draining_slots, stuck_tasks
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
-from manager.orchestrator.restart import is_replaced, restart_delay_seconds
 from proto.choices import UPDATE_TIMEOUT, VOLUME_WRITERS, has_canary
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig, UpdateState, UpdateStatus
+from proto.restarts import is_replaced, restart_delay_seconds
 from proto.states import TaskState
 from proto.updates import UPDATE_IN_PROGRESS, UPDATE_RESUMED
 from scheduler import must_be_replaced
