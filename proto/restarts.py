@@ -13,7 +13,7 @@ conditions: swarmkit manager/orchestrator/restart.
 
 from __future__ import annotations
 
-import random
+import zlib
 
 import msgspec
 
@@ -114,8 +114,11 @@ def attempts_after(task: Task, policy: RestartPolicy, *, number: int, now: float
     )
 
 
-def restart_delay_seconds(newest: Task, policy: RestartPolicy, rng: random.Random) -> float:
-    """Return how long after the end of the newest task its successor may start."""
+def restart_delay_seconds(newest: Task, policy: RestartPolicy) -> float:
+    """Return how long after the end of the newest task its successor may start.
+
+    The jitter follows from the task's ID, so that each pass, and `service ls`, has the same time.
+    """
     base = policy.delay_ns / NANOSECONDS
     if base <= 0:
         return 0.0
@@ -124,7 +127,8 @@ def restart_delay_seconds(newest: Task, policy: RestartPolicy, rng: random.Rando
     if not failures or not _is_quick_failure(newest) or is_limited:
         return base
     delay = min(base * 2.0 ** min(failures, _DOUBLINGS_MAX), max(DELAY_SECONDS_MAX, base))
-    return delay * (1 + JITTER * (2 * rng.random() - 1))
+    chance = zlib.crc32(newest.id.encode()) / 2**32
+    return delay * (1 + JITTER * (2 * chance - 1))
 
 
 def _is_quick_failure(task: Task) -> bool:

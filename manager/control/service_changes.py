@@ -52,9 +52,10 @@ from proto.objects import (
     with_contents,
 )
 from proto.references import registry_of
+from proto.restarts import is_replaced, restart_delay_seconds
 from proto.schedules import is_in_progress
 from proto.states import TaskState
-from scheduler import Difference, difference_of, differs_in_contents, must_be_replaced
+from scheduler import Difference, difference_of, differs_in_contents, eligible, must_be_replaced
 
 
 class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -398,30 +399,25 @@ def status_of(view: View, service: Service) -> ServiceStatus:
     """
     tasks = list(view.tasks.find("service_id", service.id))
     running = sum(1 for task in tasks if _is_running(view, task))
+    completed = _completed(service, tasks) if is_job(service.spec.mode) else 0
     match service.spec.mode:
         case ReplicatedMode(replicas=replicas):
-            return ServiceStatus(
-                running_tasks=running, desired_tasks=replicas, retry_at=_retry_at(tasks)
-            )
+            desired = replicas
         case GlobalMode():
             desired = sum(1 for task in tasks if task.desired_state is TaskState.RUNNING)
-            return ServiceStatus(
-                running_tasks=running, desired_tasks=desired, retry_at=_retry_at(tasks)
-            )
         case ReplicatedJobMode(at_once=concurrent, total_completions=total):
-            completed = _completed(service, tasks)
             desired = min(concurrent, max(total - completed, 0)) if is_in_progress(service) else 0
-            return ServiceStatus(
-                running_tasks=running, desired_tasks=desired, completed_tasks=completed
-            )
         case GlobalJobMode():
-            completed = _completed(service, tasks)
-            wanted = sum(task.desired_state <= TaskState.RUNNING for task in tasks)
-            return ServiceStatus(
-                running_tasks=running, desired_tasks=wanted, completed_tasks=completed
-            )
+            desired = sum(task.desired_state <= TaskState.RUNNING for task in tasks)
         case mode:
             assert_never(mode)
+    is_whole = isinstance(service.spec.mode, ReplicatedMode) and running >= desired
+    return ServiceStatus(
+        running_tasks=running,
+        desired_tasks=desired,
+        completed_tasks=completed,
+        retry_at=0.0 if is_whole else _retry_at(view, service, tasks),
+    )
 
 
 def statuses_of(view: View) -> Iterator[tuple[Service, ServiceStatus]]:
@@ -431,8 +427,9 @@ def statuses_of(view: View) -> Iterator[tuple[Service, ServiceStatus]]:
         if isinstance(service.spec.mode, ReplicatedMode):
             count, desired = running[service.id], service.spec.mode.replicas
             # Only the tasks of services that lack some are looked at once more.
-            is_short = count < desired
-            retry_at = _retry_at(view.tasks.find("service_id", service.id)) if is_short else 0.0
+            retry_at = 0.0
+            if count < desired:
+                retry_at = _retry_at(view, service, view.tasks.find("service_id", service.id))
             yield (
                 service,
                 ServiceStatus(running_tasks=count, desired_tasks=desired, retry_at=retry_at),
@@ -441,14 +438,35 @@ def statuses_of(view: View) -> Iterator[tuple[Service, ServiceStatus]]:
             yield service, status_of(view, service)
 
 
-def _retry_at(tasks: Iterable[Task]) -> float:
+def _retry_at(view: View, service: Service, tasks: Iterable[Task]) -> float:
     """Return the earliest time at which a task follows one that has failed; 0 if none waits."""
-    times = (
-        task.not_before
-        for task in tasks
-        if task.desired_state is TaskState.READY and task.attempts and task.attempts.failures
-    )
-    return min(times, default=0.0)
+    newest: dict[tuple[int, str], Task] = {}
+    for task in tasks:
+        slot = (task.slot, "" if task.slot else task.node_id)
+        newest[slot] = max(task, newest.get(slot, task), key=_number)
+    times = (_next_try(view, service, task) for task in newest.values())
+    return min(filter(None, times), default=0.0)
+
+
+def _number(task: Task) -> int:
+    return task.attempts.number if task.attempts is not None else 0
+
+
+def _next_try(view: View, service: Service, newest: Task) -> float:
+    """Return when a slot tries again after a failure; 0 if it does not wait for that.
+
+    The successor of a task that has never run is not created before that time.
+    """
+    if newest.desired_state is TaskState.READY:
+        return newest.not_before if newest.attempts and newest.attempts.failures else 0.0
+    status, policy = newest.status, service.spec.task.restart
+    if status.running_at or status.state not in {TaskState.FAILED, TaskState.REJECTED}:
+        return 0.0
+    node = view.nodes.get(newest.node_id)
+    has_slot = newest.slot or (node is not None and eligible(service.spec.task, [node]))
+    if not has_slot or not is_replaced(newest, policy):
+        return 0.0
+    return status.timestamp + restart_delay_seconds(newest, policy)
 
 
 def _is_running(view: View, task: Task) -> bool:

@@ -81,7 +81,7 @@ class Draft:
             rules: those of the service's mode; None if the service was removed.
             history_limit: how many tasks a slot keeps; below 0 all.
             now: seconds since the epoch.
-            rng: draws IDs and the jitter of delays.
+            rng: draws IDs.
             is_thorough: whether all slots are open from the start; tests compare the plans.
             times: what is known about the clock; None if nobody has set it.
             cluster_labels: those of the cluster, which has defaults for its services.

@@ -104,7 +104,7 @@ class Orchestrator:
         rng: random.Random,
         latencies: TaskLatencies | None = None,
     ) -> None:
-        """Work on `store`; `rng` draws the IDs of tasks and the jitter of delays."""
+        """Work on `store`; `rng` draws the IDs of tasks."""
         self._latencies = latencies or TaskLatencies()
         self._store = store
         self._clock = clock

@@ -145,7 +145,7 @@ def _replace(draft: Draft, slot: Slot, old: Task) -> int:
         policy = draft.policy_of(newest)
         if not is_replaced(newest, policy):
             return 0
-        delay = restart_delay_seconds(newest, policy, draft.rng)
+        delay = restart_delay_seconds(newest, policy)
         next_at = draft.times.begin(newest.status.timestamp) + delay
         if next_at > draft.now:
             draft.wake(next_at)

@@ -102,7 +102,7 @@ def succeed(draft: Draft, slot: Slot, tasks: list[Task]) -> None:
         pass
     elif is_ended_by_itself(newest):
         policy = draft.policy_of(newest)
-        delay = restart_delay_seconds(newest, policy, draft.rng)
+        delay = restart_delay_seconds(newest, policy)
         not_before = draft.times.begin(newest.status.timestamp) + delay
         if not newest.status.running_at and not_before > draft.now:
             draft.waiting.add(slot)

@@ -93,7 +93,7 @@ def step(
             the next pass.
         history_limit: how many tasks a slot keeps; below 0 all.
         now: seconds since the epoch.
-        rng: draws IDs and the jitter of delays.
+        rng: draws IDs.
         addresses: allocates the addresses of a new task.
         obstacle: the other service for which the tasks have to wait.
         update_obstacle: the one for which an update has to wait before it begins.

@@ -387,7 +387,7 @@ def _start_beside(draft: Draft, slot: Slot, old: Task, rows: list[Task]) -> bool
         policy = draft.spec_of(newest).task.restart
         if not is_replaced(newest, policy):
             return False
-        delay = restart_delay_seconds(newest, policy, draft.rng)
+        delay = restart_delay_seconds(newest, policy)
         until = draft.times.begin(newest.status.timestamp) + delay
         if until > draft.now:
             draft.wake(until)

@@ -579,6 +579,24 @@ async def test_status_counts_what_runs_and_is_wanted(
     assert found == {one.spec.name: control.services.status(one) for one in control.services.all()}
 
 
+@pytest.mark.parametrize("mode", [ReplicatedMode(replicas=1), ReplicatedJobMode()])
+async def test_status_has_the_next_try_after_a_task_that_never_ran(
+    control: Control, store: Store, make_spec: Any, mode: Any
+):
+    """Its image or its command is missing, and no successor waits that would tell the time."""
+    service_id = await control.services.create(replace(make_spec("web"), mode=mode))
+    rejected = Task(
+        id=TaskID("t1"),
+        service_id=service_id,
+        slot=1,
+        desired_state=TaskState.SHUTDOWN,
+        status=TaskStatus(state=TaskState.REJECTED, timestamp=100.0),
+    )
+    await store.update(lambda tx: tx.create(rejected))
+    ((service, status),) = statuses_of(store.view())
+    assert (status.retry_at, status) == (105.0, control.services.status(service))
+
+
 async def test_status_of_the_other_modes(control: Control, store: Store, make_spec: Any):
     """Global services want what is desired, jobs count what is complete."""
     states = (
