@@ -226,7 +226,11 @@ class Manager:
 
     def _lead(self) -> None:
         orchestrator = Orchestrator(
-            self.store, clock=self._clock, rng=self._rng, latencies=self.latencies
+            self.store,
+            clock=self._clock,
+            rng=self._rng,
+            latencies=self.latencies,
+            has_session=self.dispatcher.has_session,
         )
         roles = RoleManager(self.store, self.raft, self._clock)
         loops: Mapping[str, Callable[[], Awaitable[None]]] = {

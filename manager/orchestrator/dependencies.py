@@ -5,7 +5,8 @@ After that, restarts and further replicas do not wait, but for two cases in whic
 has to have a condition, and not only comes first:
 
 - None of the tasks runs, for example since the whole cluster was started again. Then they wait
-  until the other service runs, for `ORDER_SECONDS_MAX` at most.
+  until the other service runs, for `ORDER_SECONDS_MAX` at most. The store still has the tasks of
+  nodes that have not come back as running, so only those count whose nodes have reported.
 - An update is about to begin. It waits until that of the other service has ended, or until a job
   has completed; `update` pauses it if that takes too long.
 
@@ -29,7 +30,7 @@ import msgspec
 from manager.orchestrator.plan import is_over, is_wanted, slot_of
 from manager.store import View
 from proto.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
-from proto.ids import ServiceID
+from proto.ids import NodeID, ServiceID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
@@ -47,6 +48,9 @@ from proto.states import TaskState
 
 _VERBS = {Condition.HEALTHY: "be healthy", Condition.COMPLETED: "complete"}
 
+HEARD_SECONDS = 1.0
+"""How often a waiting service looks whether a node is back, and how long that has to report."""
+
 
 class Obstacle(msgspec.Struct, frozen=True):
     """The service that another one waits for.
@@ -54,7 +58,8 @@ class Obstacle(msgspec.Struct, frozen=True):
     Attributes:
         names: the names in the cluster that it has or will have.
         reason: what is waited for, for the status of tasks.
-        until: when the wait ends in any case, in seconds since the epoch; None if it does not.
+        until: when the wait may end though no task changes, in seconds since the epoch; None if it
+            does not.
     """
 
     names: tuple[str, ...]
@@ -62,8 +67,35 @@ class Obstacle(msgspec.Struct, frozen=True):
     until: float | None = None
 
 
-def obstacle_of(view: View, service_id: ServiceID, now: float) -> Obstacle | None:
-    """Return what a service's first tasks have to wait for; None if they may start."""
+class HeardNodes:
+    """Knows of which nodes the stored tasks are those that they have reported to this leader."""
+
+    def __init__(self, has_session: Callable[[NodeID], bool]) -> None:
+        """Ask `has_session` whether a node is connected."""
+        self._has_session = has_session
+        self._missed_at: dict[NodeID, float] = {}
+
+    def has(self, node_id: NodeID, now: float) -> bool:
+        """Tell whether a node is connected and has had the time to report; `now` is monotonic."""
+        if not self._has_session(node_id):
+            self._missed_at[node_id] = now
+            return False
+        if node_id in self._missed_at and now - self._missed_at[node_id] < 2 * HEARD_SECONDS:
+            return False
+        self._missed_at.pop(node_id, None)
+        return True
+
+
+def obstacle_of(
+    view: View,
+    service_id: ServiceID,
+    now: float,
+    is_heard: Callable[[NodeID], bool] = lambda _: True,
+) -> Obstacle | None:
+    """Return what a service's tasks have to wait for; None if they may start.
+
+    `is_heard` tells whether the stored states of a node's tasks can be believed.
+    """
     service = view.services.get(service_id)
     if service is None:
         return None
@@ -71,7 +103,7 @@ def obstacle_of(view: View, service_id: ServiceID, now: float) -> Obstacle | Non
     if not dependencies:
         return None
     if _has_begun(view, service_id):
-        return _restart_obstacle(view, service, now)
+        return _restart_obstacle(view, service, now, is_heard)
     until = service.created_at + ORDER_SECONDS_MAX
     # After a change of the leader the clock may be behind the one that wrote the time of creation.
     is_early = service.created_at <= now < until
@@ -97,19 +129,31 @@ def obstacle_of(view: View, service_id: ServiceID, now: float) -> Obstacle | Non
     return None
 
 
-def _restart_obstacle(view: View, service: Service, now: float) -> Obstacle | None:
-    """Return what a service that has run before waits for while none of its tasks has a node."""
-    tasks = [task for task in view.tasks.find("service_id", service.id) if is_wanted(task)]
-    if is_job(service.spec.mode) or not all(map(is_over, tasks)):
+def _restart_obstacle(
+    view: View, service: Service, now: float, is_heard: Callable[[NodeID], bool]
+) -> Obstacle | None:
+    """Return what a service that has run before waits for while none of its tasks is under way."""
+    if is_job(service.spec.mode):
         return None
-    waiting = (task.created_at for task in tasks if task.status.state < TaskState.ASSIGNED)
-    since = min(waiting, default=now)  # Without any, this pass creates one.
+    since = now  # Without a task that waits, this pass may create one.
+    for task in filter(is_wanted, view.tasks.find("service_id", service.id)):
+        if task.status.state.is_terminal:
+            continue
+        if is_over(task) or task.desired_state is TaskState.READY:
+            if task.created_at > now:
+                return None  # The clock was set back, and would have it wait for that long.
+            since = min(since, task.created_at)
+        elif is_heard(task.node_id):
+            return None
     until = since + ORDER_SECONDS_MAX
-    if not since <= now < until:
+    if until <= now:
         return None
     for name, other, condition in _conditions(view, service):
-        if not _is_up(view, other, condition):
+        if not _is_up(view, other, condition, is_heard):
             reason = f"waits for service {name} to run, for {ORDER_SECONDS_MAX:.0f} s at most"
+            if _is_up(view, other, condition):
+                # No task changes if the node comes back and still has it.
+                until = min(until, now + HEARD_SECONDS)
             return Obstacle(_names(service, name), reason, until)
     return None
 
@@ -139,14 +183,19 @@ def _conditions(view: View, service: Service) -> Iterator[tuple[str, Service, Co
             yield name, other, condition
 
 
-def _is_up(view: View, other: Service, condition: Condition) -> bool:
+def _is_up(
+    view: View,
+    other: Service,
+    condition: Condition,
+    is_heard: Callable[[NodeID], bool] = lambda _: True,
+) -> bool:
     """Tell whether a service runs now, or has done its work."""
     if _is_empty(other.spec.mode) or _is_nowhere(view, other):
         return True
     tasks = list(view.tasks.find("service_id", other.id))
     if condition is Condition.COMPLETED or is_job(other.spec.mode):
         return _has_completed(other, tasks)
-    return any(_is_healthy(task, is_for_ever=False) for task in tasks)
+    return any(_is_healthy(task, is_for_ever=False) and is_heard(task.node_id) for task in tasks)
 
 
 def _names(service: Service, name: str) -> tuple[str, ...]:

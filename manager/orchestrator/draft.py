@@ -16,6 +16,7 @@ from itertools import chain, islice
 
 import msgspec
 
+from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import (
@@ -136,6 +137,8 @@ class Draft:
         self.waiting: set[Slot] = set()
         # What the service's update has to wait for before it replaces a task; "" if nothing.
         self.update_waits = ""
+        # What tasks wait for before they are placed or restarted; None if nothing.
+        self.obstacle: Obstacle | None = None
         # Whether there is an update, or something to update; None until somebody asks (`slots`).
         self.has_update: bool | None = None
         # The tasks of all services on a node; None unless some may take the room of others.

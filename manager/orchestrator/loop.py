@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import islice
 
@@ -24,7 +24,12 @@ import structlog
 
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
-from manager.orchestrator.dependencies import Dependents, obstacle_of, update_obstacle_of
+from manager.orchestrator.dependencies import (
+    Dependents,
+    HeardNodes,
+    obstacle_of,
+    update_obstacle_of,
+)
 from manager.orchestrator.former import has_former_contents, renew_former
 from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.latencies import TaskLatencies
@@ -103,8 +108,10 @@ class Orchestrator:
         clock: Clock,
         rng: random.Random,
         latencies: TaskLatencies | None = None,
+        has_session: Callable[[NodeID], bool] = lambda _: True,
     ) -> None:
-        """Work on `store`; `rng` draws the IDs of tasks."""
+        """Work on `store`; `rng` draws the IDs of tasks, `has_session` asks the dispatcher."""
+        self._heard = HeardNodes(has_session)
         self._latencies = latencies or TaskLatencies()
         self._store = store
         self._clock = clock
@@ -416,7 +423,7 @@ class Orchestrator:
         assert self._usage is not None
         began, times = self._clock.monotonic(), self._times()
         view = self._store.head()
-        obstacle = obstacle_of(view, service_id, times.now)
+        obstacle = obstacle_of(view, service_id, times.now, partial(self._heard.has, now=began))
         update_obstacle = update_obstacle_of(view, service_id)
         self._dependents.set(service_id, obstacle or update_obstacle)
         plan = step(

@@ -124,7 +124,8 @@ def release(draft: Draft) -> None:
     """Start the READY tasks whose delay is over and whose slot has no other task that runs.
 
     That includes tasks which are being removed, because the slot was removed and has been added
-    again. With start-first a task does not wait for others.
+    again. With start-first a task does not wait for others. A restart also waits for the services
+    that this one needs (`dependencies.py`).
     """
     assert draft.service is not None
     start_first = not draft.rules.is_job and is_start_first(draft.service)
@@ -140,6 +141,11 @@ def release(draft: Draft) -> None:
             not_before = draft.times.end(task.created_at, task.not_before)
             if not_before > draft.now:
                 draft.wake(not_before)
+                continue
+            if draft.obstacle is not None and task.attempts and task.attempts.restarts:
+                draft.explain(task, draft.obstacle.reason)
+                if draft.obstacle.until is not None:
+                    draft.wake(draft.obstacle.until)
                 continue
             is_free = slot not in leaving and all(draft.is_gone(t) for t in tasks[:position])
             if start_first or is_free:

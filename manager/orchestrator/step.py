@@ -118,13 +118,14 @@ def step(
         kept=kept,
     )
     draft.residents = residents
+    draft.obstacle = obstacle
     if update_obstacle is not None:
         draft.update_waits = update_obstacle.reason
     reconcile(draft, mode, history_limit=history_limit)
     move(draft, usage)
     remember_homes(draft)
     _allocate(draft, addresses)
-    _schedule(draft, nodes, usage, obstacle)
+    _schedule(draft, nodes, usage)
     return draft.plan()
 
 
@@ -162,7 +163,7 @@ def _release_lost(draft: Draft, task: Task) -> None:
             draft.is_partial = True
 
 
-def _schedule(draft: Draft, nodes: Nodes, usage: Usage, obstacle: Obstacle | None) -> None:
+def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
     """Place the PENDING tasks that are wanted, sorted by slot, unless they have to wait."""
     pending = [t for t in draft.tasks() if t.status.state is TaskState.PENDING and is_wanted(t)]
     pending += draft.unplaced()
@@ -170,7 +171,7 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage, obstacle: Obstacle | Non
         pending = [task for task in pending if not is_awaiting_way(draft, task)]
     if not pending:
         return
-    if obstacle is not None:
+    if (obstacle := draft.obstacle) is not None:
         for task in pending:
             _explain(draft, task, obstacle.reason)
         if obstacle.until is not None:

@@ -10,7 +10,7 @@ import pytest
 from manager.control.service_changes import updated
 from manager.control.services import write_update
 from manager.control.update_orders import UpdateOrder, ordered
-from manager.orchestrator.dependencies import obstacle_of
+from manager.orchestrator.dependencies import HeardNodes, obstacle_of
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.plan import is_wanted
 from manager.store import Store
@@ -61,13 +61,20 @@ class Stack:
         self.clock = Clock()
         self.store = Store.open(HeldLog(), self.clock)
         self._leader = None
+        # The nodes that have no session.
+        self.absent = set()
         # Each leader draws other IDs.
         self._seeds = itertools.count(1)
 
     async def lead(self):
         """Begin as the next leader, which knows only the store."""
         await self.stop()
-        loop = Orchestrator(self.store, clock=self.clock, rng=random.Random(next(self._seeds)))
+        loop = Orchestrator(
+            self.store,
+            clock=self.clock,
+            rng=random.Random(next(self._seeds)),
+            has_session=lambda node_id: node_id not in self.absent,
+        )
         self._leader = asyncio.create_task(loop.run())
         await settle()
 
@@ -315,6 +322,45 @@ async def test_a_whole_service_comes_back_after_the_one_that_it_needs(stack):
     stack.clock.now += ORDER_SECONDS_MAX
     await stack.lead()
     assert stack.newest("web") == ASSIGNED
+
+
+async def test_tasks_of_nodes_that_have_not_come_back_do_not_count_as_running(stack):
+    """After a power failure the first node to return waits for the one with the database."""
+    node = Node(id=NodeID("late"), status=NodeStatus(state=NodeState.READY))
+    await stack.store.update(lambda tx: tx.create(node))
+    on_late = TaskSpec(placement=Placement(constraints=("node.id==late",)))
+    await stack.create("db", task=on_late)
+    await stack.report("db", TaskState.RUNNING, pid=7)
+    await stack.create("web", "db=healthy", mode=GlobalMode())
+
+    def power_fails(tx):
+        for task in tuple(tx.tasks.find("service_id", "web")):
+            state = TaskState.RUNNING if task.node_id == "late" else TaskState.FAILED
+            status = TaskStatus(state=state, timestamp=START, running_at=START)
+            tx.update(msgspec.structs.replace(task, status=status))
+
+    def waiting():
+        tasks = stack.store.view().tasks.find("service_id", "web")
+        return [task.status.err for task in tasks if task.desired_state is TaskState.READY]
+
+    stack.absent.add("late")
+    await stack.store.update(power_fails)
+    await settle()
+    stack.clock.now += 10
+    await stack.lead()
+    assert waiting() == ["waits for service db to run, for 30 s at most"]
+    stack.absent.clear()
+    await stack.lead()
+    assert waiting() == []
+
+
+def test_a_node_that_comes_back_has_a_moment_to_report():
+    """One that was never missed is believed at once."""
+    connected = {"a"}
+    heard = HeardNodes(connected.__contains__)
+    assert (heard.has("a", 0.0), heard.has("b", 0.0)) == (True, False)
+    connected.add("b")
+    assert [heard.has("b", now) for now in (1.0, 2.0)] == [False, True]
 
 
 async def test_an_update_begins_after_the_migration(stack):
