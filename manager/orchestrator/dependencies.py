@@ -44,6 +44,7 @@ from proto.objects import (
     Task,
     is_job,
 )
+from proto.restarts import is_ended_by_itself
 from proto.states import TaskState
 
 _VERBS = {Condition.HEALTHY: "be healthy", Condition.COMPLETED: "complete"}
@@ -245,7 +246,9 @@ def _has_completed(other: Service, tasks: Iterable[Task]) -> bool:
         case ReplicatedMode(replicas=count) | ReplicatedJobMode(total_completions=count):
             return len(done) >= count
         case _:
-            return bool(done) and done >= {slot_of(task) for task in rows}
+            # A node that was drained or lost before its task had ended gets no other.
+            asked = {slot_of(task) for task in rows if is_wanted(task) or is_ended_by_itself(task)}
+            return bool(done) and done >= asked
 
 
 def _is_empty(mode: ServiceMode) -> bool:

@@ -19,6 +19,7 @@ from proto.ids import ClusterID, NodeID, ServiceID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Cluster,
+    GlobalJobMode,
     GlobalMode,
     Node,
     NodeState,
@@ -304,6 +305,21 @@ async def test_a_service_waits_until_another_has_done_its_work(stack, mode):
     await stack.lead()
     assert stack.task("web") == ("PENDING", "waits for service migrate to complete")
     await stack.report("migrate", TaskState.COMPLETE, pid=7)
+    assert stack.task("web") == ASSIGNED
+
+
+async def test_a_job_on_each_node_has_completed_without_a_node_that_was_lost(stack):
+    """Its task there will never end."""
+    node = Node(id=NodeID("lost"), status=NodeStatus(state=NodeState.READY))
+    await stack.store.update(lambda tx: tx.create(node))
+    await stack.create("prepare", mode=GlobalJobMode())
+    await stack.create("web", "prepare=completed")
+    down = NodeStatus(state=NodeState.DOWN)
+    await stack.store.update(
+        lambda tx: tx.update(msgspec.structs.replace(tx.nodes.get("lost"), status=down))
+    )
+    await settle()
+    await stack.report("prepare", TaskState.COMPLETE, pid=7)
     assert stack.task("web") == ASSIGNED
 
 
