@@ -51,6 +51,8 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
     if orders:
         if set(flags) - NOT_AN_UPDATE or len(orders) > 1:
             raise CommandError(f"other flags may not be combined with --{orders[0]}")
+        if flags.is_on("back"):
+            _refuse_without_update(fetch(console, reference))
         if orders == ["rollback"] or flags.is_on("back"):
             roll_back(console, flags, reference)
         else:
@@ -73,6 +75,16 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
     console.line(reference)
     if not flags.is_on("detach"):
         common.wait_for(console, reference, quiet=flags.is_on("quiet"))
+
+
+def _refuse_without_update(service: Any) -> None:
+    """Refuse to take back an update that has ended, or to undo the rollback of a bad version."""
+    if (service.get("UpdateStatus") or {}).get("State") not in {"updating", "paused"}:
+        name = service["Spec"]["Name"]
+        raise CommandError(
+            f"service {name} has no update to take back: for its previous version, use "
+            f"swarm service rollback {name}"
+        )
 
 
 def _restart(console: Console, flags: Flags, arguments: list[str]) -> None:
