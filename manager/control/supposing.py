@@ -14,9 +14,17 @@ from manager.control.service_changes import updated
 from manager.control.services import write_update
 from manager.control.validation import check_service_spec
 from manager.store import Transaction, View
-from proto.errors import InvalidError
+from proto.errors import InvalidError, PreconditionError
 from proto.ids import NodeID
-from proto.objects import NodeAvailability, ReplicatedJobMode, ReplicatedMode, Service, ServiceSpec
+from proto.objects import (
+    NodeAvailability,
+    NodeRole,
+    NodeState,
+    ReplicatedJobMode,
+    ReplicatedMode,
+    Service,
+    ServiceSpec,
+)
 
 
 class Supposition(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,10 +47,12 @@ def supposed(view: View, what: Supposition, *, now: float) -> tuple[View, tuple[
     """Return the state after the changes of users, and the nodes that die then.
 
     Raises:
+        PreconditionError: too few managers would be left to decide anything.
         SwarmError: one of the errors of the real operations.
     """
     tx = Transaction(view, now)
     killed = tuple(find_node(tx, ref).id for ref in what.killed)
+    _refuse_lost_quorum(view, killed)
     for ref in what.drained:
         node = find_node(tx, ref)
         spec = msgspec.structs.replace(node.spec, availability=NodeAvailability.DRAIN)
@@ -56,6 +66,18 @@ def supposed(view: View, what: Supposition, *, now: float) -> tuple[View, tuple[
         task = msgspec.structs.replace(service.spec.task, container=container)
         _change(tx, service, msgspec.structs.replace(service.spec, task=task))
     return tx.to_view(), killed
+
+
+def _refuse_lost_quorum(view: View, killed: tuple[NodeID, ...]) -> None:
+    managers = [node for node in view.nodes if node.role is NodeRole.MANAGER]
+    if not any(node.id in killed for node in managers):
+        return
+    left = sum(one.id not in killed and one.status.state is not NodeState.DOWN for one in managers)
+    if left <= len(managers) // 2:
+        raise PreconditionError(
+            f"{left} of {len(managers)} managers would be left, which is no quorum: tasks on other "
+            "nodes would run on, but none would start or move until enough managers are back"
+        )
 
 
 def _scaled(service: Service, replicas: int) -> ServiceSpec:

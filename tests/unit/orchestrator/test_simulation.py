@@ -9,7 +9,7 @@ import pytest
 from manager.control.supposing import Supposition, supposed
 from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View
-from proto.errors import InvalidError, NotFoundError
+from proto.errors import InvalidError, NotFoundError, PreconditionError
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.objects import (
     NANOSECONDS,
@@ -18,6 +18,7 @@ from proto.objects import (
     GlobalMode,
     Node,
     NodeDescription,
+    NodeRole,
     NodeState,
     NodeStatus,
     ReplicatedMode,
@@ -126,6 +127,17 @@ def test_what_users_may_not_do_is_refused():
         foretold(view, scaled={"agent": 3})
     with pytest.raises(NotFoundError, match="host9"):
         foretold(view, killed=("host9",))
+
+
+def test_without_a_quorum_no_task_would_move():
+    """One of three managers may die, but not two."""
+    tx = Transaction(cluster_with(service_of("web", ReplicatedMode(replicas=3))), BEGAN)
+    for node in tuple(tx.nodes):
+        tx.update(msgspec.structs.replace(node, role=NodeRole.MANAGER))
+    view = tx.to_view()
+    assert len(foretold(view, killed=("host0",)).arrivals) == 1
+    with pytest.raises(PreconditionError, match="1 of 3 managers would be left"):
+        foretold(view, killed=("host0", "host1"))
 
 
 def test_thousands_of_tasks_take_a_moment():
