@@ -10,6 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from gotext.durations import parse_instant
+
 
 @pytest.fixture(scope="module")
 def cluster(make_cluster, rootfs):
@@ -95,6 +97,32 @@ def test_another_deployment_keeps_the_replicas_of_a_service_that_scales_itself(c
         assert replicas == mode["Replicated"]["Replicas"]
         cluster.docker("m1", "service", "scale", "-d", "app_web=7")
     cluster.docker("m1", "stack", "rm", "app")
+
+
+def test_a_simulation_foretells_the_course_of_an_update(cluster, eventually, rootfs):
+    """The same tasks come to the same nodes in the same order, after the delays between them."""
+    for name in ("m1", "w1", "w2"):
+        cluster.docker(name, "import", str(rootfs), "bb:2")
+    pace = ("--update-parallelism", "2", "--update-delay", "1s", "--update-monitor", "1s")
+    cluster.docker("m1", "service", "update", "-d", *pace, "web")
+    shown = swarm(cluster, "simulate", "--image", "web=bb:2", "--format", "json").splitlines()
+    foretold = [(one["Name"], one["To"]) for one in map(json.loads, shown)]
+    seconds = float(json.loads(shown[-1])["RunsAfter"].removesuffix("s"))
+    cluster.docker("m1", "service", "update", "-d", "--no-resolve-image", "--image", "bb:2", "web")
+
+    def arrived():
+        return sorted(
+            (parse_instant(task["CreatedAt"]), task["Slot"], task["NodeID"])
+            for task in cluster.api("m1", "GET", "/tasks")
+            if task["Spec"]["ContainerSpec"]["Image"] == "bb:2"
+            and task["Status"]["State"] == "running"
+        )
+
+    eventually(lambda: len(arrived()) == 6, what="all tasks are new")
+    names, tasks = {node["ID"]: name for name, node in cluster.nodes("m1").items()}, arrived()
+    assert [(f"web.{slot}", names[node]) for _, slot, node in tasks] == foretold
+    # A busy machine may take any time longer, but none is quicker than the two delays.
+    assert min(seconds, tasks[-1][0] - tasks[0][0]) >= 2
 
 
 def test_a_simulation_foretells_what_the_death_of_a_node_does(cluster, eventually):
