@@ -18,6 +18,7 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.states import TaskState
+from scheduler import eligible
 
 _SHORT_ID = 12
 _CONTAINERS_KEPT = 1024
@@ -103,8 +104,20 @@ class TaskControl:
         )
 
     def is_up_to_date(self, task: Task) -> bool:
-        """Tell whether a task fits its service's present spec, so that no update replaces it."""
-        return is_up_to_date(self._store.view(), task)
+        """Tell whether a task fits its service's present spec, so that no update replaces it.
+
+        Clients wait for each node that has such a task of a global service. So one does not count
+        whose node has lost the service: it is down or drained, or the constraints exclude it.
+        """
+        view = self._store.view()
+        if not is_up_to_date(view, task):
+            return False
+        is_given_up = task.desired_state > TaskState.RUNNING
+        if task.slot or not is_given_up or task.status.state is TaskState.COMPLETE:
+            return True
+        service, node = view.services.get(task.service_id), view.nodes.get(task.node_id)
+        assert service is not None
+        return node is not None and bool(eligible(service.spec.task, [node]))
 
     def spec_of(self, task: Task) -> ServiceSpec:
         """Return the version of its service's spec that a task was created from.

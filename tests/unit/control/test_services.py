@@ -597,6 +597,24 @@ async def test_status_has_the_next_try_after_a_task_that_never_ran(
     assert (status.retry_at, status) == (105.0, control.services.status(service))
 
 
+async def test_clients_do_not_wait_for_a_global_task_on_a_node_that_is_down(
+    control: Control, store: Store, make_spec: Any
+):
+    """They wait for each node with a task that is up to date, and would do so for ever."""
+    service_id = await control.services.create(replace(make_spec("web"), mode=GlobalMode()))
+    stopped = Task(
+        id=TaskID("t1"),
+        service_id=service_id,
+        spec_version=control.services.get("web").spec_version,
+        node_id=NodeID("node2"),
+        desired_state=TaskState.SHUTDOWN,
+    )
+    for state in (NodeState.READY, NodeState.DOWN):
+        node = replace(control.nodes.get("node2"), status=NodeStatus(state=state))
+        await store.update(lambda tx, node=node: tx.update(node))
+        assert control.tasks.is_up_to_date(stopped) is (state is NodeState.READY)
+
+
 async def test_status_of_the_other_modes(control: Control, store: Store, make_spec: Any):
     """Global services want what is desired, jobs count what is complete."""
     states = (
