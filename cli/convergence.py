@@ -8,6 +8,7 @@ an error, unless a step of the update was to end with a pause.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -64,7 +65,7 @@ class ProgressStep(NamedTuple):
 
 
 class UpdateStoppedError(SwarmError):
-    """An update or rollback paused after failures, so an operator must decide how to go on."""
+    """An update, a rollback or a job has stopped after failures, so an operator must decide how to go on."""
 
 
 class Convergence:
@@ -94,7 +95,7 @@ class Convergence:
             now: the time in seconds on a monotonic clock.
 
         Raises:
-            UpdateStoppedError: the update or rollback paused.
+            UpdateStoppedError: the update or rollback paused, or the job has failed for good.
         """
         lines: list[Line] = []
         update = view.service.get("UpdateStatus") or {}
@@ -109,6 +110,7 @@ class Convergence:
             return ProgressStep(lines, is_done=True)
         converged = self._look(view, lines)
         if not converged:
+            _refuse_failed_job(view)
             if self._converged_at is not None:
                 lines.append(Line("verify", "Detected task failure"))
             self._converged_at = None
@@ -224,6 +226,27 @@ def _asked_pause(state: str, message: str) -> Line:
         return Line("update", message)
     verb = "rollback" if state == "rollback_paused" else "update"
     raise UpdateStoppedError(f"service {verb} paused: {message}")
+
+
+def _refuse_failed_job(view: ServiceSnapshot) -> None:
+    """End the wait for a job whose tasks have all ended, if its policy allows no other attempt.
+
+    Raises:
+        UpdateStoppedError: the message has the newest error.
+    """
+    is_over = all(task.get("DesiredState") == "shutdown" for task in view.tasks)
+    if view.service.get("JobStatus") is None or not is_over:
+        return
+    policy = view.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
+    restarts = 0 if policy.get("Condition") == "none" else policy.get("MaxAttempts") or None
+    key = "Slot" if "ReplicatedJob" in view.service["Spec"]["Mode"] else "NodeID"
+    rows = Counter(task.get(key, 0) for task in view.tasks)
+    done = {task.get(key, 0) for task in view.tasks if task["Status"].get("State") == "complete"}
+    errors = [error for at, error in _last_errors(view.tasks, key).items() if at not in done]
+    if errors and restarts is not None and all(rows[at] > restarts for at in rows.keys() - done):
+        raise UpdateStoppedError(
+            f"the job has failed, and its restart policy allows no other attempt: {errors[-1]}"
+        )
 
 
 def latest_by(

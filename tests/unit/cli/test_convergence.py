@@ -208,3 +208,17 @@ def test_a_job_with_a_schedule_is_waited_for_only_while_it_runs() -> None:
     due["Runs"].append({"Outcome": "running"})
     step = Convergence("job").observe(ServiceSnapshot(service(mode, JobStatus=due), [], NODES), 0)
     assert not step.is_done
+
+
+@pytest.mark.parametrize(
+    ("policy", "attempts"), [({"Condition": "none"}, 1), ({"MaxAttempts": 1}, 2)]
+)
+def test_a_job_that_has_failed_for_good_ends_the_watch(policy: Any, attempts: int) -> None:
+    """A script that runs a migration gets its error, and does not wait for ever."""
+    asked = service({"ReplicatedJob": {"TotalCompletions": 1}}, JobStatus={})
+    asked["Spec"]["TaskTemplate"] = {"RestartPolicy": policy}
+    failed = [task(1, "failed", "shutdown", error="exit 3", ID=str(n)) for n in range(attempts)]
+    watch = Convergence("job")
+    assert not watch.observe(ServiceSnapshot(asked, failed[1:], NODES), 0).is_done
+    with pytest.raises(UpdateStoppedError, match="allows no other attempt: exit 3"):
+        watch.observe(ServiceSnapshot(asked, failed, NODES), 1)
