@@ -65,7 +65,7 @@ class ProgressStep(NamedTuple):
 
 
 class UpdateStoppedError(SwarmError):
-    """An update, a rollback or a job has stopped after failures, so an operator must decide how to go on."""
+    """An update, a rollback or a job has stopped after failures; an operator must decide."""
 
 
 class Convergence:

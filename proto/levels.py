@@ -38,9 +38,13 @@ FIRST_LEVEL = 1
 RESTORE_LEVEL = MACHINE_CHECKS_LEVEL = 2
 """From this level on a log may begin with a restored state, and nodes check their machines."""
 
+LEFT_DATA_LEVEL = 3
+"""From this level on a cluster remembers where removed services have left their volumes."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
+    3: FeatureLevel(additions=("Cluster.left_data", "LeftData"), worker_level_min=1),
 }
 
 FEATURE_LEVEL = max(LEVELS)

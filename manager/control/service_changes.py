@@ -31,6 +31,7 @@ from manager.allocator.endpoints import allocate_endpoint, with_network_ids
 from manager.control.file_references import with_file_ids
 from manager.store import View
 from manager.store.history import present_version
+from manager.store.left_data import left_data_for
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
 from proto.objects import (
@@ -101,12 +102,14 @@ def created(
     """
     spec = with_file_ids(view, with_network_ids(view, spec))
     endpoint = allocate_endpoint(view, service_id, spec)
+    left = left_data_for(view, spec)
     return Service(
         id=service_id,
         spec=spec,
         spec_version=version,
         endpoint=endpoint,
         registry_auth=registry_auth,
+        homes=left.homes if left is not None else {},
     )
 
 

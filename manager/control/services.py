@@ -20,6 +20,7 @@ from manager.control.support import refuse_unsupported
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.control.validation import check_service_spec, check_version
 from manager.store import Store, Transaction
+from manager.store.left_data import leave_data
 from manager.store.privileges import refuse_disallowed
 from proto.errors import InvalidError
 from proto.ids import ServiceID, new_id
@@ -238,7 +239,13 @@ class ServiceControl:
         Raises:
             NotFoundError: there is no such service.
         """
-        await self._store.update(lambda tx: tx.delete(Service, find_service(tx, ref).id))
+
+        def change(tx: Transaction) -> None:
+            service = find_service(tx, ref)
+            leave_data(tx, service)
+            tx.delete(Service, service.id)
+
+        await self._store.update(change)
 
 
 def _begin_moves(

@@ -10,6 +10,8 @@ has to have a condition, and not only comes first:
 - An update is about to begin. It waits until that of the other service has ended, or until a job
   has completed; `update` pauses it if that takes too long.
 
+A service that takes over the volumes of a removed one waits for the end of that one's tasks.
+
 Nothing has to be stored about it, and a new leader comes to the same decision.
 
 No service waits for ever for something that nobody is going to start:
@@ -29,12 +31,14 @@ import msgspec
 
 from manager.orchestrator.plan import is_over, is_wanted, slot_of
 from manager.store import View
+from manager.store.left_data import left_data_for
 from proto.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
 from proto.ids import NodeID, ServiceID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
+    NodeState,
     ReplicatedJobMode,
     ReplicatedMode,
     RestartCondition,
@@ -50,7 +54,7 @@ from proto.states import TaskState
 _VERBS = {Condition.HEALTHY: "be healthy", Condition.COMPLETED: "complete"}
 
 HEARD_SECONDS = 1.0
-"""How often a waiting service looks whether a node is back, and how long that has to report."""
+"""How often a waiting service looks again when no change of a task will tell it to."""
 
 
 class Obstacle(msgspec.Struct, frozen=True):
@@ -100,15 +104,22 @@ def obstacle_of(
     service = view.services.get(service_id)
     if service is None:
         return None
-    dependencies = dependencies_of(service.spec.labels)
-    if not dependencies:
+    if _has_namesake(view, service):
+        reason = "waits for the end of the removed service's tasks, which have its volumes"
+        return Obstacle((), reason, now + HEARD_SECONDS)
+    if not dependencies_of(service.spec.labels):
         return None
     if _has_begun(view, service_id):
         return _restart_obstacle(view, service, now, is_heard)
+    return _first_obstacle(view, service, now)
+
+
+def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None:
+    """Return what a service waits for of which no task has been given to a node yet."""
     until = service.created_at + ORDER_SECONDS_MAX
     # After a change of the leader the clock may be behind the one that wrote the time of creation.
     is_early = service.created_at <= now < until
-    for name, condition in dependencies.items():
+    for name, condition in dependencies_of(service.spec.labels).items():
         names = _names(service, name)
         other = _find(view, names)
         if other is None:
@@ -121,7 +132,7 @@ def obstacle_of(
             is_limited = (
                 not is_strict
                 or _is_nowhere(view, other)
-                or _is_waiting_for(view, other, service_id)
+                or _is_waiting_for(view, other, service.id)
             )
         if not is_limited:
             return Obstacle(names, reason)
@@ -130,24 +141,31 @@ def obstacle_of(
     return None
 
 
+def _has_namesake(view: View, service: Service) -> bool:
+    """Tell whether tasks of the removed service still run whose volumes this one takes over."""
+    left = left_data_for(view, service.spec)
+    tasks = view.tasks.find("service_id", left.service_id) if left is not None else ()
+    nodes = (view.nodes.get(task.node_id) for task in tasks if not is_over(task))
+    return any(node is not None and node.status.state is not NodeState.DOWN for node in nodes)
+
+
 def _restart_obstacle(
     view: View, service: Service, now: float, is_heard: Callable[[NodeID], bool]
 ) -> Obstacle | None:
     """Return what a service that has run before waits for while none of its tasks is under way."""
     if is_job(service.spec.mode):
         return None
-    since = now  # Without a task that waits, this pass may create one.
+    created = []
     for task in filter(is_wanted, view.tasks.find("service_id", service.id)):
         if task.status.state.is_terminal:
             continue
         if is_over(task) or task.desired_state is TaskState.READY:
-            if task.created_at > now:
-                return None  # The clock was set back, and would have it wait for that long.
-            since = min(since, task.created_at)
+            created.append(task.created_at)
         elif is_heard(task.node_id):
             return None
+    since = min(created, default=now)  # Without any, this pass may create one.
     until = since + ORDER_SECONDS_MAX
-    if until <= now:
+    if not since <= now < until:
         return None
     for name, other, condition in _conditions(view, service):
         if not _is_up(view, other, condition, is_heard):

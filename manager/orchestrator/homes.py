@@ -17,6 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from manager.orchestrator.draft import Draft
+from manager.store.left_data import HOMES_MAX, nodes_with_data
 from proto.choices import VOLUME_STAY
 from proto.ids import NodeID
 from proto.objects import Node, Task, TaskSpec
@@ -33,9 +34,6 @@ from scheduler import (
     volumes_on_nodes,
 )
 
-HOMES_MAX = 1000
-"""For how many removed slots a service remembers where their data is."""
-
 
 def remember_homes(draft: Draft) -> None:
     """Write into new tasks, and into the service for removed slots, where the data is."""
@@ -48,7 +46,7 @@ def remember_homes(draft: Draft) -> None:
     removed = draft.removed_slots()
     if not new and not removed:
         return
-    known = _nodes_with_data(draft)
+    known = nodes_with_data(service.spec, draft.state.tasks, draft.state.specs)
     for task in new:
         node_id = known.get(task.slot) or service.homes.get(task.slot)
         if node_id:
@@ -57,22 +55,6 @@ def remember_homes(draft: Draft) -> None:
     homes = {**service.homes, **gone}
     if homes != service.homes and len(homes) <= HOMES_MAX:
         draft.service = msgspec.structs.replace(service, homes=homes)
-
-
-def _nodes_with_data(draft: Draft) -> dict[int, NodeID]:
-    """Return the node on which each slot had the present volumes last, as its tasks tell."""
-    assert draft.service is not None
-    wanted = volumes_on_nodes(draft.service.spec.task)
-    last: dict[int, tuple[float, NodeID]] = {}
-    for task in draft.state.tasks:
-        used_at, node_id = task.status.running_at, task.node_id
-        if not used_at:
-            node_id = task.home
-        elif wanted.isdisjoint(volumes_on_nodes(draft.spec_of(task).task)):
-            continue
-        if node_id:
-            last[task.slot] = max(last.get(task.slot, (used_at, node_id)), (used_at, node_id))
-    return {slot: node_id for slot, (_, node_id) in last.items()}
 
 
 def home_of(spec: TaskSpec, task: Task, nodes: Mapping[NodeID, Node]) -> Node | None:

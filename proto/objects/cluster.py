@@ -495,6 +495,15 @@ class RemovedNode(Stored, frozen=True):
     certificate_until: float = 0.0
 
 
+class LeftData(Stored, frozen=True):
+    """Where a removed service has left its local volumes; `homes` has the node of each slot."""
+
+    name: str = ""
+    service_id: ServiceID = ServiceID("")
+    volumes: tuple[str, ...] = ()
+    homes: Mapping[int, NodeID] = {}
+
+
 class Cluster(Stored, frozen=True):
     """The settings and secrets of the whole cluster. There is one such object."""
 
@@ -520,6 +529,8 @@ class Cluster(Stored, frozen=True):
     asked_version: int = 0
     # What may be stored; see `proto/levels.py`.
     feature_level: int = FIRST_LEVEL
+    # Of the services that were removed last, the newest first.
+    left_data: tuple[LeftData, ...] = ()
 
     @override
     def __repr__(self) -> str:

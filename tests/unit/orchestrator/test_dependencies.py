@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from manager.control.service_changes import updated
-from manager.control.services import write_update
+from manager.control.services import ServiceControl, write_update
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.orchestrator.dependencies import HeardNodes, obstacle_of
 from manager.orchestrator.loop import Orchestrator
@@ -16,11 +16,14 @@ from manager.orchestrator.plan import is_wanted
 from manager.store import Store
 from proto.dependencies import DEPENDS_ON, ORDER_SECONDS_MAX
 from proto.ids import ClusterID, NodeID, ServiceID
+from proto.levels import LEFT_DATA_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Cluster,
+    ContainerSpec,
     GlobalJobMode,
     GlobalMode,
+    Mount,
     Node,
     NodeState,
     NodeStatus,
@@ -456,3 +459,28 @@ async def test_a_job_with_a_schedule_has_done_its_work_after_one_run(stack):
     await stack.change("backup", labels={**labels, "swarm.job.schedule": "@yearly"})
     await stack.renew("web")
     assert stack.newest("web") == ASSIGNED
+
+
+async def test_a_service_that_is_created_again_follows_the_removed_one_to_its_volume(stack):
+    """It waits for the end of the former task, and passes by the node that it would choose."""
+    replace, store = msgspec.structs.replace, stack.store
+    await store.update(lambda tx: tx.update(replace(tx.cluster, feature_level=LEFT_DATA_LEVEL)))
+    services = ServiceControl(store, random.Random(7))
+    container = ContainerSpec(image="db:1", mounts=(Mount(source="data", target="/data"),))
+    spec = ServiceSpec(name="db", task=TaskSpec(container=container))
+    await services.create(spec, service_id="first")
+    await settle()
+    await stack.report("first", TaskState.RUNNING, pid=7, running_at=START)
+    (before,) = store.view().tasks
+    other = Node(id=NodeID("a"), status=NodeStatus(state=NodeState.READY))
+    await store.update(lambda tx: tx.create(other))
+
+    await services.remove("db")
+    await services.create(spec, service_id="second")
+    await stack.lead()
+    assert stack.task("second")[1].startswith("waits for the end of the removed service's tasks")
+    ended = TaskStatus(state=TaskState.SHUTDOWN)
+    await store.update(lambda tx: tx.update(replace(tx.tasks.get(before.id), status=ended)))
+    await stack.lead()
+
+    assert [task.node_id for task in store.view().tasks] == [before.node_id]

@@ -1,0 +1,77 @@
+"""Remembers on which nodes the local volumes of services are, also of removed ones. Pure.
+
+Volumes outlive their service. Whoever removes a stack and deploys it again expects its database to
+have its data, so a new service with the same name and one of the same volumes takes over the nodes
+of the former one's slots.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from itertools import accumulate
+
+import msgspec
+
+from manager.store.tables import View
+from manager.store.transaction import Transaction
+from proto.ids import NodeID
+from proto.levels import LEFT_DATA_LEVEL
+from proto.objects import LeftData, Service, ServiceSpec, Task, is_global
+from scheduler import volumes_on_nodes
+
+HOMES_MAX = 1000
+"""For how many removed slots a service, and for how many of removed services a cluster, remembers
+where their data is."""
+SERVICES_MAX = 200
+"""Of how many removed services it does so."""
+VOLUMES_MAX = 4
+"""By how many of its volumes a service is recognised."""
+
+# No directory has a longer name. With the limits above, the cluster's row stays small enough.
+_NAME_CHARACTERS_MAX = 255
+
+
+def nodes_with_data(
+    spec: ServiceSpec, tasks: Iterable[Task], specs: Mapping[int, ServiceSpec]
+) -> dict[int, NodeID]:
+    """Return the node on which each slot had the volumes of `spec` last, as its tasks tell."""
+    wanted = volumes_on_nodes(spec.task)
+    last: dict[int, tuple[float, NodeID]] = {}
+    for task in tasks:
+        used_at, node_id = task.status.running_at, task.node_id
+        if not used_at:
+            node_id = task.home
+        elif wanted.isdisjoint(volumes_on_nodes(specs[task.spec_version].task)):
+            continue
+        if node_id:
+            last[task.slot] = max(last.get(task.slot, (used_at, node_id)), (used_at, node_id))
+    return {slot: node_id for slot, (_, node_id) in last.items()}
+
+
+def leave_data(tx: Transaction, service: Service) -> None:
+    """Store where the volumes of a service are that is being removed."""
+    spec, cluster = service.spec, tx.cluster
+    names = (name for name in volumes_on_nodes(spec.task) if len(name) <= _NAME_CHARACTERS_MAX)
+    volumes = tuple(sorted(names))[:VOLUMES_MAX]
+    if cluster is None or cluster.feature_level < LEFT_DATA_LEVEL:
+        return
+    if not volumes or is_global(spec.mode):
+        return
+    specs = {row.spec_version: row.spec for row in tx.spec_versions.find("service_id", service.id)}
+    tasks = tx.tasks.find("service_id", service.id)
+    homes = {**service.homes, **nodes_with_data(spec, tasks, specs)}
+    if not 0 < len(homes) <= HOMES_MAX:
+        return
+    new = LeftData(name=spec.name, service_id=service.id, volumes=volumes, homes=homes)
+    known = (new, *(one for one in cluster.left_data if one.name != spec.name))
+    totals = accumulate(len(one.homes) for one in known)
+    kept = tuple(one for one, total in zip(known, totals, strict=True) if total <= HOMES_MAX)
+    tx.update(msgspec.structs.replace(cluster, left_data=kept[:SERVICES_MAX]))
+
+
+def left_data_for(view: View, spec: ServiceSpec) -> LeftData | None:
+    """Return what a removed service has left for the one with this spec, if any has."""
+    volumes = volumes_on_nodes(spec.task)
+    known = view.cluster.left_data if volumes and view.cluster is not None else ()
+    found = (one for one in known if one.name == spec.name and not volumes.isdisjoint(one.volumes))
+    return next(found, None)
