@@ -62,7 +62,9 @@ def summary(
     wanted = [task for task in tasks if task["DesiredState"] in {"running", "ready"}]
     waiting = [task for task in wanted if task["Status"]["State"] in _WAITING]
     running = sum(task["Status"]["State"] == "running" for task in wanted)
-    lines = [f"{name}: {running} of {len(wanted)} tasks run"]
+    # A slot has no wanted task while it waits to try again, or when it has given up.
+    replicas = ((service["Spec"].get("Mode") or {}).get("Replicated") or {}).get("Replicas", 0)
+    lines = [f"{name}: {running} of {max(len(wanted), replicas)} tasks run"]
     names = {service["ID"]: name}
     for task in sorted(waiting, key=lambda one: one.get("Slot", 0)):
         status = task["Status"]

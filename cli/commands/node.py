@@ -125,6 +125,12 @@ def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
         if "start-first" in flags:
             order = DRAIN_ORDER.words[flags.is_on("start-first")]
             spec["Labels"] = {**(spec.get("Labels") or {}), DRAIN_ORDER.label: order}
+        is_late = DRAIN_ORDER.of(spec.get("Labels") or {}) == "start-first"
+        if is_late and flags.is_on("wait") and "start-first" not in flags:
+            console.warn(
+                f"node {node['Description']['Hostname']} has the label {DRAIN_ORDER.label}, so a "
+                "task stays until another runs in its place; --start-first=false stops it at once"
+            )
         drained.append(node["ID"])
         return True
 

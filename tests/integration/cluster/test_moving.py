@@ -71,6 +71,8 @@ def test_tasks_leave_a_node_with_care_and_come_back(cluster, eventually):
     with never_fewer(cluster, 6):
         swarm(cluster, "node", "drain", "--start-first", "--wait", "w1")
         assert places(cluster) == {"m1": 3, "w2": 3}
+        again = cluster.swarm("m1", "node", "drain", "--wait", "w1")
+        assert "w1 has the label swarm.drain.order" in again.stderr
         cluster.docker("m1", "node", "update", "--availability", "active", "w1")
         shown = swarm(cluster, "service", "rebalance", "--dry-run", "web")
         moved = swarm(cluster, "service", "rebalance", "web")
