@@ -38,6 +38,8 @@ from scheduler import eligible
 RUNS_KEPT = 10
 RUNS_AT_ONCE_MAX = 20
 """How many runs of a job may be in progress, even if its runs may overlap."""
+PUNCTUAL_SECONDS = 5.0
+"""A run that begins within this time is not late, however short its deadline is."""
 CLOCK_ERROR_SECONDS = 3600.0
 """If the date goes back by more, the time until which all runs have been dealt with was wrong."""
 
@@ -142,7 +144,7 @@ def follow_schedule(
         due_at = None
     if due_at is not None:
         labels = service.spec.labels
-        is_late = now - due_at > STARTING_DEADLINE.of(labels)
+        is_late = now - due_at > max(STARTING_DEADLINE.of(labels), PUNCTUAL_SECONDS)
         run = _not_begun(due_at, now, RunOutcome.MISSED, "no manager was there in time")
         if not is_late:
             runs, run = _begin(runs, OVERLAP.of(labels), service.spec, due_at, now, version)

@@ -183,6 +183,13 @@ def test_what_was_due_while_no_manager_was_there():
     assert len(late.running()) == 1
 
 
+def test_a_deadline_of_nothing_does_not_leave_out_every_run():
+    """No leader wakes at the very moment."""
+    world = scheduled(deadline="0s")
+    tick(world, MINUTE + 0.01)
+    assert outcomes(world) == ["running"]
+
+
 def test_a_clock_that_goes_back_repeats_nothing():
     """Unless it was wrong by hours, which does not put off the next run for as long."""
     world = scheduled()
