@@ -215,6 +215,17 @@ def _check_step(world, plan, *, wanted_max=1):
             assert node.spec.availability is NodeAvailability.ACTIVE
 
 
+def _check_rest(world):
+    """See that changes come to an end while no time passes, before anything is repaired."""
+    for _ in range(100):
+        plan, before = world.step(), dict(world.tasks)
+        _check_step(world, plan, wanted_max=2)
+        world.obey()
+        if plan.is_empty and before == world.tasks:
+            return
+    raise AssertionError("tasks are changed again and again")
+
+
 def _repair(world):
     """Let every node work, and every service be able to."""
     world.obstacle = None
@@ -302,12 +313,23 @@ def test_whatever_nodes_do_no_wanted_task_is_left_where_it_cannot_run(
     seed=0,
     replicas=0,
 )
+@example(
+    actions=[
+        ("obey", 0),
+        ("image", "a"),
+        ("order", UpdateOrder.PAUSE),
+        ("leave", 1),
+    ],
+    seed=0,
+    replicas=3,
+)
 def test_start_first_keeps_to_two_tasks_a_slot(is_global, actions, seed, replicas):
     """An old and a new one, never more, whatever nodes do meanwhile."""
     world = World(replicas=replicas, nodes=NODES, seed=seed, is_global=is_global)
     for kind, value in actions:
         _act_to_move(world, kind, value)
         _check_step(world, world.step(), wanted_max=2)
+    _check_rest(world)
     _repair(world)
     world.settle(rounds=400)
     _check_end(world)
