@@ -315,6 +315,7 @@ def test_whatever_nodes_do_no_wanted_task_is_left_where_it_cannot_run(
 )
 @example(
     actions=[
+        ("wait", 1),
         ("obey", 0),
         ("image", "a"),
         ("order", UpdateOrder.PAUSE),
