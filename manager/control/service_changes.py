@@ -58,6 +58,8 @@ from proto.schedules import is_in_progress
 from proto.states import TaskState
 from scheduler import Difference, difference_of, differs_in_contents, eligible, must_be_replaced
 
+_FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})
+
 
 class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How many tasks of a service are running, are desired, and (of a job) have completed.
@@ -443,8 +445,15 @@ def statuses_of(view: View) -> Iterator[tuple[Service, ServiceStatus]]:
 
 def _retry_at(view: View, service: Service, tasks: Iterable[Task]) -> float:
     """Return the earliest time at which a task follows one that has failed; 0 if none waits."""
+    rows, ready = list(tasks), TaskState.READY
+    numbers = {
+        task.slot
+        for task in rows
+        if task.desired_state is ready
+        or (task.status.state in _FAILED and not task.status.running_at)
+    }
     newest: dict[tuple[int, str], Task] = {}
-    for task in tasks:
+    for task in (one for one in rows if one.slot in numbers) if numbers else ():
         slot = (task.slot, "" if task.slot else task.node_id)
         newest[slot] = max(task, newest.get(slot, task), key=_number)
     times = (_next_try(view, service, task) for task in newest.values())
@@ -463,7 +472,7 @@ def _next_try(view: View, service: Service, newest: Task) -> float:
     if newest.desired_state is TaskState.READY:
         return newest.not_before if newest.attempts and newest.attempts.failures else 0.0
     status, policy = newest.status, service.spec.task.restart
-    if status.running_at or status.state not in {TaskState.FAILED, TaskState.REJECTED}:
+    if status.running_at or status.state not in _FAILED:
         return 0.0
     node = view.nodes.get(newest.node_id)
     has_slot = newest.slot or (node is not None and eligible(service.spec.task, [node]))
