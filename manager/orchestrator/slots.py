@@ -108,9 +108,9 @@ def succeed(draft: Draft, slot: Slot, tasks: list[Task]) -> None:
             draft.waiting.add(slot)
             draft.wake(not_before)
             return
-    elif newest.not_before > draft.now:
+    elif (end := draft.times.end(newest.created_at, newest.not_before)) > draft.now:
         # The task was still in its delay when it lost its node. Its successor waits for the rest.
-        not_before = newest.not_before
+        not_before = end
     draft.create(
         slot,
         after=newest,

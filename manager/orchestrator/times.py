@@ -37,7 +37,7 @@ class Times(msgspec.Struct, frozen=True):
 
     def end(self, begin: float, end: float) -> float:
         """Return when a stored period ends: later or earlier, if the clock was set meanwhile."""
-        return end + self.past(begin) - begin
+        return end + self.begin(begin) - begin
 
 
 class ClockWatch:

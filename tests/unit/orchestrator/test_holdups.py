@@ -240,6 +240,7 @@ def test_a_clock_that_is_set_begins_waits_anew():
 
     late = watch.read(5010.0, 15.5)
     assert (late.begin(1009.0), late.begin(5010.0)) == (5010.0, 5010.0)
+    assert late.end(1009.0, 1039.0) == 5040.0
 
     early = watch.read(511.0, 16.5)
     assert early.begin(5010.0) == 511.0
@@ -253,3 +254,18 @@ def test_a_new_leader_whose_clock_is_behind_waits_no_longer():
 
     assert times.begin(4600.0) == 1000.0
     assert times.begin(990.0) == 990.0
+
+
+def test_a_delay_that_is_handed_on_does_not_last_for_the_hour_that_a_clock_is_behind(make_world):
+    """A task loses its node during its restart delay, under a leader with another time."""
+    world = make_world(replicas=1, nodes=2)
+    world.now += 3600
+    world.settle()
+    world.report(world.running()[0], TaskState.FAILED)
+    (waiting,) = world.step().created
+    world.now = world.leads_since = world.now - 3600
+    world.drain(int(waiting.node_id[-1]))
+
+    (successor,) = world.step().created
+
+    assert successor.not_before == world.now + 5
