@@ -64,7 +64,7 @@ def unpin(directory: Path) -> None:
         return
     for target in place.iterdir():
         try:
-            syscalls.unmount_all(str(target))
+            syscalls.unmount_all(str(target), has_copies=True)
             target.rmdir() if target.is_dir() else target.unlink()
         except OSError as error:
             raise RuntimeFailedError(f"cannot unmount {target}: {error.strerror}") from error

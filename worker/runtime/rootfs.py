@@ -130,7 +130,7 @@ def unmount(directory: Path) -> None:
     """
     target = str(directory / "rootfs")
     try:
-        syscalls.unmount_all(target)
+        syscalls.unmount_all(target, has_copies=True)
     except OSError as error:
         raise RuntimeFailedError(
             f"cannot unmount the container's root {target}: {error.strerror}"

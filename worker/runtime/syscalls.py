@@ -99,14 +99,25 @@ def unmount(target: str, flags: int = 0) -> None:
     _check(_libc.umount2(os.fsencode(target), flags | UMOUNT_NOFOLLOW), target)
 
 
-def unmount_all(target: str) -> None:
+def make_private(target: str) -> None:
+    """Let a mount and those below it neither pass on nor receive mounts and unmounts."""
+    mount("", target, "", MS_REC | MS_PRIVATE, "")
+
+
+def unmount_all(target: str, *, has_copies: bool = False) -> None:
     """Unmount a path, even if it is mounted several times or not at all.
+
+    `has_copies` says that recursive bind mounts may be at the path or below it. Where mounts are
+    shared, as under systemd, the kernel would unmount the originals together with these copies.
+    Source: mount_namespaces(7), "Shared subtrees".
 
     Raises:
         OSError: the path cannot be unmounted.
     """
     for _ in range(_UNMOUNTS_MAX):
         try:
+            if has_copies:
+                make_private(target)
             unmount(target, MNT_DETACH)
         except OSError as error:
             if error.errno in {errno.EINVAL, errno.ENOENT, errno.ENOTDIR}:

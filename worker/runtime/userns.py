@@ -158,7 +158,7 @@ def unstage(place: Path) -> None:
         OSError: they cannot be unmounted.
     """
     for name in (_LAYERS, _STAGE):
-        syscalls.unmount_all(str(place / name))
+        syscalls.unmount_all(str(place / name), has_copies=True)
 
 
 def stage(
