@@ -29,6 +29,33 @@ _OUTSIDE = frozenset({errno.EXDEV, errno.ELOOP})
 _MISSING = frozenset({errno.ENOENT, errno.ENOTDIR})
 
 
+def _missing(mounts: Sequence[ContainerMount]) -> list[ContainerMount]:
+    # The source of a part of a volume is checked, and created, when it is mounted.
+    whole = (one for one in mounts if one.type == "bind" and not one.subpath)
+    return [one for one in whole if not os.path.lexists(one.source)]
+
+
+def check_sources(mounts: Sequence[ContainerMount]) -> None:
+    """Check that the sources of bind mounts exist, unless they are to be created.
+
+    Raises:
+        RuntimeFailedError: one is missing; the message is Docker's.
+    """
+    for mount in _missing(mounts):
+        if not mount.options.bind_create_mountpoint:
+            raise RuntimeFailedError(
+                'invalid mount config for type "bind": '
+                f"bind source path does not exist: {mount.source}"
+            )
+
+
+def make_sources(mounts: Sequence[ContainerMount]) -> None:
+    """Create the missing sources of bind mounts that ask for it, as directories."""
+    for mount in _missing(mounts):
+        if mount.options.bind_create_mountpoint:
+            Path(mount.source).mkdir(parents=True, exist_ok=True)
+
+
 def pin(mounts: Sequence[ContainerMount], directory: Path) -> list[ContainerMount]:
     """Return the mounts; those of a part of a volume get a source that nobody can replace.
 

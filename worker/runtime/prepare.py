@@ -20,6 +20,7 @@ from worker.runtime import (
     joining,
     memoryfiles,
     network_files,
+    procfs,
     rootfs,
     seccomp,
     spec,
@@ -215,16 +216,15 @@ def check_sources(config: ContainerConfig, facts: HostFacts) -> None:
             'could not select device driver "" with capabilities: [[gpu]]: this node has no '
             "nvidia-container-runtime-hook; install nvidia-container-toolkit where there are GPUs"
         )
+    binds.check_sources(config.mounts)
+    binds.make_sources(config.mounts)
     for mount in config.mounts:
-        # The source of a part of a volume is checked, and created, when it is mounted.
-        if mount.type != "bind" or mount.subpath or os.path.lexists(mount.source):
-            continue
-        if not mount.options.bind_create_mountpoint:
-            raise RuntimeFailedError(
-                'invalid mount config for type "bind": '
-                f"bind source path does not exist: {mount.source}"
+        is_passing_on = mount.type == "bind" and mount.options.bind_propagation.endswith("shared")
+        if is_passing_on and not procfs.is_shared(mount.source):
+            raise SettingsRefusedError(
+                f"path {mount.source} is not on a shared mount, so what the container mounts there "
+                "would not reach the node: run mount --make-shared for its file system"
             )
-        Path(mount.source).mkdir(parents=True, exist_ok=True)
 
 
 def identify(config: ContainerConfig, root_fd: int) -> ProcessUser:

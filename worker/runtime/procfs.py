@@ -165,6 +165,22 @@ def is_in_cgroup(pid: int, name: str) -> bool:
     return any(line.rpartition("/")[2] == name for line in _lines(pid, "cgroup"))
 
 
+def is_shared(path: str) -> bool:
+    """Tell whether mounts below a path are passed on between mount namespaces.
+
+    Raises:
+        OSError: the path does not exist.
+    """
+    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        facts = Path(f"/proc/self/fdinfo/{descriptor}").read_bytes().split()
+    finally:
+        os.close(descriptor)
+    number = facts[facts.index(b"mnt_id:") + 1]
+    lines = Path("/proc/self/mountinfo").read_bytes().split(b"\n")
+    return any(line.startswith(number + b" ") and b" shared:" in line for line in lines)
+
+
 def mount_names(pid: int) -> frozenset[bytes]:
     """Return the last parts of the paths at which a process has mounts.
 

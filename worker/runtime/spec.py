@@ -351,6 +351,16 @@ def _sysctls(config: ContainerConfig) -> dict[str, str]:
     return sysctls | dict(config.sysctls)
 
 
+def _root_propagation(mounts: Sequence[ContainerMount]) -> dict[str, str]:
+    """Return how the runtime leaves its copy of the node's mounts, from which it takes the binds.
+
+    By default it makes them private first, and then no option of a bind has any effect.
+    """
+    asked = {one.options.bind_propagation.removeprefix("r") for one in mounts}
+    widest = next((one for one in ("shared", "slave") if one in asked), "")
+    return {"rootfsPropagation": f"r{widest}"} if widest else {}
+
+
 def _device_rule(rule: DeviceRule) -> dict[str, object]:
     numbers = {"major": rule.major, "minor": rule.minor}
     found = {name: number for name, number in numbers.items() if number is not None}
@@ -366,6 +376,7 @@ def _linux(
         "resources": resources_of(config.limits, facts),
         "maskedPaths": (*_MASKED_PATHS, *facts.throttle_paths),
         "readonlyPaths": _READ_ONLY_PATHS,
+        **_root_propagation(config.mounts),
     }
     if config.masked_paths is not None:
         result["maskedPaths"] = config.masked_paths

@@ -39,3 +39,22 @@ def test_the_node_keeps_its_mounts(shared):
     node.start_daemon("--userns-remap", "default")
     said = node.docker("run", "--rm", "-v", "/run/data:/run/data", "bb:1", "cat", kept).stdout
     assert said == shell(node, f"cat {kept}") == "kept\n"
+
+
+def test_mounts_are_passed_on_as_asked(shared):
+    """Into a container by `rslave`, out of it by `rshared`, and nowhere without an option."""
+    node = shared
+    mounts = ("-v", "/run/data:/slave:rslave", "-v", "/run/data:/private")
+    node.docker("run", "-d", "--name", "one", *mounts, *SLEEP)
+    mount_disk(node, "/run/data/late")
+    both = ("--privileged", "-v", "/run/data:/data:rshared", "-v", "/run/data:/private", "bb:1")
+    script = "for at in data/out private/in; do mkdir /$at; mount -t tmpfs x /$at; >/$at/kept; done"
+    node.docker("run", "--rm", *both, "sh", "-ec", script)
+    found = node.docker("exec", "one", "sh", "-c", "ls /slave/*/kept /private/*/kept").stdout
+    assert found.split() == [
+        *("/private/disk/kept", "/slave/disk/kept", "/slave/late/kept", "/slave/out/kept")
+    ]
+    node.docker("rm", "-f", "one")
+    assert shell(node, "cd /run/data; echo */kept") == "disk/kept late/kept out/kept\n"
+    shell(node, "mount --make-private /run")
+    assert "not on a shared mount" in node.docker("run", *both, "true", check=False).stderr
