@@ -49,6 +49,11 @@ def is_begun(record: Path) -> bool:
     return (record / MARK).exists()
 
 
+def is_due(volume: str, record: Path) -> bool:
+    """Tell whether `fill` may have something to do for the volume at a path."""
+    return is_begun(record) or _is_empty(volume)
+
+
 def fill(content: int | None, volume: int, record: Path, after_step: Callable[[str], None]) -> None:
     """Fill a volume if it is empty, or complete a copy that a crash has interrupted.
 
@@ -106,7 +111,7 @@ def _fill(content: int, volume: int, record: Path, after_step: Callable[[str], N
     after_step("volume unmarked")
 
 
-def _is_empty(directory: int) -> bool:
+def _is_empty(directory: int | str) -> bool:
     with os.scandir(directory) as entries:
         return next(entries, None) is None
 

@@ -570,7 +570,10 @@ class ConsoleRuntime(Runtime, Protocol):
         """End a lasting container, and remove all but what it has written. Idempotent."""
 
     def prepare_root(self, config: ContainerConfig) -> None:
-        """Create the directory of a lasting container that was never started. This blocks."""
+        """Give a lasting container without a process its directory and mounts; this blocks."""
+
+    async def prepare_mounts(self, config: ContainerConfig) -> None:
+        """Check the sources of a new lasting container's mounts, and fill its empty volumes."""
 
     def root_of(
         self, container_id: ContainerID, *, is_mounted: bool = False

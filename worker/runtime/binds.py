@@ -71,7 +71,7 @@ def pin(mounts: Sequence[ContainerMount], directory: Path) -> list[ContainerMoun
             continue
         place.mkdir(exist_ok=True)
         target = place / str(number)
-        descriptor = _opened(mount)
+        descriptor = opened_source(mount)
         try:
             _bind(descriptor, target, mount)
         finally:
@@ -98,7 +98,15 @@ def unpin(directory: Path) -> None:
     place.rmdir()
 
 
-def _opened(mount: ContainerMount) -> int:
+def opened_source(mount: ContainerMount) -> int:
+    """Open the source of a bind mount as a path; a part of a volume without leaving the volume.
+
+    Raises:
+        RuntimeFailedError: the part leads out of its volume or does not exist.
+        OSError: the source cannot be opened.
+    """
+    if not mount.subpath:
+        return os.open(mount.source, os.O_PATH | os.O_CLOEXEC)
     volume = os.open(mount.source, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         if mount.options.bind_create_mountpoint:

@@ -36,6 +36,7 @@ from proto.platform import architecture_of
 from proto.signals import parse_signal
 from worker.defaults import ContainerDefaults
 from worker.diskspace import FULL_ERRNOS, full_disk
+from worker.files import filling
 from worker.logservers.connections import refuse_missing
 from worker.logservers.sending import LogServers, has_rest
 from worker.runtime import (
@@ -715,7 +716,8 @@ class OciRuntime:
             raise RuntimeFailedError(f"container {container_id[:12]} has no files yet")
         if is_mounted:
             with rootfs.mounted_with_volumes(config, directory.path) as root:
-                yield OpenedRoot(root)
+                targets = (Path(one.target).name for one in config.mounts)
+                yield OpenedRoot(root, mount_names=frozenset(map(os.fsencode, targets)))
             return
         names: frozenset[bytes] = frozenset()
         if record is not None and procfs.start_time(record.pid) == record.pid_started:
@@ -734,10 +736,43 @@ class OciRuntime:
                     yield OpenedRoot(root, first_id, names)
 
     def prepare_root(self, config: ContainerConfig) -> None:
-        """Create the directory of a lasting container that was never started. This blocks."""
+        """Give a lasting container without a process its directory and these mounts; this blocks.
+
+        Raises:
+            RuntimeFailedError: the disk has reported an error.
+        """
         directory = self._directory(config.id)
-        if not directory.path.exists():
-            prepare.write_config(config, directory, _nothing)
+        former = directory.config()
+        wanted = config if former is None else msgspec.structs.replace(former, mounts=config.mounts)
+        try:
+            if wanted != former:
+                prepare.write_config(wanted, directory, _nothing)
+        except OSError as error:
+            raise _sentence(error, config.id) from error
+
+    async def prepare_mounts(self, config: ContainerConfig) -> None:
+        """Check the sources of a new lasting container's mounts, and fill its empty volumes.
+
+        Raises:
+            InvalidError: a source is missing.
+            RuntimeFailedError: a volume cannot be filled.
+        """
+
+        def work() -> None:
+            try:
+                binds.check_sources(config.mounts)
+            except RuntimeFailedError as error:
+                raise InvalidError(error.message) from error
+            volumes = [one for one in config.mounts if one.fill_record]
+            if any(filling.is_due(one.source, Path(one.fill_record)) for one in volumes):
+                self.prepare_root(config)
+                rootfs.fill_new_volumes(config, self._directory(config.id).path)
+
+        try:
+            async with self._filling(config):
+                await self._threads.run(config.id, work)
+        except OSError as error:
+            raise _sentence(error, config.id) from error
 
     def running_pid(self, kind: str, container_id: ContainerID) -> int:
         """Return the PID of a container whose namespace of some kind another one joins.

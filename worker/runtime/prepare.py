@@ -86,9 +86,7 @@ class Preparation:
         with rootfs.opened(directory) as root_fd:
             identity = self._identity = identify(self._config, root_fd)
             rootfs.ensure_directory(root_fd, self._config.working_dir)
-            for mount in self._config.mounts:
-                if mount.fill_record:
-                    rootfs.fill_volume(root_fd, mount, self._after_step)
+            rootfs.fill_volumes(root_fd, self._config, self._after_step)
         self._after_step("content")
         mounts = binds.pin(self._config.mounts, directory)
         self._after_step("binds")

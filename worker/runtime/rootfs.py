@@ -15,9 +15,11 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from proto.errors import RuntimeFailedError
-from worker.files import beneath, filling
-from worker.runtime import syscalls
+from proto.names import clean_target
+from worker.files import beneath, filling, tree
+from worker.runtime import binds, syscalls
 from worker.runtime.api import ContainerConfig, ContainerMount
+from worker.runtime.spec import from_above
 
 # With this option, unmounting does not sync the whole file system below. That would be useless, as
 # the writable layer is deleted with its container and never mounted again. The kernel refuses to
@@ -25,6 +27,7 @@ from worker.runtime.api import ContainerConfig, ContainerMount
 _VOLATILE = ",volatile"
 # The options of mount(2) have to fit into one page, with a zero at the end.
 _OPTIONS_BYTES_MAX = os.sysconf("SC_PAGESIZE") - 1 - len(_VOLATILE)
+_FILE_MODE = 0o644
 
 
 def mount(layers: Sequence[str], directory: Path, *, is_lasting: bool = False) -> None:
@@ -149,36 +152,96 @@ def opened(directory: Path, name: str = "rootfs") -> Iterator[int]:
 
 @contextlib.contextmanager
 def mounted_with_volumes(config: ContainerConfig, directory: Path) -> Iterator[int]:
-    """Mount the root of a lasting container without a process, with its volumes and binds in it.
+    """Mount the root of a lasting container without a process, as its processes would see it.
+
+    Its volumes get their first content, and what it may only read is read-only. A mount whose
+    source has gone is left out, so that the container's other files can still be had.
 
     Raises:
         RuntimeFailedError: something cannot be mounted.
     """
-    mount(config.layers, directory, is_lasting=True)
+    with _mounted(config, directory, is_lasting=True) as root:
+        fill_volumes(root, config, _nothing)
+        binds.make_sources(config.mounts)
+        # Or a mount inside of a bind would appear at the bind's source, too.
+        syscalls.make_private(str(directory / "rootfs"))
+        for one in from_above(config.mounts):
+            if one.type == "bind":
+                _bind_below(root, one)
+        if config.read_only:
+            syscalls.make_read_only(root, is_recursive=False)
+        yield root
+
+
+def fill_new_volumes(config: ContainerConfig, directory: Path) -> None:
+    """Give the empty volumes of a container without a process the content of its image.
+
+    Raises:
+        RuntimeFailedError: its root cannot be mounted, or the copy has failed.
+    """
+    # Nothing is written to its layer, so nothing has to be synced.
+    with _mounted(config, directory, is_lasting=False) as root:
+        fill_volumes(root, config, _nothing)
+
+
+@contextlib.contextmanager
+def _mounted(config: ContainerConfig, directory: Path, *, is_lasting: bool) -> Iterator[int]:
+    # A killed daemon may have left its mount, and the kernel's mark of one that does not sync.
+    unmount(directory)
+    tree.remove(directory / "work")
+    mount(config.layers, directory, is_lasting=is_lasting)
     try:
         with opened(directory) as root:
-            for one in config.mounts:
-                # A part of a volume is only mounted where no process can exchange it.
-                if one.type == "bind" and not one.subpath and Path(one.source).is_dir():
-                    _bind_below(root, one)
             yield root
     finally:
         unmount(directory)
 
 
+def _nothing(_step: str) -> None:
+    pass
+
+
 def _bind_below(root: int, one: ContainerMount) -> None:
-    try:
-        parts = os.fsencode(one.target).split(b"/")
-        target = beneath.make_directories(root, parts, beneath.make_directory, beneath.stop_at)
+    with contextlib.ExitStack() as stack:
         try:
-            path, flags = f"/proc/self/fd/{target}", syscalls.MS_BIND | syscalls.MS_REC
-            syscalls.mount(one.source, path, "", flags, "")
-        finally:
-            os.close(target)
-    except OSError as error:
-        raise RuntimeFailedError(
-            f"cannot mount {one.source} at {one.target}: {error.strerror}"
-        ) from error
+            source = binds.opened_source(one)
+        except (FileNotFoundError, RuntimeFailedError):
+            return
+        stack.callback(os.close, source)
+        try:
+            is_directory = stat.S_ISDIR(os.fstat(source).st_mode)
+            target = _mount_point(root, one.target, is_directory=is_directory)
+            if target is None:
+                return
+            stack.callback(os.close, target)
+            is_recursive = not one.options.bind_non_recursive
+            copy = syscalls.clone_mount(f"/proc/self/fd/{source}", is_recursive=is_recursive)
+            stack.callback(os.close, copy)
+            syscalls.place_mount_on(copy, target)
+            syscalls.make_private(f"/proc/self/fd/{copy}")
+            if one.read_only:
+                is_below_writable = one.options.bind_read_only_non_recursive
+                syscalls.make_read_only(copy, is_recursive=not is_below_writable)
+        except OSError as error:
+            raise RuntimeFailedError(
+                f"cannot mount {one.source} at {one.target}: {error.strerror}"
+            ) from error
+
+
+def _mount_point(root: int, path: str, *, is_directory: bool) -> int | None:
+    """Open the target of a mount, made if necessary; None for a link to a file that is missing."""
+    parts = os.fsencode(clean_target(path)).split(b"/")
+    if is_directory:
+        return beneath.make_directories(root, parts, beneath.make_directory, beneath.stop_at)
+    above = beneath.make_directories(root, parts[:-1], beneath.make_directory, beneath.stop_at)
+    try:
+        with contextlib.suppress(FileExistsError):
+            os.mknod(parts[-1], stat.S_IFREG | _FILE_MODE, dir_fd=above)
+        return beneath.open_in_root(root, path, os.O_PATH)
+    except FileNotFoundError:
+        return None
+    finally:
+        os.close(above)
 
 
 def ensure_directory(root_fd: int, path: str) -> None:
@@ -210,13 +273,18 @@ def _no_directory(path: str) -> RuntimeFailedError:
     return RuntimeFailedError(f"Cannot mkdir: {path} is not a directory")
 
 
-def fill_volume(root_fd: int, mount: ContainerMount, after_step: Callable[[str], None]) -> None:
-    """Copy the image's content of a mount's target into its volume, if that is empty.
+def fill_volumes(root_fd: int, config: ContainerConfig, after_step: Callable[[str], None]) -> None:
+    """Copy the image's content of each mount's target into its volume, if that is empty.
 
     Raises:
-        RuntimeFailedError: the copy has failed; the next container with this volume completes it.
+        RuntimeFailedError: a copy has failed; the next container with this volume completes it.
     """
-    assert mount.fill_record
+    for one in config.mounts:
+        if one.fill_record:
+            _fill_volume(root_fd, one, after_step)
+
+
+def _fill_volume(root_fd: int, mount: ContainerMount, after_step: Callable[[str], None]) -> None:
     with contextlib.ExitStack() as stack:
         content = _content_of(root_fd, mount.target)
         if content is not None:

@@ -252,10 +252,13 @@ def _mounts(
         result.extend(of_network)
     if config.init:
         result.append(_bind(INIT_TARGET, facts.init_path, ["bind", "ro"]))
-    # The mounts are sorted, so that a mount below another one comes after it.
-    ordered = sorted(config.mounts, key=lambda mount: clean_target(mount.target).count("/"))
-    result.extend(_user_mount(mount, facts) for mount in ordered)
+    result.extend(_user_mount(mount, facts) for mount in from_above(config.mounts))
     return result + of_network if are_above else result
+
+
+def from_above(mounts: Sequence[ContainerMount]) -> list[ContainerMount]:
+    """Sort mounts so that one below another comes after it."""
+    return sorted(mounts, key=lambda mount: clean_target(mount.target).count("/"))
 
 
 def _bind(target: str, source: str, options: Sequence[str]) -> dict[str, object]:

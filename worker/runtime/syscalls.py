@@ -15,9 +15,11 @@ from collections.abc import Iterator
 MNT_DETACH = 2
 UMOUNT_NOFOLLOW = 8
 
+MS_RDONLY = 0x1
 MS_NOSUID = 0x2
 MS_NODEV = 0x4
 MS_NOEXEC = 0x8
+MS_REMOUNT = 0x20
 MS_BIND = 0x1000
 MS_REC = 0x4000
 
@@ -175,6 +177,17 @@ def _change_mount(
     _check(result, name)
 
 
+def make_read_only(mount_fd: int, *, is_recursive: bool) -> None:
+    """Make an open mount read-only; those below it, too, if wanted and the kernel can (5.12)."""
+    try:
+        attributes = _MountAttributes(set=_MOUNT_ATTR_RDONLY)
+        _change_mount(mount_fd, attributes, "read-only mount", is_recursive=is_recursive)
+    except OSError as error:
+        if error.errno != errno.ENOSYS:
+            raise
+        mount("", f"/proc/self/fd/{mount_fd}", "", MS_REMOUNT | MS_BIND | MS_RDONLY, "")
+
+
 def clone_mount(path: str, *, is_recursive: bool = False) -> int:
     """Return a bind mount of a path that has no place yet, with what is mounted below if wanted."""
     flags = _OPEN_TREE_CLONE | os.O_CLOEXEC | (_AT_RECURSIVE if is_recursive else 0)
@@ -260,11 +273,16 @@ def mount_beneath(mount_fd: int, top: int) -> None:
 
     Nobody sees it there until the upper one is unmounted. Source: move_mount(2), since Linux 6.5.
     """
+    place_mount_on(mount_fd, top, _MOVE_MOUNT_BENEATH)
+
+
+def place_mount_on(mount_fd: int, target: int, flags: int = 0) -> None:
+    """Attach a mount without a place to what a descriptor leads to."""
     nothing = ctypes.c_char_p(b"")
-    flags = _MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_EMPTY_PATH | _MOVE_MOUNT_BENEATH
+    flags |= _MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_EMPTY_PATH
     result = _libc.syscall(
         ctypes.c_long(_SYS_MOVE_MOUNT),
-        *(ctypes.c_int(mount_fd), nothing, ctypes.c_int(top), nothing, ctypes.c_uint(flags)),
+        *(ctypes.c_int(mount_fd), nothing, ctypes.c_int(target), nothing, ctypes.c_uint(flags)),
     )
     _check(result, "")
 

@@ -68,11 +68,11 @@ from worker.standalone.planning import (
     STANDALONE_LABEL,
     check_container_name,
     check_spec,
-    container_config,
     grace_seconds_of,
     limits_of,
     mounts_of,
     planned_mounts,
+    resting_config,
     with_image,
     with_log_driver,
     with_volumes_from,
@@ -797,13 +797,7 @@ class StandaloneContainers:
         async with one.lock:
             try:
                 if not one.pid:
-                    config = container_config(
-                        one.record,
-                        mounts=await self._runs.mounts(one),
-                        netns_path="",
-                        address="",
-                        node_address="",
-                    )
+                    config = resting_config(one.record, await self._runs.mounts(one))
                     await asyncio.to_thread(self.runtime.prepare_root, config)
                 yield ContainerFiles(
                     self.runtime, container_id, self._scratch, is_mounted=not one.pid

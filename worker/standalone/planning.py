@@ -579,6 +579,11 @@ def container_config(
     )
 
 
+def resting_config(record: Record, mounts: tuple[ContainerMount, ...]) -> ContainerConfig:
+    """Compute the configuration of a container whose files are needed while it does not run."""
+    return container_config(record, mounts=mounts, netns_path="", address="", node_address="")
+
+
 def hosts_lines(record: Record, node_address: str, links: Iterable[str]) -> tuple[str, ...]:
     """Return lines `ADDRESS NAME…` for a container's /etc/hosts; see `container_config`."""
     extra = [_host_line(one) for one in record.spec.host.extra_hosts]

@@ -50,6 +50,7 @@ from worker.standalone.planning import (
     numbered,
     planned_mounts,
     ports_of,
+    resting_config,
 )
 from worker.standalone.record import RecordStore
 from worker.standalone.restarting import is_restarted, next_delay
@@ -442,14 +443,18 @@ class ContainerRuns:
         return tuple([await self._mounted(each, one.id) for each in planned_mounts(one.record)])
 
     async def make_volumes(self, one: StandaloneContainer) -> None:
-        """Create the volumes of a new container; those that may take long wait for its start.
+        """Create and fill a new container's volumes; those that may take long wait for its start.
 
         Raises:
-            SwarmError: a volume cannot be created.
+            SwarmError: a volume cannot be created or filled, or the source of a bind is missing.
         """
-        for planned in planned_mounts(one.record):
-            if planned.volume is not None and not self._volumes.is_slow(planned.volume):
-                await self._mounted(planned, one.id)
+        mounts = [
+            await self._mounted(planned, one.id)
+            for planned in planned_mounts(one.record)
+            if planned.volume is None or not self._volumes.is_slow(planned.volume)
+        ]
+        if mounts:
+            await self._runtime.prepare_mounts(resting_config(one.record, tuple(mounts)))
 
     async def release(self, one: StandaloneContainer) -> None:
         """Give back the volumes that were mounted for a container."""
@@ -593,6 +598,7 @@ class ContainerRuns:
         """Forget a container whose creation has failed. Errors are only logged."""
         del self._all[one.id]
         try:
+            await self._runtime.remove(one.id)
             await asyncio.to_thread(self._store.delete, one.id)
             await self._remove_volumes(one)
         except SwarmError as error:

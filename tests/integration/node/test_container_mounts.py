@@ -58,3 +58,28 @@ def test_mounts_are_passed_on_as_asked(shared):
     assert shell(node, "cd /run/data; echo */kept") == "disk/kept late/kept out/kept\n"
     shell(node, "mount --make-private /run")
     assert "not on a shared mount" in node.docker("run", *both, "true", check=False).stderr
+
+
+def test_a_copy_sees_a_stopped_container_as_a_running_one(shared, tmp_path):
+    """What is read-only is refused; files, parts of volumes and inner mounts are where they go."""
+    node, new = shared, tmp_path / "new"
+    new.write_text("new")
+    node.docker("create", "-v", "site:/www", *SLEEP)  # This alone fills the volume.
+    mounts = (
+        *("-v", "inner:/www/in/ner", "-v", "/www", "-v", "/run/data:/data:ro"),
+        *("-v", "/run/data/disk/kept:/file", "--mount", "src=site,dst=/cgi,volume-subpath=cgi-bin"),
+    )
+    script = "cat /www/index.html /www/new /www/in/ner/new /cgi/new"
+    node.docker("create", "--name", "one", "--read-only", *mounts, "bb:1", "sh", "-c", script)
+    one = node.api.containers.get("one")
+    for target in ("/", "/data", "/data/disk"):
+        assert (
+            "read-only" in node.docker("cp", str(new), f"one:{target}", check=False).stderr.lower()
+        )
+    for target in ("/www", "/www/in/ner", "/cgi"):
+        node.docker("cp", str(new), f"one:{target}")
+    assert b"kept\n" in b"".join(one.get_archive("/file")[0])
+    assert node.docker("start", "-a", "one").stdout == "hello from swarm\nnewnewnew"
+    done = node.docker("create", "--mount", "type=bind,src=/run/no,dst=/no", *SLEEP, check=False)
+    assert "bind source path does not exist" in done.stderr
+    assert len(node.api.api.containers(all=True)) == 2
