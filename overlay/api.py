@@ -43,8 +43,8 @@ class PublishedPort(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """A port of this node and the container addresses behind it, in slot order; sorted by port.
 
     With no backend the node refuses the connection at once instead of letting it hang. With
-    `address`, only that IPv4 address of the node leads there; others may lead `elsewhere`. With
-    0.0.0.0 all IPv4 addresses do, and no IPv6 address.
+    `address`, only that address of the node leads there; others may lead `elsewhere`. With 0.0.0.0
+    all IPv4 addresses do, and with :: all IPv6 addresses.
     """
 
     published_port: int

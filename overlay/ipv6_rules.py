@@ -98,8 +98,8 @@ def _port_changes(
     instance: Instance, current: Mapping[Key, PublishedPort], wanted: Mapping[Key, PublishedPort]
 ) -> list[str]:
     """Rewrite what `rules` does for IPv4, whose order is what lets no connection fail."""
-    before, after = rules.everywhere(current), rules.everywhere(wanted)
-    texts = rules.port_changes(instance, before, after, ())
+    before, after = rules.by_ipv6(current), rules.by_ipv6(wanted)
+    texts = rules.port_changes(instance, before, after, (), is_ipv6=True)
     return [
         _TARGET.sub(_derived, text.replace(f" ip {instance.table} ", f" ip6 {instance.table} "))
         for text in texts

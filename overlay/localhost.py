@@ -2,6 +2,7 @@
 
 The kernel lets no packet from [::1] leave the node, whatever rules translate it, so this process
 listens there and passes bytes on to the same port of 127.0.0.1, from where rules lead to a task.
+A port that does not answer by IPv4 is relayed to its container.
 It is meant for people and checks on the node itself: its connections end with the daemon.
 """
 
@@ -10,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Collection
+from collections.abc import Mapping
 
 import structlog
 
@@ -29,10 +30,15 @@ class LocalhostRelay:
     def __init__(self) -> None:
         """Listen on nothing yet."""
         self._servers: dict[int, asyncio.Server] = {}
+        self._targets: Mapping[int, tuple[str, int] | None] = {}
         self._connections: set[asyncio.Task[None]] = set()
 
-    async def serve(self, ports: Collection[int]) -> None:
-        """Listen on exactly these ports, except for those that another program uses."""
+    async def serve(self, ports: Mapping[int, tuple[str, int] | None]) -> None:
+        """Listen on exactly these ports, except for those that another program uses.
+
+        Each leads to its address and port, or without them to the same port of 127.0.0.1.
+        """
+        self._targets = ports
         for port in sorted(self._servers.keys() - set(ports)):
             self._servers.pop(port).close()
         for port in sorted(set(ports) - self._servers.keys()):
@@ -43,7 +49,7 @@ class LocalhostRelay:
 
     async def close(self) -> None:
         """Listen on nothing, and end all connections."""
-        await self.serve(())
+        await self.serve({})
         for connection in self._connections:
             connection.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)
@@ -53,7 +59,8 @@ class LocalhostRelay:
             if len(self._connections) >= CONNECTIONS_MAX:
                 writer.transport.abort()
                 return
-            connection = asyncio.create_task(_relay(reader, writer, port))
+            target = self._targets.get(port) or ("127.0.0.1", port)
+            connection = asyncio.create_task(_relay(reader, writer, target))
             self._connections.add(connection)
             connection.add_done_callback(self._connections.discard)
 
@@ -70,10 +77,12 @@ class LocalhostRelay:
             raise
 
 
-async def _relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, port: int) -> None:
+async def _relay(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: tuple[str, int]
+) -> None:
     """Pass bytes both ways until both sides have ended; a failure of one resets the other."""
     try:
-        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
+        far_reader, far_writer = await asyncio.open_connection(*target)
     except OSError:
         writer.transport.abort()
         return

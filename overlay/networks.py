@@ -140,7 +140,7 @@ class OverlayNetworks(Overlays):
                 async with self._updated:
                     self._updated.notify_all()
             published = fabric.state.ports
-            await self._localhost.serve({port for port, protocol in published if protocol == "tcp"})
+            await self._localhost.serve({port: None for port, kind in published if kind == "tcp"})
         for tracker, addresses in deserted.items():
             self._deserted[tracker] = self._deserted.get(tracker, frozenset()) | addresses
             self._has_deserted.set()

@@ -167,7 +167,7 @@ class BridgeNetwork(NodeNetwork):
         pool.check()
         self._note_backends()
         self._wanted = self._table.ports
-        await self._localhost.serve(rules.tcp_ports(rules.everywhere(self._wanted)))
+        await self._localhost.serve(rules.relayed(self._wanted))
         self._upkeep = asyncio.create_task(self._check_for_ever())
         log.info(
             "node_network_started",
@@ -289,7 +289,7 @@ class BridgeNetwork(NodeNetwork):
             is_in_force = wanted == self._table.ports and not self._table.stray
             if not is_in_force:
                 await self._put_into_force(wanted)
-            await self._localhost.serve(rules.tcp_ports(rules.everywhere(wanted)))
+            await self._localhost.serve(rules.relayed(wanted))
             if is_in_force:
                 return
             self._note_backends()
@@ -569,7 +569,7 @@ class BridgeNetwork(NodeNetwork):
 
     def _note_backends(self) -> None:
         for port in self._table.ports.values():
-            self._once_published.update(port.backends)
+            self._once_published.update(one for place in port.places for one in place.backends)
 
     def _started_pool(self) -> AddressPool:
         if self._pool is None:

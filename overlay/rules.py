@@ -29,7 +29,7 @@ from overlay.api import PortKey, PublishedPort
 from overlay.instance import FORWARDING_LINKS, Instance
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
-from proto.objects import ALL_ADDRESSES, are_addresses_apart
+from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, are_addresses_apart
 
 _PORTS = "ports"
 _REFUSED = "refused"
@@ -203,8 +203,12 @@ def port_changes(
     current: Mapping[Key, PublishedPort],
     wanted: Mapping[Key, PublishedPort],
     stray: Iterable[Key],
+    *,
+    is_ipv6: bool = False,
 ) -> list[str]:
     """Write the transactions from the ports in force to those wanted.
+
+    With `is_ipv6` the rules match the node's addresses as the table of `ipv6_rules` needs it.
 
     Returns:
         Transactions to run in this order, each only after the one before succeeded; empty when
@@ -221,7 +225,7 @@ def port_changes(
         chains.append(f"add chain ip {instance.table} {_chain(key)}")
         if key in current or key in unclear:
             chains.append(f"flush chain ip {instance.table} {_chain(key)}")
-        chains += _port_rules(instance, port)
+        chains += _port_rules(instance, port, is_ipv6=is_ipv6)
         if key not in current:
             shown.append(key)
         if not port.backends or key in unclear:
@@ -235,14 +239,23 @@ def port_changes(
     return ["\n".join(lines) + "\n" for lines in (chains, elements, removals) if lines]
 
 
-def everywhere(ports: Mapping[Key, PublishedPort]) -> dict[Key, PublishedPort]:
-    """Leave the ports out that answer at one address of the node, or by IPv4, only."""
-    return {key: port for key, port in ports.items() if not port.address}
+def by_ipv6(ports: Mapping[Key, PublishedPort]) -> dict[Key, PublishedPort]:
+    """Leave the addresses out at which ports answer by IPv4 only, and ports without others."""
+    found = {
+        key: [one for one in port.places if not one.address or ":" in one.address]
+        for key, port in ports.items()
+    }
+    return {key: _joined(places) for key, places in found.items() if places}
 
 
-def tcp_ports(ports: Iterable[Key]) -> frozenset[int]:
-    """Pick the numbers of the TCP ports."""
-    return frozenset(number for protocol, number in ports if protocol == "tcp")
+def relayed(ports: Mapping[Key, PublishedPort]) -> dict[int, tuple[str, int] | None]:
+    """Return the TCP ports that answer at ::1, with their backend unless 127.0.0.1 leads there."""
+    return {
+        number: (place.backends[0], place.target_port) if place.address else None
+        for (protocol, number), port in ports.items()
+        for place in port.places
+        if protocol == "tcp" and place.address in {"", ALL_ADDRESSES6, "::1"}
+    }
 
 
 def begun_udp_ports(
@@ -277,7 +290,7 @@ def parse_table(listing: str) -> TableState:
         if "chain" in item:
             chains.append(item["chain"]["name"])
         elif "rule" in item:
-            rules.setdefault(item["rule"]["chain"], []).append(item["rule"]["expr"])
+            rules.setdefault(item["rule"]["chain"], []).append(_parts_of(item["rule"]))
         elif "map" in item and item["map"]["name"] == _PORTS:
             mapped |= {_element_key(element[0]) for element in item["map"].get("elem", [])}
         elif "set" in item and item["set"]["name"] == _REFUSED:
@@ -305,7 +318,7 @@ def rules_of_port(instance: Instance, key: Key) -> str:
 def listed_port(key: Key, listing: str) -> PublishedPort | None:
     """Read the answer to `rules_of_port`; None if it is not as we write it."""
     items = msgspec.json.decode(listing)["nftables"]
-    return _read_port(key, [item["rule"]["expr"] for item in items if "rule" in item])
+    return _read_port(key, [_parts_of(item["rule"]) for item in items if "rule" in item])
 
 
 def published_by(instance: Instance) -> str:
@@ -385,12 +398,17 @@ def _removal(instance: Instance, key: Key, port: PublishedPort | None) -> list[s
     return [*lines, _element(instance, "delete", _PORTS, key), f"flush {chain}", f"delete {chain}"]
 
 
-def _port_rules(instance: Instance, port: PublishedPort) -> list[str]:
+def _port_rules(instance: Instance, port: PublishedPort, *, is_ipv6: bool) -> list[str]:
     protocol, number = port.protocol, port.published_port
     lines: list[str] = []
     for place in port.places:
-        start = f"add rule ip {instance.table} {_chain((protocol, number))}"
-        if place.address == ALL_ADDRESSES:
+        start, end = f"add rule ip {instance.table} {_chain((protocol, number))}", ""
+        if is_ipv6:
+            start += "" if place.address in {"", ALL_ADDRESSES6} else f" ip6 daddr {place.address}"
+        elif ":" in place.address:
+            # This is true of no packet. The next daemon reads only this table, and finds it here.
+            start, end = f"{start} ip daddr {ALL_ADDRESSES}", f' comment "{place.address}"'
+        elif place.address == ALL_ADDRESSES:
             # This is true of all packets, and tells the next daemon that IPv6 is left out.
             start += f" ip daddr != {ALL_ADDRESSES}"
         elif place.address:
@@ -399,8 +417,13 @@ def _port_rules(instance: Instance, port: PublishedPort) -> list[str]:
         for position, backend in enumerate(place.backends):
             remaining = len(place.backends) - position
             share = f"numgen inc mod {remaining} 0 " if remaining > 1 else ""
-            lines.append(f"{start} {share}dnat to {backend}:{place.target_port}")
+            lines.append(f"{start} {share}dnat to {backend}:{place.target_port}{end}")
     return lines
+
+
+def _parts_of(rule: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the expressions of a listed rule, and its comment if it has one."""
+    return [*rule["expr"], *([{"comment": rule["comment"]}] if "comment" in rule else [])]
 
 
 def _element_key(element: dict[str, Any]) -> Key:
@@ -423,7 +446,8 @@ def _address_of(rule: list[dict[str, Any]]) -> str:
     """Return the address of the node that a port's rule is for; "" for all."""
     matches = [part["match"] for part in rule if "match" in part]
     found = (one for one in matches if one["left"].get("payload", {}).get("field") == "daddr")
-    return next((str(one["right"]) for one in found), "")
+    address = next((str(one["right"]) for one in found), "")
+    return str(rule[-1].get("comment", address)) if address == ALL_ADDRESSES else address
 
 
 def _read_place(key: Key, rules: list[list[dict[str, Any]]]) -> PublishedPort | None:

@@ -42,7 +42,11 @@ class NodePort(PortConfig, frozen=True):
 
 def are_addresses_apart(own: set[str], others: set[str]) -> bool:
     """Tell whether two ports with one number can answer at these addresses of a node."""
-    return own.isdisjoint(others) and {"", ALL_ADDRESSES}.isdisjoint(own | others)
+    return not any(_is_within(a, b) or _is_within(b, a) for a in own for b in others)
+
+
+def _is_within(address: str, other: str) -> bool:
+    return other in {"", address, ALL_ADDRESSES6 if ":" in address else ALL_ADDRESSES}
 
 
 class DeviceRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,19 +5,23 @@ from __future__ import annotations
 import errno
 import socket
 
-from proto.objects import NodePort
+from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, NodePort
 
 _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
 
 def has_address(address: str) -> bool:
     """Tell whether this node has an address."""
-    with socket.socket() as probe:
-        try:
+    try:
+        with socket.socket(_family_of(address)) as probe:
             probe.bind((address, 0))
-        except OSError:
-            return False
+    except OSError:
+        return False
     return True
+
+
+def _family_of(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 def is_used(port: NodePort) -> bool:
@@ -26,14 +30,21 @@ def is_used(port: NodePort) -> bool:
     One that begins to listen later is not found. Nor is one with SCTP, which few kernels have.
     """
     kind = _KINDS.get(port.protocol)
-    if kind is None:
-        return False
-    with socket.socket(socket.AF_INET, kind) as probe:
-        if port.protocol == "tcp":
-            # Connections that have just ended do not count.
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((port.address, port.published_port))
-        except OSError as error:
-            return error.errno == errno.EADDRINUSE
+    addresses = (port.address,) if port.address else (ALL_ADDRESSES, ALL_ADDRESSES6)
+    return kind is not None and any(_is_bound(one, port.published_port, kind) for one in addresses)
+
+
+def _is_bound(address: str, number: int, kind: socket.SocketKind) -> bool:
+    try:
+        with socket.socket(_family_of(address), kind) as probe:
+            if kind == socket.SOCK_STREAM:
+                # Connections that have just ended do not count.
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if probe.family == socket.AF_INET6:
+                probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+                # Nor does this daemon's relay at ::1, whose ports are known otherwise.
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            probe.bind((address, number))
+    except OSError as error:
+        return error.errno == errno.EADDRINUSE
     return False

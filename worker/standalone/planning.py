@@ -73,7 +73,6 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 _PORT = re.compile(r"([0-9]{1,5})(?:/(tcp|udp|sctp))?")
 _HOST_PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
 _DEVICE_RULE = re.compile(r"([acb]) ([0-9]{1,7}|\*):([0-9]{1,7}|\*) ([rwm]{1,3})")
-_IPV4 = 4
 # This node has one of them, and clients name the other one by habit.
 _RUNTIMES = frozenset({"", "runc", "crun", "io.containerd.runc.v2"})
 _PORT_MAX = 65_535
@@ -204,11 +203,14 @@ def _node_address(binding: PortBinding, bindings: Collection[PortBinding]) -> st
         address = ipaddress.ip_address(binding.host_ip)
     except ValueError:
         raise InvalidError(f"invalid IP address: {quoted(binding.host_ip)}") from None
-    if address.version != _IPV4:
-        raise InvalidError(
-            f"port {binding.port} cannot be published at {address} alone: take an IPv4 address, or "
-            "leave it out for all"
-        )
+    if isinstance(address, ipaddress.IPv6Address):
+        # Only TCP is relayed from ::1.
+        is_lost = address.is_loopback and _port(binding.port, range(0)).protocol != "tcp"
+        if is_lost or address.scope_id or address.ipv4_mapped or address.is_link_local:
+            raise InvalidError(
+                f"port {binding.port} cannot be published at {quoted(binding.host_ip)}: take "
+                "another address of the node, or leave it out for all"
+            )
     return str(address)
 
 

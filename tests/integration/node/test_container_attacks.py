@@ -121,11 +121,13 @@ def test_a_copy_takes_no_mount_away(idle_node, tmp_path):
     assert node.docker("exec", "one", "cat", "/www/z z").stdout == "kept"
 
 
-def test_a_port_of_all_ipv4_addresses_has_no_other(idle_node, eventually):
-    """The next daemon knows that, too."""
+def test_a_port_answers_at_its_addresses_alone(idle_node, eventually):
+    """Those of one family, or a single one; the next daemon knows that, too."""
     node = idle_node
     node.host.exec("ip", "address", "add", "fd00:5::1/64", "dev", "eth0", "nodad")
     ports = ("-p", "0.0.0.0:81:80", "-p", "0.0.0.0:82:80", "-p", "[::]:82:80")
+    ports += ("-p", "[::]:83:80", "-p", "[::1]:84:80", "-p", "127.0.0.1:84:80")
+    ports += ("-p", "[fd00:5::1]:85:80")
     node.docker("run", "-d", "--name", "web", *ports, "bb:1", "httpd", "-f", "-h", "/www")
     addresses = [HOST_ADDRESS, "127.0.0.1", "[fd00:5::1]", "[::1]"]
 
@@ -142,8 +144,16 @@ def test_a_port_of_all_ipv4_addresses_has_no_other(idle_node, eventually):
             node.start_daemon()
         eventually(lambda: answering(82) == addresses)
         assert answering(81) == addresses[:2]
-    for port, said in (("127.0.0.1:81:80", "already allocated"), ("[::]:83:80", "at :: alone")):
-        assert said in node.docker("run", "-d", "-p", port, *SLEEP, check=False).stderr
+        assert answering(83) == addresses[2:]
+        assert answering(84) == ["127.0.0.1", "[::1]"]
+        assert answering(85) == ["[fd00:5::1]"]
+    node.host.exec("busybox", "httpd", "-p", "[fd00:5::1]:86")
+    for port in ("127.0.0.1:81:80", "[::1]:83:80", "85:80", "86:80"):
+        assert "allocated" in node.docker("run", "-d", "-p", port, *SLEEP, check=False).stderr
+    node.docker("network", "create", "other")
+    server = ("bb:1", "httpd", "-f", "-h", "/www")
+    node.docker("run", "-d", "--network", "other", "-p", "0.0.0.0:83:80", *server)
+    eventually(lambda: answering(83) == addresses)
 
 
 def test_clients_find_what_they_know_of_dockerd(idle_node):

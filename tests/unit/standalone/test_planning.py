@@ -242,7 +242,7 @@ def test_limits_and_rights() -> None:
         (
             {"host_PortBindings": {"80/tcp": [{"HostIp": "fe80::1"}]}},
             InvalidError,
-            "cannot be published at fe80::1 alone",
+            'cannot be published at "fe80::1"',
         ),
         ({"host_DeviceCgroupRules": ["c 1"]}, InvalidError, "invalid device cgroup rule format"),
         ({"host_UTSMode": "host", "Hostname": "a"}, ConflictError, "hostname and the UTS mode"),
