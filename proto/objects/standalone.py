@@ -161,6 +161,8 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     runtime: Always[str] = ""
     umask: Annotated[int, NumberRange(0, 0o777)] | None = None
     annotations: Mapping[str, str] = {}
+    # The rows and columns with which its terminal begins.
+    console_size: tuple[Annotated[int, NumberRange(0, 65_535)], ...] = ()
 
 
 class StandaloneSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -188,6 +190,8 @@ class StandaloneSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     entrypoint: Always[tuple[str, ...]] = ()
     labels: Always[Mapping[str, str]] = {}
     stop_signal: str = ""
+    # Whether it is on no network, whatever else its settings say.
+    network_disabled: bool = False
     # That on the container's first network, as older clients write it.
     mac_address: str = ""
     # Seconds until the container is killed; -1 means never.

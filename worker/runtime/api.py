@@ -217,6 +217,7 @@ class ContainerConfig(Value, frozen=True):
         netns_path: the path of an existing network namespace, "" for the host's, or
             `NEW_NAMESPACE`.
         hosts: additional lines for /etc/hosts, each as `address name [name …]`.
+        apparmor: `default`, `unconfined`, or the name of a profile that the kernel has.
         labels: labels that are stored with the container, and returned by `list_containers`.
         is_lasting: whether the container may be started again after its end: then `create` keeps
             what it has written, its log included.
@@ -271,7 +272,7 @@ class ContainerConfig(Value, frozen=True):
     no_new_privileges: bool = False
     seccomp: Literal["default", "unconfined", "custom"] = "default"
     seccomp_profile: bytes = b""
-    apparmor: Literal["default", "unconfined"] = "default"
+    apparmor: str = "default"
     sysctls: Mapping[str, str] = {}
     ulimits: tuple[tuple[str, int, int], ...] = ()
     oom_score_adj: int = 0

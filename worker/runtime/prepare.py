@@ -122,7 +122,7 @@ class Preparation:
         )
         annotations = self._filters.annotations(self._seccomp)
         if annotations:
-            document["annotations"] = annotations
+            document["annotations"] = {**annotations, **self._config.annotations}
         self._directory.write("config.json", msgspec.json.encode(document))
         self._after_step("bundle")
 
@@ -254,7 +254,7 @@ def seccomp_of(config: ContainerConfig, facts: HostFacts) -> msgspec.Raw | None:
     Raises:
         RuntimeFailedError: the default profile is not installed.
     """
-    if config.seccomp == "unconfined" or config.is_privileged:
+    if config.seccomp == "unconfined" or (config.is_privileged and config.seccomp == "default"):
         return None
     profile = config.seccomp_profile
     if config.seccomp == "default":

@@ -208,6 +208,13 @@ def process(config: ContainerConfig, facts: HostFacts, identity: ProcessUser) ->
     is_confined = config.apparmor == "default" and not config.is_privileged
     if is_confined and facts.apparmor_profile:
         result["apparmorProfile"] = facts.apparmor_profile
+    elif config.apparmor not in {"default", "unconfined"}:
+        if not facts.apparmor_profile:
+            raise InvalidError(
+                f"this node has no AppArmor, so the profile {quoted(config.apparmor)} cannot "
+                "confine the container: install apparmor, or leave the option out"
+            )
+        result["apparmorProfile"] = config.apparmor
     return result
 
 

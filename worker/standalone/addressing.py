@@ -126,6 +126,14 @@ def with_network_names(spec: StandaloneSpec, names: Mapping[str, str]) -> Standa
     return msgspec.structs.replace(spec, endpoints=endpoints, host=host)
 
 
+def without_disabled(spec: StandaloneSpec) -> StandaloneSpec:
+    """Take a container off all networks if its user has turned networking off."""
+    if not spec.network_disabled:
+        return spec
+    host = msgspec.structs.replace(spec.host, network_mode="none")
+    return msgspec.structs.replace(spec, endpoints={}, host=host)
+
+
 def with_main_mac(spec: StandaloneSpec) -> StandaloneSpec:
     """Move a MAC address for the whole container to its first network, where newer clients put it.
 

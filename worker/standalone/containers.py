@@ -57,6 +57,7 @@ from worker.standalone.addressing import (
     with_main_mac,
     with_network,
     with_network_names,
+    without_disabled,
     without_network,
 )
 from worker.standalone.changes import ChangeKind, changes_of
@@ -350,7 +351,7 @@ class StandaloneContainers:
             SwarmError: the disk failed.
         """
         check_container_name(name)
-        spec = with_log_driver(spec, self._log_driver)
+        spec = with_log_driver(without_disabled(spec), self._log_driver)
         check_spec(spec, self.runtime.processors)
         log_driver = Driver(name=spec.host.log_driver, options=spec.host.log_options)
         refuse_missing(log_settings_of(log_driver).target)

@@ -130,6 +130,7 @@ def check_spec(spec: StandaloneSpec, machine: Processors) -> None:
     ports_of(spec)
     mounts_of(spec)
     _security_of(host)
+    _refuse_labels(host)
     gpu_variables(host.device_requests)
     cdi.requested(host.device_requests)
     _cgroup_parent(host.cgroup_parent)
@@ -519,7 +520,7 @@ def container_config(
         InvalidError: an option is not valid.
     """
     spec, host = record.spec, record.spec.host
-    is_unconfined, profile, is_apparmor_off, no_new_privileges = _security_of(host)
+    is_unconfined, profile, apparmor, no_new_privileges = _security_of(host)
     shared = (("ipc", host.ipc_mode), ("pid", host.pid_mode), ("uts", host.uts_mode))
     # Only the node's root can write it, and never for the node itself.
     domain = spec.domainname if host.uts_mode != "host" and user_namespace is None else ""
@@ -557,7 +558,7 @@ def container_config(
         no_new_privileges=no_new_privileges,
         seccomp="unconfined" if is_unconfined else "custom" if profile else "default",
         seccomp_profile=profile,
-        apparmor="unconfined" if is_apparmor_off else "default",
+        apparmor=apparmor,
         sysctls={**({"kernel.domainname": domain} if domain else {}), **host.sysctls},
         ulimits=tuple((one.name, one.soft, one.hard) for one in host.ulimits),
         oom_score_adj=host.oom_score_adj,
@@ -662,14 +663,14 @@ def _device_rule(text: str) -> DeviceRule:
     return DeviceRule(match[1], major, minor, match[4])
 
 
-def _security_of(host: HostSettings) -> tuple[bool, bytes, bool, bool]:
+def _security_of(host: HostSettings) -> tuple[bool, bytes, str, bool]:
     """Read the values of `--security-opt`.
 
     Returns:
-        Whether seccomp is off; its profile, b"" for the default; whether AppArmor is off; and
+        Whether seccomp is off; its profile, b"" for the default; the profile of AppArmor; and
         whether no process may get more privileges.
     """
-    is_unconfined, profile, is_apparmor_off, no_new_privileges = False, b"", False, False
+    is_unconfined, profile, apparmor, no_new_privileges = False, b"", "default", False
     for option in host.security_opt:
         name, value = _split_option(option)
         match name, value:
@@ -681,13 +682,25 @@ def _security_of(host: HostSettings) -> tuple[bool, bytes, bool, bool]:
                 pass
             case "seccomp", _:
                 profile = value.encode()
-            case "apparmor", "unconfined":
-                is_apparmor_off = True
+            case "apparmor", _ if value:
+                # This node's own profile stands for dockerd's.
+                apparmor = "default" if value == "docker-default" else value
             case "label", _:
-                pass  # The node has no SELinux, as `docker info` shows.
+                pass  # See `_refuse_labels`.
             case _:
                 raise InvalidError(f"invalid --security-opt: {quoted(option)}")
-    return is_unconfined, profile, is_apparmor_off, no_new_privileges
+    return is_unconfined, profile, apparmor, no_new_privileges
+
+
+def _refuse_labels(host: HostSettings) -> None:
+    """Refuse a label of SELinux, since nobody may believe that it confines the container."""
+    for option in host.security_opt:
+        name, value = _split_option(option)
+        if name == "label" and value != "disable":
+            raise InvalidError(
+                f"containers of this node have no SELinux labels, so --security-opt "
+                f"{quoted(option)} would have no effect: leave it out"
+            )
 
 
 def _split_option(option: str) -> tuple[str, str]:

@@ -140,6 +140,7 @@ class ContainerRuns:
             config = await self._configured(one)
             async with one.while_wanted():
                 await self._runtime.create(config)
+            await self._size_terminal(one)
             await one.connect_users(self._runtime)
             one.change(
                 started_at=self._clock.wall(),
@@ -168,6 +169,14 @@ class ContainerRuns:
         self.changes.notify(one.id)
         self._tell("start", one)
         await self._tell_linked(one)
+
+    async def _size_terminal(self, one: StandaloneContainer) -> None:
+        """Give a terminal its size before the program asks for it."""
+        match one.record.spec.host.console_size:
+            case (rows, columns) if one.record.spec.tty and rows and columns:
+                await self._runtime.resize(one.id, rows, columns)
+            case _:
+                pass
 
     def begin_soon(self, one: StandaloneContainer) -> None:
         """Start a container by its restart policy, without waiting: its start may hang."""

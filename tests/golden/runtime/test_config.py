@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from proto.errors import InvalidError
 from proto.ids import ContainerID
 from proto.objects import Mount
 from worker.runtime import apparmor, spec
@@ -144,3 +145,11 @@ def test_a_container_may_be_unconfined():
     config = msgspec.structs.replace(PLAIN, apparmor="unconfined")
     process = spec.process(config, FACTS["apparmor"], ProcessUser())
     assert "apparmorProfile" not in process
+
+
+def test_an_apparmor_profile_by_its_name():
+    """The runtime gets it, also for a privileged container; a node without AppArmor refuses it."""
+    config = msgspec.structs.replace(PLAIN, apparmor="strict", is_privileged=True)
+    assert spec.process(config, FACTS["apparmor"], ProcessUser())["apparmorProfile"] == "strict"
+    with pytest.raises(InvalidError, match="this node has no AppArmor"):
+        spec.process(config, FACTS["v1"], ProcessUser())
