@@ -178,6 +178,9 @@ class StandaloneContainers:
                 if state is not None and state.state == "running":
                     one.pid = state.pid
                     one.state = "paused" if one.record.is_paused else "running"
+            for container_id in await asyncio.to_thread(self._store.half_removed):
+                if container_id in self._all:
+                    self._all[container_id].state, self._all[container_id].pid = "dead", 0
             self._adopting = asyncio.create_task(self._adopt(found))
         else:
             await self.networks.adopt(())
@@ -216,6 +219,9 @@ class StandaloneContainers:
 
     async def _take_over(self, one: StandaloneContainer, found: ContainerState | None) -> None:
         async with one.lock:
+            if one.state == "dead":
+                self._runs.remove_soon(one)
+                return
             if one.pid:
                 if not one.record.is_paused:
                     # The earlier daemon may have ended while it copied the container's files.
@@ -427,6 +433,8 @@ class StandaloneContainers:
                 raise ConflictError("cannot start a paused container, try unpause instead")
             if one.state == "running":
                 return False
+            if one.state == "dead":
+                raise ConflictError("container is marked for removal and cannot be started")
             one.cancel_restart()
             one.delay = 0.0
             one.change(is_wanted=True, restarts=0)

@@ -1,6 +1,7 @@
 """What a node remembers of a stand-alone container, and how it is stored.
 
     <state>/standalone/<container's ID>.json
+    <state>/standalone/<container's ID>.removing   the same file, once the removal has begun
 
 A record is written when the container is created, when it starts and when it has ended, and always
 as a whole. So after a crash a container is either known or not, and the runtime tells whether its
@@ -9,7 +10,7 @@ process still runs.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -24,7 +25,7 @@ from worker.standalone.addressing import JoinedNetwork
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-_SUFFIX = ".json"
+_SUFFIX, _REMOVING = ".json", ".removing"
 _SHORT_LENGTH = 12
 
 
@@ -102,7 +103,8 @@ class RecordStore:
     def load(self) -> list[Record]:
         """Return all records, the oldest first; one that cannot be read is logged and left out."""
         found = []
-        for path in sorted(self._directory.glob("*" + _SUFFIX)):
+        paths = {path.stem: path for end in (_REMOVING, _SUFFIX) for path in self._files(end)}
+        for _, path in sorted(paths.items()):
             try:
                 found.append(msgspec.json.decode(path.read_bytes(), type=Record))
             except (OSError, msgspec.MsgspecError) as error:
@@ -113,6 +115,26 @@ class RecordStore:
                     remedy="the container's files are kept; restore the record, or delete it",
                 )
         return sorted(found, key=lambda one: (one.created_at, one.id))
+
+    def _files(self, suffix: str) -> Iterator[Path]:
+        return self._directory.glob("*" + suffix)
+
+    def begin_removal(self, container_id: ContainerID) -> None:
+        """Note that parts of a container may be missing from now on. A failure is only logged.
+
+        This writes nothing, since users remove containers when the disk is full.
+        """
+        path = self._path(container_id)
+        try:
+            path.rename(path.with_suffix(_REMOVING))
+        except FileNotFoundError:
+            return  # This is not the first attempt.
+        except OSError as error:
+            log.warning("removal_not_noted", container_id=container_id, error=reason_of(error))
+
+    def half_removed(self) -> frozenset[ContainerID]:
+        """Return the containers whose removal has begun."""
+        return frozenset(ContainerID(path.stem) for path in self._files(_REMOVING))
 
     def remove_unfinished(self) -> None:
         """Delete what a killed daemon had begun to write."""
@@ -156,6 +178,7 @@ class RecordStore:
         try:
             path.unlink(missing_ok=True)
             path.with_name(path.name + TEMPORARY).unlink(missing_ok=True)
+            path.with_suffix(_REMOVING).unlink(missing_ok=True)
         except OSError as error:
             raise RuntimeFailedError(f"cannot delete {path}: {error.strerror}") from error
 

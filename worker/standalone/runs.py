@@ -569,9 +569,20 @@ class ContainerRuns:
         )
         await self.release(one)
 
+    def remove_soon(self, one: StandaloneContainer) -> None:
+        """Complete a removal that an earlier daemon has begun, without waiting for it."""
+
+        async def complete() -> None:
+            async with one.lock:
+                if one.id in self._all:
+                    await self._removed(one)
+
+        one.work = asyncio.create_task(complete())
+
     async def _removed(self, one: StandaloneContainer) -> None:
         try:
-            await self.remove(one, with_volumes=True)
+            # Whether a user has asked for the volumes, too, is not known to a new daemon.
+            await self.remove(one, with_volumes=one.record.spec.host.auto_remove)
         except SwarmError as error:
             log.warning("container_not_removed", container_id=one.id, error=error.message)
 
@@ -587,6 +598,7 @@ class ContainerRuns:
         one.cancel_restart()
         one.state = "removing"
         try:
+            await asyncio.to_thread(self._store.begin_removal, one.id)
             await self._runtime.remove(one.id)
             await self._networks.detach(one.id)
             await self.release(one)

@@ -153,3 +153,18 @@ def test_nothing_of_a_killed_daemon_hurts_its_containers(one):
     one.start_daemon()
     assert one.docker("exec", "one", "echo", "lives").stdout == "lives\n"
     assert one.api.api.inspect_container("one")["State"]["Pid"] == pid
+
+
+def test_a_removal_that_has_begun_is_completed(one, eventually):
+    """The container is dead meanwhile: neither a user nor its restart policy starts it again."""
+    one.docker("update", "--restart", "always", "one")
+    one.docker("stop", "-t", "0", "one")
+    upper = one.api.containers.get("one").attrs["GraphDriver"]["Data"]["UpperDir"]
+    one.host.exec("mount", "--mkdir", "-t", "tmpfs", "obstacle", f"{upper}/obstacle")
+    assert "cannot delete" in one.docker("rm", "one", check=False).stderr
+    assert "marked for removal" in one.docker("start", "one", check=False).stderr
+    one.host.kill_daemon()
+    one.host.exec("sh", "-c", "umount $(awk '/^obstacle/ { print $2 }' /proc/mounts)")
+    one.start_daemon()
+    eventually(lambda: not one.api.api.containers(all=True), what="it is removed")
+    assert list((one.host.state / "standalone").iterdir()) == []
