@@ -281,7 +281,10 @@ class Backend(Protocol):
     async def stop_task(
         self, container_id: ContainerID, *, signal: str, seconds: float | None
     ) -> None:
-        """Ask the container of a task to end, and kill it after some seconds; "" means SIGTERM."""
+        """Ask the container of a task to end, and kill it after some seconds.
+
+        Without a signal or seconds, those of its service count.
+        """
 
     async def task_ended(self, container: ContainerSummary) -> ContainerEnd:
         """Return how the container of a task has ended, as soon as it has."""

@@ -8,6 +8,7 @@ cannot be used, or the node was removed from the cluster; the reason is shown).
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -45,14 +46,21 @@ from nodeport.relay.api import Accept, NodeConnection
 from pki.kek import Kek
 from proto.checks import Check
 from proto.clock import Clock
-from proto.errors import InvalidError, LockedError, SwarmError, UnavailableError, reason_of
+from proto.errors import (
+    InvalidError,
+    LockedError,
+    RuntimeFailedError,
+    SwarmError,
+    UnavailableError,
+    reason_of,
+)
 from proto.examination import Examination, ExaminationResult, MachineExamination, MachineReport
 from proto.ids import ContainerID, ImageID, NodeID, TaskID
 from proto.logs import LogOptions, LogRecord
 from proto.metrics import Family
 from proto.objects import Node, NodeState, Object, Task
 from worker.agent import Agent
-from worker.container import GRACE_SECONDS_DEFAULT, STOP_SIGNAL_DEFAULT
+from worker.container import prepared_from
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
 from worker.innerports import connect_inside
@@ -66,7 +74,13 @@ from worker.runtime.api import (
     Runtime,
 )
 from worker.runtime.processes import listed_processes
-from worker.standalone.containers import ContainerEnd, Follower, StandaloneContainers
+from worker.standalone.containers import (
+    KILL_SECONDS,
+    ContainerEnd,
+    Follower,
+    StandaloneContainers,
+    signal_number,
+)
 from worker.standalone.files import ContainerFiles
 from worker.summary import ContainerSummary
 from worker.volumeplugins import plugin_names
@@ -476,19 +490,38 @@ class SwarmNode:
         return self.standalone.files_of(container.id)
 
     async def signal_task(self, container_id: ContainerID, signal: str) -> None:
-        """Send a signal to the container of a task."""
+        """Send a signal to the container of a task; after SIGKILL, wait for its end.
+
+        Raises:
+            InvalidError: there is no such signal.
+        """
+        is_killed = signal_number(signal) == signal_number("SIGKILL")
         await self._runtime.kill(container_id, signal)
+        if is_killed:
+            await self._has_task_ended(container_id, KILL_SECONDS)
 
     async def stop_task(
         self, container_id: ContainerID, *, signal: str, seconds: float | None
     ) -> None:
-        """Ask the container of a task to end, and kill it after some seconds."""
-        await self._runtime.kill(container_id, signal or STOP_SIGNAL_DEFAULT)
+        """Ask the container of a task to end, and kill it after some seconds; see its service."""
+        config = self.container_config(container_id)
+        own = None if config is None else prepared_from(config.labels, "")
+        if own is None:
+            return  # It was removed meanwhile.
+        await self.signal_task(container_id, signal or own.stop_signal)
+        grace = own.grace_seconds if seconds is None else seconds
+        if not await self._has_task_ended(container_id, grace):
+            await self.signal_task(container_id, "SIGKILL")
+
+    async def _has_task_ended(self, container_id: ContainerID, seconds: float) -> bool:
         try:
-            async with asyncio.timeout(GRACE_SECONDS_DEFAULT if seconds is None else seconds):
-                await self._runtime.wait(container_id)
+            async with asyncio.timeout(seconds):
+                # The agent may have removed it already.
+                with contextlib.suppress(RuntimeFailedError):
+                    await self._runtime.wait(container_id)
         except TimeoutError:
-            await self._runtime.kill(container_id, "SIGKILL")
+            return False
+        return True
 
     async def task_ended(self, container: ContainerSummary) -> ContainerEnd:
         """Return how the container of a task has ended, as soon as it has."""

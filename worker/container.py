@@ -36,6 +36,7 @@ from proto.objects import (
     ResourceRequirements,
     Task,
 )
+from proto.signals import parse_signal
 from proto.text import quoted
 from resolver.rules import ADDRESS as RESOLVER_ADDRESS
 from worker.api import Assignment
@@ -235,11 +236,20 @@ def prepared_of(
     grace = GRACE_SECONDS_DEFAULT if grace_ns is None else grace_ns / NANOSECONDS
     return Prepared(
         image_id=image_id,
-        stop_signal=spec.stop_signal or image.stop_signal or STOP_SIGNAL_DEFAULT,
+        stop_signal=stop_signal_of(spec.stop_signal or image.stop_signal),
         grace_seconds=grace,
         healthcheck=merged(spec.healthcheck, image.healthcheck),
         address=address,
     )
+
+
+def stop_signal_of(text: str) -> str:
+    """Return the signal that asks a container to end; its image may name none, or nonsense."""
+    try:
+        parse_signal(text)
+    except ValueError:
+        return STOP_SIGNAL_DEFAULT
+    return text
 
 
 def prepared_label(prepared: Prepared) -> str:

@@ -36,7 +36,7 @@ from proto.logs import LogOptions, LogRecord
 from proto.objects import Driver, Mount, StandaloneSpec
 from proto.signals import parse_signal
 from proto.waiting import closing
-from worker.container import STOP_SIGNAL_DEFAULT
+from worker.container import stop_signal_of
 from worker.files.packing import pack_layer
 from worker.logservers.connections import refuse_missing
 from worker.runner import Images
@@ -95,7 +95,9 @@ ADOPT_PAUSE_SECONDS = 5.0
 ADOPT_SECONDS_MAX = 10.0
 """How long a request waits until the containers of an earlier daemon were taken over."""
 
-_KILL_SECONDS = 10.0
+KILL_SECONDS = 10.0
+"""How long a request waits for the end of a container that was killed."""
+
 _KILL = parse_signal("KILL")
 
 
@@ -364,7 +366,7 @@ class StandaloneContainers:
         if self.runtime.has_user_ranges:
             check_own_ids(spec.host)
         if spec.stop_signal:
-            _signal_number(spec.stop_signal)
+            signal_number(spec.stop_signal)
         image = self._images.resolve(spec.image)
         spec = with_main_mac(spec)
         try:
@@ -457,7 +459,7 @@ class StandaloneContainers:
             RuntimeFailedError: it does not end.
         """
         if signal:
-            _signal_number(signal)
+            signal_number(signal)
         await self._adopted()
         one = self._get(container_id)
         async with one.lock:
@@ -471,7 +473,7 @@ class StandaloneContainers:
         await self._signal(one, signal or _stop_signal(one))
         if not await self._has_ended(one, exits, None if grace is None or grace < 0 else grace):
             await self._signal(one, "SIGKILL")
-            if not await self._has_ended(one, exits, _KILL_SECONDS):
+            if not await self._has_ended(one, exits, KILL_SECONDS):
                 raise RuntimeFailedError(f"container {one.id[:12]} was killed but does not end")
         self._tell("stop", one)
         return True
@@ -530,19 +532,19 @@ class StandaloneContainers:
             ConflictError: it does not run.
             InvalidError: there is no such signal.
         """
-        number = _signal_number(signal or "SIGKILL")
+        number = signal_number(signal or "SIGKILL")
         one = self._get(container_id)
         if not one.is_up:
             raise ConflictError(f"container {one.id} is not running")
         exits = one.exits
-        if number in {_KILL, _signal_number(_stop_signal(one))}:
+        if number in {_KILL, signal_number(_stop_signal(one))}:
             async with one.lock:
                 if one.is_up:
                     exits = one.exits
                     await self._let_end(one)
         await self._signal(one, signal or "SIGKILL")
         if number == _KILL:
-            await self._has_ended(one, exits, _KILL_SECONDS)
+            await self._has_ended(one, exits, KILL_SECONDS)
 
     async def pause(self, container_id: ContainerID, *, is_paused: bool) -> None:
         """Stop all processes of a running container, or let them go on.
@@ -667,7 +669,7 @@ class StandaloneContainers:
                     f'cannot remove container "/{one.record.name}": container is {one.state}: stop '
                     "the container before removing or force remove"
                 )
-            await self.stop(one.id, seconds=_KILL_SECONDS, signal="SIGKILL")
+            await self.stop(one.id, seconds=KILL_SECONDS, signal="SIGKILL")
 
     def wait(self, container_id: ContainerID, condition: WaitCondition) -> Awaitable[ContainerEnd]:
         """Return what waits for a container, from the moment of this call on."""
@@ -876,10 +878,10 @@ class StandaloneContainers:
 
 
 def _stop_signal(one: StandaloneContainer) -> str:
-    return one.record.spec.stop_signal or STOP_SIGNAL_DEFAULT
+    return stop_signal_of(one.record.spec.stop_signal)
 
 
-def _signal_number(text: str) -> int:
+def signal_number(text: str) -> int:
     """Return the number of a signal.
 
     Raises:

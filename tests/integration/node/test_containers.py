@@ -281,7 +281,9 @@ def test_a_container_shows_its_parts(one):
 def test_the_tasks_of_a_swarm_beside_them(node, eventually):
     """Both are listed; a task's container that is stopped is replaced, and cannot be renamed."""
     node.docker("run", "-d", "--name", "own", "bb:1", "sleep", "1000")
-    node.create("web", "--restart-delay", "0s")
+    script = "trap 'exit 7' USR1; touch /ready; sleep 1000 & wait"
+    options = ("--restart-delay", "0s", "--stop-signal", "USR1", "--stop-grace-period", "60s")
+    node.create("web", *options, command=("sh", "-c", script))
     (before,) = node.wait_running("web", 1)
     assert len(node.api.containers.list()) == 2
     (task,) = node.api.containers.list(filters={"is-task": "true"})
@@ -289,10 +291,13 @@ def test_the_tasks_of_a_swarm_beside_them(node, eventually):
         task.rename("other")
     node.docker("exec", task.id, "touch", "/etc/new")
     assert {"C /etc", "A /etc/new"} <= set(node.docker("diff", task.id).stdout.splitlines())
-    task.stop(timeout=0)
+    eventually(lambda: task.exec_run("ls /ready").exit_code == 0, what="it has its handler")
+    assert "Invalid signal" in node.docker("kill", "-s", "NO", task.id, check=False).stderr
+    task.stop()
     eventually(
         lambda: [one for one in node.running("web") if one != before], what="it was replaced"
     )
+    assert node.api.api.inspect_task(before)["Status"]["ContainerStatus"]["ExitCode"] == 7
     node.docker("swarm", "leave", "--force")
     assert [one.name for one in node.api.containers.list()] == ["own"]
     assert node.docker("exec", "own", "echo", "still").stdout == "still\n"

@@ -12,6 +12,7 @@ from engine.schema.read import read
 from proto.errors import ConflictError, InvalidError, SwarmError
 from proto.ids import ContainerID, ImageID
 from proto.objects import HealthConfig, Mount, NetworkSpec, NodePort, PortMode, StandaloneSpec
+from worker.container import stop_signal_of
 from worker.images.api import ImageConfig
 from worker.runtime.api import (
     ContainerConfig,
@@ -359,3 +360,9 @@ def test_options_of_bridges_that_would_confine_containers(
     options = {f"com.docker.network.bridge.{option}": value}
     with pytest.raises(InvalidError, match=re.escape(text)) if text else nullcontext():
         check_options(NetworkSpec(name="net", driver="bridge", options=options))
+
+
+def test_a_stop_signal_that_does_not_exist_is_the_usual_one():
+    """An image may say anything, and its containers can be stopped all the same."""
+    found = [stop_signal_of(text) for text in ("", "SIGNO", "99", "QUIT")]
+    assert found == ["SIGTERM", "SIGTERM", "SIGTERM", "QUIT"]
