@@ -25,6 +25,7 @@ from worker.runtime.spec import from_above
 # the writable layer is deleted with its container and never mounted again. The kernel refuses to
 # mount such a layer twice.
 _VOLATILE = ",volatile"
+_PLAIN = "index=off,metacopy=off,redirect_dir=off"
 # The options of mount(2) have to fit into one page, with a zero at the end.
 _OPTIONS_BYTES_MAX = os.sysconf("SC_PAGESIZE") - 1 - len(_VOLATILE)
 _FILE_MODE = 0o644
@@ -88,11 +89,13 @@ def _mount_overlay(target: str, options: str, volatile: str) -> None:
 def overlay_options(layers: Sequence[str], directory: Path) -> str:
     """Return the mount options of the overlay; the kernel expects the topmost layer first.
 
-    With `index=off` the same layer can be used by several mounts at the same time.
+    With `index=off` the same layer can be used by several mounts at the same time. Some
+    kernels would write mere references to lower files into the upper directory, which `commit`
+    would take for files of zeros and empty directories.
     """
     lower = ":".join(_escaped(layer) for layer in reversed(layers))
     upper, work = _escaped(str(directory / "upper")), _escaped(str(directory / "work"))
-    return f"lowerdir={lower},upperdir={upper},workdir={work},index=off"
+    return f"lowerdir={lower},upperdir={upper},workdir={work},{_PLAIN}"
 
 
 def _escaped(path: str) -> str:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Literal
 
 from worker.files import beneath, tree
-from worker.files.packing import PATH_CHARACTERS_MAX, RUNTIME_FILES, is_whiteout
+from worker.files.packing import PATH_CHARACTERS_MAX, RUNTIME_FILES, is_opaque, is_whiteout
 
 ChangeKind = Literal["changed", "added", "deleted"]
 
@@ -41,9 +41,10 @@ def changes_of(upper: Path, layers: Sequence[str]) -> list[tuple[str, ChangeKind
 
 
 def _walked(cursor: tree.Cursor, layers: Sequence[int]) -> Iterator[tuple[str, ChangeKind]]:
-    levels = [("", iter(os.listdir(cursor.fd)))]  # noqa: PTH208 -- of a descriptor
+    # Each level says whether the directory, or one above it, has replaced that of the image.
+    levels = [("", iter(os.listdir(cursor.fd)), False)]  # noqa: PTH208 -- of a descriptor
     while levels:
-        above, names = levels[-1]
+        above, names, is_new = levels[-1]
         name = next(names, None)
         if name is None:
             levels.pop()
@@ -59,8 +60,27 @@ def _walked(cursor: tree.Cursor, layers: Sequence[int]) -> Iterator[tuple[str, C
                 continue
             yield path, "changed" if _exists(layers, path) else "added"
             if stat.S_ISDIR(status.st_mode) and len(path) < PATH_CHARACTERS_MAX:
+                replaces = is_new or is_opaque(cursor.fd, name)
                 cursor.enter(name)
-                levels.append((path, iter(os.listdir(cursor.fd))))  # noqa: PTH208 -- the same
+                inside = os.listdir(cursor.fd)  # noqa: PTH208 -- the same
+                levels.append((path, iter(inside), replaces))
+                for gone in _names_below(layers, path).difference(inside) if replaces else ():
+                    yield f"{path}/{gone}", "deleted"
+
+
+def _names_below(layers: Sequence[int], path: str) -> set[str]:
+    """Return the names in a directory of the image."""
+    names: set[str] = set()
+    for layer in layers:
+        with contextlib.suppress(OSError):
+            found = beneath.open_plain(layer, f".{path}", tree.DIRECTORY_FLAGS)
+            try:
+                names.update(os.listdir(found))  # noqa: PTH208 -- of a descriptor
+                if is_opaque(found, "."):
+                    break
+            finally:
+                os.close(found)
+    return {name for name in names if _exists(layers, f"{path}/{name}")}
 
 
 def _exists(layers: Sequence[int], path: str) -> bool:

@@ -94,7 +94,9 @@ def test_copies_follow_no_link_out_of_the_container(one, tmp_path):
 
 def test_a_whole_system_is_copied_into_a_running_container(one, rootfs):
     """Its archive has directories like /sys, on which something else is mounted there."""
-    one.docker("exec", "one", "rm", "/www/index.html")
+    one.docker("exec", "one", "sh", "-c", "rm -r /www; mkdir -p /www/cgi-bin")
+    changes = set(one.docker("diff", "one").stdout.splitlines())
+    assert {"D /www/index.html", "C /www/cgi-bin", "D /www/cgi-bin/who"} <= changes
     with rootfs.open("rb") as archive:
         assert one.api.containers.get("one").put_archive("/", archive)
     assert "hello" in one.docker("exec", "one", "cat", "/www/index.html").stdout

@@ -278,7 +278,8 @@ def test_command_of_the_monitor():
 def test_overlay_options():
     """The highest layer comes first, and what separates options is escaped."""
     assert rootfs.overlay_options(("/l/a", "/l/b:c,d"), Path("/c")) == (
-        "lowerdir=/l/b\\:c\\,d:/l/a,upperdir=/c/upper,workdir=/c/work,index=off"
+        "lowerdir=/l/b\\:c\\,d:/l/a,upperdir=/c/upper,workdir=/c/work,"
+        "index=off,metacopy=off,redirect_dir=off"
     )
 
 
