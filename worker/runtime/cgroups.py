@@ -161,7 +161,7 @@ def freeze(layout: Layout, path: str, *, is_frozen: bool) -> None:
     Source: the kernel's Documentation/admin-guide/cgroup-v1/freezer-subsystem.rst and cgroup-v2.
 
     Raises:
-        RuntimeFailedError: the kernel cannot do that, or a process does not stop.
+        RuntimeFailedError: the kernel cannot do that, or a process does not stop; then all go on.
     """
     if layout.version == 1:
         directory = MOUNT_POINT / "freezer" / path.lstrip("/")
@@ -172,16 +172,22 @@ def freeze(layout: Layout, path: str, *, is_frozen: bool) -> None:
         file, state, value = "cgroup.freeze", "cgroup.events", str(int(is_frozen))
         wanted = f"frozen {value}"
     try:
-        for _ in range(_RETRIES_MAX):
+        for pause in _pauses():
             (directory / file).write_text(value)
             if wanted in (directory / state).read_text().splitlines():
                 return
-            time.sleep(_RETRY_SECONDS)
+            time.sleep(pause)
     except OSError as error:
         raise RuntimeFailedError(
             f"the node cannot pause processes: {directory / file}: {error.strerror}"
         ) from error
+    # Those that have stopped would stay so, in a container that counts as running.
+    thaw(layout, path)
     raise RuntimeFailedError(f"a process in {directory} does not stop")
+
+
+def _pauses() -> Iterator[float]:
+    return (min(_RETRY_SECONDS * 2**number, _RETRY_SECONDS_MAX) for number in range(_RETRIES_MAX))
 
 
 def thaw(layout: Layout, path: str) -> None:
@@ -223,14 +229,12 @@ def remove(layout: Layout, path: str) -> None:
     if layout.version == 1:
         _remove_stray(MOUNT_POINT / "unified" / path.lstrip("/"))
     for directory in directories(layout, path):
-        pause = _RETRY_SECONDS
-        for _ in range(_RETRIES_MAX):
+        for pause in _pauses():
             if _remove_once(directory):
                 break
             for pid in processes(directory):
                 _kill(pid)
             time.sleep(pause)
-            pause = min(pause * 2, _RETRY_SECONDS_MAX)
         else:
             raise RuntimeFailedError(
                 f"cannot remove the cgroup {directory}: processes {processes(directory)} do not end"

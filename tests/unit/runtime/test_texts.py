@@ -444,3 +444,15 @@ def test_filters_are_learnt(tmp_path: Path):
     other = FilterCache("runc")
     other.learn(profile, tmp_path)
     assert other.annotations(profile) == {}
+
+
+def test_a_freeze_that_fails_is_taken_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """It has waited for seconds before, as a process may have used up its processor time."""
+    pauses: list[float] = []
+    monkeypatch.setattr(cgroups, "MOUNT_POINT", tmp_path)
+    monkeypatch.setattr("time.sleep", pauses.append)
+    (tmp_path / "cgroup.events").write_text("frozen 0\n")
+    with pytest.raises(RuntimeFailedError, match="does not stop"):
+        cgroups.freeze(cgroups.Layout(2, (tmp_path,), has_swap_limit=True), "/", is_frozen=True)
+    assert (tmp_path / "cgroup.freeze").read_text() == "0"
+    assert sum(pauses) > 1
