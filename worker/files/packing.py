@@ -84,13 +84,13 @@ def status_of(root: int, path: str) -> PathStatus:
             size=status.st_size,
             mode=status.st_mode,
             mtime=status.st_mtime,
-            link_target=_resolved(root, f"{above}/{name}") if is_link else "",
+            link_target=resolved(root, f"{above}/{name}") if is_link else "",
         )
     finally:
         os.close(directory)
 
 
-def _resolved(root: int, path: str) -> str:
+def resolved(root: int, path: str) -> str:
     """Return where a path of a container leads through all links, even if nothing is there."""
     left, found, links = path.split("/")[::-1], "/", 0
     while left:

@@ -283,7 +283,8 @@ def _image_config(raw: RawConfig) -> ImageConfig:
         user=raw.user or "",
         labels=labels,
         exposed_ports=tuple(sorted(raw.exposed_ports or ())),
-        volumes=tuple(sorted(raw.volumes or ())),
+        # Docker takes a relative one from the root.
+        volumes=tuple(sorted("/" + path.removeprefix("/") for path in raw.volumes or ())),
         stop_signal=raw.stop_signal or "",
         healthcheck=_health(raw.healthcheck),
     )

@@ -85,6 +85,7 @@ class Preparation:
         self._after_step("mount")
         with rootfs.opened(directory) as root_fd:
             identity = self._identity = identify(self._config, root_fd)
+            rootfs.clear_mount_points(root_fd, self._config.mounts)
             rootfs.ensure_directory(root_fd, self._config.working_dir)
             rootfs.fill_volumes(root_fd, self._config, self._after_step)
         self._after_step("content")

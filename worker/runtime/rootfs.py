@@ -10,13 +10,15 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import posixpath
 import stat
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from proto.errors import RuntimeFailedError
+from proto.errors import RuntimeFailedError, SettingsRefusedError
 from proto.names import clean_target
-from worker.files import beneath, filling, tree
+from proto.text import quoted
+from worker.files import beneath, filling, packing, tree
 from worker.runtime import binds, syscalls
 from worker.runtime.api import ContainerConfig, ContainerMount
 from worker.runtime.spec import from_above
@@ -29,6 +31,7 @@ _PLAIN = "index=off,metacopy=off,redirect_dir=off"
 # The options of mount(2) have to fit into one page, with a zero at the end.
 _OPTIONS_BYTES_MAX = os.sysconf("SC_PAGESIZE") - 1 - len(_VOLATILE)
 _FILE_MODE = 0o644
+_OWN_MOUNTS = ("/dev", "/proc", "/sys", *sorted(packing.RUNTIME_FILES))
 
 
 def mount(layers: Sequence[str], directory: Path, *, is_lasting: bool = False) -> None:
@@ -245,6 +248,41 @@ def _mount_point(root: int, path: str, *, is_directory: bool) -> int | None:
         return None
     finally:
         os.close(above)
+
+
+def clear_mount_points(root_fd: int, mounts: Sequence[ContainerMount]) -> None:
+    """See to it that no link of the image or the container takes a mount where it must not be.
+
+    Links at the places of the mounts that all containers have are removed, as in Docker; the
+    runtime makes what it needs there.
+
+    Raises:
+        RuntimeFailedError: the target of another mount leads to the root or into /proc, or a
+            volume would bring the image's files to /dev.
+    """
+    for path in _OWN_MOUNTS:
+        above, name = posixpath.split(path)
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            directory = beneath.open_in_root(root_fd, above, os.O_PATH | os.O_DIRECTORY)
+            try:
+                if stat.S_ISLNK(os.lstat(name, dir_fd=directory).st_mode):
+                    os.unlink(name, dir_fd=directory)
+            finally:
+                os.close(directory)
+    for one in mounts:
+        target = clean_target(one.target)
+        found = packing.resolved(root_fd, target)
+        if found != target and found.split("/")[1] in {"", "proc"}:
+            raise SettingsRefusedError(
+                f"invalid mount target {quoted(one.target)}: a link in the container leads from "
+                f"there to {quoted(found)}, which no mount may hide"
+            )
+        if one.fill_record and found in {"/dev", "/dev/pts"}:
+            # The runtime opens and mounts files there, and would follow the image's links.
+            raise SettingsRefusedError(
+                f"the volume at {quoted(one.target)} would get the image's files for {found}, "
+                "where the runtime needs its own: mount it with the option nocopy, or elsewhere"
+            )
 
 
 def ensure_directory(root_fd: int, path: str) -> None:

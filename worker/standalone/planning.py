@@ -176,7 +176,8 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
             wanted.append(port)
     if spec.host.publish_all_ports:
         known = {(one.target, one.protocol) for one in wanted}
-        found = [_port(text, range(0)) for text in spec.exposed_ports]
+        exposed = (pair for pair in exposed_ports_of(spec) if 0 < pair[0] <= _PORT_MAX)
+        found = [_port(f"{number}/{protocol}", range(0)) for number, protocol in exposed]
         wanted += [one for one in found if (one.target, one.protocol) not in known]
     return tuple(wanted)
 

@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 import signal
+import tarfile
 from pathlib import Path
 
 from lab.host import HOST_ADDRESS
@@ -267,3 +268,25 @@ def test_nothing_that_confines_a_container_is_ignored(idle_node, tmp_path):
     assert next(iter(api.logs(made, stream=True, follow=True)))
     bundle = Path(api.inspect_container(made)["HostsPath"]).with_name("config.json")
     assert json.loads(bundle.read_text())["annotations"]["a"] == "b"
+
+
+def test_no_link_moves_a_mount(idle_node, rootfs, tmp_path):
+    """Those in the place of the usual mounts are replaced, and one into /proc is refused."""
+    node, archive, victim = idle_node, tmp_path / "links.tar", tmp_path / "victim"
+    victim.mkdir()
+    links = {"dev": victim, "sys": "/proc", "etc/resolv.conf": victim / "a", "in": "proc/sys"}
+    with tarfile.open(rootfs) as old, tarfile.open(archive, "w") as new:
+        for member in old:
+            if member.name not in links:
+                new.addfile(member, old.extractfile(member) if member.isreg() else None)
+        for name, target in links.items():
+            link = tarfile.TarInfo(name)
+            link.type, link.linkname = tarfile.SYMTYPE, str(target)
+            new.addfile(link)
+    node.docker("import", "--change", "VOLUME relative", str(archive), "links:1")
+    script = "ls /dev/null /sys/class; grep -q ' /etc/resolv.conf ' /proc/mounts; ls /relative"
+    node.docker("run", "--rm", "links:1", "sh", "-ec", script)
+    done = node.docker("run", "--rm", "-v", "/in", "links:1", "true", check=False)
+    assert '"/proc/sys", which no mount may hide' in done.stderr
+    assert "nocopy" in node.docker("run", "-v", "/dev", "bb:1", "true", check=False).stderr
+    assert list(victim.iterdir()) == []
