@@ -198,6 +198,11 @@ class Commands:
             del self._records[oldest]
         self._records[record.id] = record
 
+    def running_in(self, container_id: ContainerID) -> list[str]:
+        """Return the IDs of the commands that run in a container."""
+        found = self._records.values()
+        return [one.id for one in found if one.container_id == container_id and one.is_running]
+
     def get(self, id_: str) -> CommandRecord:
         """Return a command.
 

@@ -14,6 +14,8 @@ from proto.objects import HostSettings, StandaloneSpec
 from proto.text import printable
 from worker.runtime.api import NEW_NAMESPACE, ContainerConfig
 from worker.runtime.hostfacts import cgroup_namespace_of
+from worker.runtime.spec import SHM_BYTES
+from worker.standalone.planning import limits_of
 from worker.summary import ContainerSummary
 
 # The members with paths, and the files below the container's directory.
@@ -80,6 +82,9 @@ def container_to_json(
             "Runtime": spec.host.runtime or runtime,
             "CgroupnsMode": cgroup_namespace_of(spec.host.cgroupns_mode, cgroup_version),
             "NetworkMode": container.network_mode,
+            "IpcMode": spec.host.ipc_mode or "private",
+            "ShmSize": spec.host.shm_size or SHM_BYTES,
+            "MemorySwap": limits_of(spec.host).swap_bytes or 0,
             "LogConfig": {
                 "Type": spec.host.log_driver or "json-file",
                 "Config": dict(spec.host.log_options),
@@ -143,6 +148,9 @@ def _spec_of(container: ContainerSummary, config: ContainerConfig) -> Standalone
             capability_drop=config.capability_drop,
             init=config.init,
             memory=config.limits.memory_bytes,
+            memory_swap=config.limits.swap_bytes or 0,
+            memory_reservation=config.limits.memory_reservation_bytes,
+            pids_limit=config.limits.pids or None,
             nano_cpus=config.limits.nano_cpus,
             oom_score_adj=config.oom_score_adj,
         ),

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from aiohttp import web
 
 from engine.backend import Backend
+from engine.commands import COMMANDS
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.container import container_to_json
@@ -176,6 +177,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
         runtime=facts.default_runtime,
         has_ipv6=facts.has_ipv6,
     )
+    answer["ExecIDs"] = request.app[COMMANDS].running_in(container.id) or None
     for mount in answer["Mounts"]:
         if mount["Type"] == "volume":
             # A volume of a plugin is created at the first start, and a record may be damaged.

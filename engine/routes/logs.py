@@ -26,6 +26,7 @@ from proto.logs import LogOptions, LogRecord
 from proto.objects import Service, Task
 from proto.text import whole_number
 from proto.waiting import closing, merge
+from worker.runtime.api import NO_LOG
 
 Lines = AsyncIterator[tuple[Task | None, LogRecord]]
 """Lines of output, each with its task, or None if it comes from a single container."""
@@ -86,8 +87,9 @@ async def of_container(request: web.Request) -> web.StreamResponse:
     container = found_container(backend, request.match_info["name"])
     options = options_of(request)
     config = backend.container_config(container.id)
-    if config is not None and config.log.driver == "none":
-        raise NotImplementedYetError("configured logging driver does not support reading")
+    asked = "" if container.spec is None else container.spec.host.log_driver
+    if (asked if config is None else config.log.driver) == "none":
+        raise NotImplementedYetError(NO_LOG)
 
     async def lines() -> Lines:
         async with closing(backend.container_logs(container, options)) as records:

@@ -63,6 +63,9 @@ class ContainerHook(Value, frozen=True):
     timeout: int | None = None
 
 
+NO_LOG = "configured logging driver does not support reading"
+"""Docker's answer to a request for the log of a container with the driver `none`."""
+
 SECRETS_DIRECTORY = "/run/secrets"
 """The directory of secrets in a container, unless they have an absolute path."""
 
@@ -232,6 +235,7 @@ class ContainerConfig(Value, frozen=True):
         masked_paths: what is hidden from it in /proc and /sys; None means the default.
         readonly_paths: what it may only read there; None means the default.
         shm_bytes: the size of /dev/shm; 0 means the default.
+        has_shm: whether it has /dev/shm at all.
         devices: devices of the node that it may use.
         device_rules: device files that it may open if it makes them itself.
         gpus: variables that name the GPUs for which the node's hook makes files; none without.
@@ -287,6 +291,7 @@ class ContainerConfig(Value, frozen=True):
     masked_paths: tuple[str, ...] | None = None
     readonly_paths: tuple[str, ...] | None = None
     shm_bytes: int = 0
+    has_shm: bool = True
     devices: tuple[DeviceMapping, ...] = ()
     device_rules: tuple[DeviceRule, ...] = ()
     gpus: tuple[str, ...] = ()

@@ -198,6 +198,23 @@ def thaw(layout: Layout, path: str) -> None:
         (directory / file).write_text(value)
 
 
+def lift(layout: Layout, path: str, controller: Literal["cpu", "pids"]) -> None:
+    """Take a cgroup's limit of processor time or of processes away, which crun cannot.
+
+    Raises:
+        RuntimeFailedError: the kernel refuses.
+    """
+    name, value = f"{controller}.max", "max"
+    if layout.version == 1 and controller == "cpu":
+        name, value = "cpu.cfs_quota_us", "-1"
+    for file in (directory / name for directory in directories(layout, path)):
+        try:
+            if file.exists():
+                file.write_text(value)
+        except OSError as error:
+            raise RuntimeFailedError(f"cannot write {file}: {error.strerror}") from error
+
+
 def processes(directory: Path) -> list[int]:
     """Return the PIDs in a cgroup and below it."""
     try:

@@ -93,7 +93,7 @@ def resources_of(limits: ContainerLimits, facts: HostFacts) -> dict[str, object]
         }
     given = {
         "period": limits.cpu_period,
-        "quota": limits.cpu_quota,
+        "quota": max(limits.cpu_quota, 0),  # crun fails at the -1 that means none.
         "shares": limits.cpu_shares,
         "cpus": limits.cpus,
         "mems": limits.memory_nodes,

@@ -62,6 +62,7 @@ from worker.runtime import (
     userns,
 )
 from worker.runtime.api import (
+    NO_LOG,
     ContainerConfig,
     ContainerConsole,
     ContainerFile,
@@ -617,7 +618,7 @@ class OciRuntime:
         if config is None:
             raise RuntimeFailedError(f"container {container_id[:12]} does not exist")
         if config.log.driver == "none":
-            raise RuntimeFailedError("configured logging driver does not support reading")
+            raise RuntimeFailedError(NO_LOG)
         reader = LogReader(
             *(directory.path, options, self._clock, self._watches, config.log.details),
             pace=self._pace,
@@ -848,6 +849,10 @@ class OciRuntime:
                 f"cannot change the limits of container {container_id[:12]}: "
                 + finished.output.decode(errors="replace").strip()
             )
+        if limits.pids < 0:
+            cgroups.lift(self._layout, self._cgroup(container_id), "pids")
+        if limits.cpu_quota < 0 and not limits.nano_cpus:
+            cgroups.lift(self._layout, self._cgroup(container_id), "cpu")
 
     async def usage(self, container_id: ContainerID) -> ResourceUsage | None:
         """Return what a container uses; None if it does not run."""

@@ -325,6 +325,8 @@ def _default_mounts(config: ContainerConfig) -> list[dict[str, object]]:
         if source == "mqueue" and "ipc" in config.shared_with_host and config.user_namespace:
             continue  # The kernel lets only the owner of the queues mount them.
         if source == "shm":
+            if not config.has_shm:
+                continue
             if "ipc" in config.shared_with_host:
                 mounts.append(_bind(target, target, ("rbind", "rprivate")))
                 continue

@@ -37,6 +37,8 @@ _LOOPBACK = "127.0.0.1"
 _LOCAL_BYTES = 7
 # Packets stay on the node, so nothing is taken off for a tunnel.
 _MTU = 1500
+# Source: RFC 3021.
+_PAIR_LENGTH = 31
 
 
 class PlaceRequest(msgspec.Struct, frozen=True):
@@ -403,7 +405,10 @@ def _free_address(
             raise InvalidError(f"invalid IP address: {wanted}") from error
         if address not in pool:
             raise InvalidError(f"no configured subnet contains IP address {address}")
-        if str(address) in taken | {subnet.gateway}:
+        # The first and the last address of a network of IPv4 are no host's.
+        has_ends = isinstance(pool, ipaddress.IPv4Network) and pool.prefixlen < _PAIR_LENGTH
+        ends = {str(pool[0]), str(pool[-1])} if has_ends else set()
+        if str(address) in taken | ends | {subnet.gateway}:
             raise ConflictError(f"Address already in use: {address}")
         return f"{address}/{pool.prefixlen}"
     area = ipaddress.ip_network(subnet.ip_range) if subnet.ip_range else pool

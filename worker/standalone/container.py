@@ -198,9 +198,11 @@ class StandaloneContainer:
 
     @property
     def health(self) -> HealthWord:
-        """The result of its health checks; "" without any."""
-        if self._health is None or self.state not in UP:
+        """The result of its health checks; "" without any. One that has ended is not healthy."""
+        if self._health is None:
             return ""
+        if self.state not in UP:
+            return "unhealthy"
         words: Mapping[Health, HealthWord] = {
             Health.STARTING: "starting",
             Health.HEALTHY: "healthy",

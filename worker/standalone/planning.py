@@ -359,7 +359,7 @@ def _tmpfs(target: str, text: str) -> Mount:
     size, mode, others = 0, 0, []
     for option in filter(None, text.split(",")):
         name, _, value = option.partition("=")
-        if name == "size":
+        if name == "size" and not value.endswith("%"):
             size = parse_bytes(value)
         elif name == "mode":
             if not re.fullmatch("[0-7]{1,5}", value):
@@ -573,6 +573,7 @@ def container_config(
         masked_paths=host.masked_paths,
         readonly_paths=host.readonly_paths,
         shm_bytes=host.shm_size,
+        has_shm=host.ipc_mode != "none",
         devices=tuple(DeviceMapping(one.source, one.target, one.access) for one in host.devices),
         device_rules=tuple(map(_device_rule, host.device_cgroup_rules)),
         gpus=gpu_variables(host.device_requests),

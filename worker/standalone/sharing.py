@@ -51,7 +51,8 @@ def check_modes(host: HostSettings) -> None:
         raise InvalidError(f"invalid UTS mode: {host.uts_mode}")
     if host.pid_mode not in {"", "host", "private"} and not joined_by(host.pid_mode):
         raise InvalidError(f"invalid PID mode: {host.pid_mode}")
-    if host.ipc_mode not in {"", "private", "shareable", "host"} and not joined_by(host.ipc_mode):
+    is_plain = host.ipc_mode in {"", "none", "private", "shareable", "host"}
+    if not is_plain and not joined_by(host.ipc_mode):
         raise InvalidError(f"invalid IPC mode: {host.ipc_mode}")
 
 

@@ -170,3 +170,23 @@ def test_a_removal_that_has_begun_is_completed(one, eventually):
     one.start_daemon()
     eventually(lambda: not one.api.api.containers(all=True), what="it is removed")
     assert list((one.host.state / "standalone").iterdir()) == []
+
+
+def test_limits_can_be_lifted_and_are_shown(idle_node, eventually):
+    """With what a container has by default, its commands, and its health after its end."""
+    node = idle_node
+    options = ("-m", "32m", "--pids-limit", "50", "--cpu-quota", "50000", "--ipc", "none")
+    more = ("--tmpfs", "/part:size=1%", "--health-cmd", "true", "--name", "one")
+    node.docker("run", "-d", *options, *more, "bb:1", "sleep", "1000")
+    node.docker("update", "--pids-limit", "-1", "--cpu-quota", "-1", "one")
+    one = node.api.containers.get("one")
+    script = "cd /sys/fs/cgroup; cat pids.max pids/pids.max cpu.max cpu/cpu.cfs_quota_us"
+    limits = one.exec_run(["sh", "-c", script], stderr=False).output.split()
+    assert limits[:2] in ([b"max", b"max"], [b"max", b"-1"])
+    assert b"/dev/shm" not in one.exec_run("cat /proc/mounts").output
+    node.docker("exec", "-d", "one", "sleep", "1000")
+    eventually(lambda: len(node.api.api.inspect_container("one")["ExecIDs"]) == 1)
+    one.kill()
+    one.reload()
+    assert one.attrs["HostConfig"]["MemorySwap"] == 64 << 20
+    assert one.attrs["State"]["Health"]["Status"] == "unhealthy"
