@@ -564,7 +564,7 @@ class StandaloneContainers:
             await self.runtime.freeze(one.id, is_frozen=is_paused)
             one.state = "paused" if is_paused else "running"
             one.change(is_paused=is_paused)
-            await self._runs.save(one)
+            await self._runs.try_to_save(one)
         self._tell("pause" if is_paused else "unpause", one)
 
     async def rename(self, container_id: ContainerID, name: str) -> None:
@@ -624,7 +624,7 @@ class StandaloneContainers:
 
         Raises:
             ConflictError, InvalidError: they exclude each other, or others.
-            RuntimeFailedError: the kernel refuses a limit, or the disk failed.
+            RuntimeFailedError: the kernel refuses a limit.
         """
         one = self._get(container_id)
         async with one.lock:
@@ -637,7 +637,7 @@ class StandaloneContainers:
             if one.pid and limits_of(spec.host) != limits_of(former.host):
                 await self.runtime.update(one.id, limits_of(spec.host))
             one.change(spec=spec)
-            await self._runs.save(one)
+            await self._runs.try_to_save(one)
         self._tell("update", one)
 
     async def remove(

@@ -63,6 +63,9 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 LOST_EXIT_CODE = 137
 """The exit code of a run whose end nobody has seen."""
 
+SAVE_PAUSE_SECONDS = 2.0
+"""The pause between attempts to store a record."""
+
 # Source: the exit codes of a shell, which Docker has, too.
 _NOT_FOUND, _NOT_RUNNABLE, _NOT_STARTED = 127, 126, 128
 # Tasks take theirs from the other end, so neither takes those of the other.
@@ -106,12 +109,14 @@ class ContainerRuns:
         self._clock = clock
         self._tell = tell
         self._checks: set[asyncio.Task[None]] = set()
+        # They store the records that a full disk has refused.
+        self._unsaved: dict[ContainerID, asyncio.Task[None]] = {}
         self.changes: Changes[ContainerID] = Changes()
 
     async def close(self) -> None:
         """Stop watching. Containers go on."""
         tasks = [one.work for one in self._all.values() if one.work is not None]
-        tasks += self._checks
+        tasks += (*self._checks, *self._unsaved.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -525,8 +530,7 @@ class ContainerRuns:
         one.state = "restarting" if is_again else "exited"
         if not is_removed:
             # Before anything is removed, or the exit code would be lost with the daemon.
-            await self.try_to_save(one)
-            await self._put_away(one)
+            await self._put_away(one, keeps_exit=not await self.try_to_save(one))
         one.exits += 1
         if ended.oom_killed:
             self._tell("oom", one)
@@ -547,15 +551,30 @@ class ContainerRuns:
                 one.change(restarts=one.record.restarts + is_counted)
                 await self._begin_again(one)
 
-    async def try_to_save(self, one: StandaloneContainer) -> None:
-        """Store a record, or log that it cannot be: the container's life goes on."""
+    async def try_to_save(self, one: StandaloneContainer) -> bool:
+        """Store a record of what has happened; return False if that has to wait for the disk."""
         try:
             await self.save(one)
         except SwarmError as error:
-            log.warning("container_not_stored", container_id=one.id, error=error.message)
+            if one.id not in self._unsaved:
+                log.warning("container_not_stored", container_id=one.id, error=error.message)
+                self._unsaved[one.id] = asyncio.create_task(self._save_later(one))
+            return False
+        return True
 
-    async def _put_away(self, one: StandaloneContainer) -> None:
-        """Remove what a container only needs while it runs; what stays goes with the next start."""
+    async def _save_later(self, one: StandaloneContainer) -> None:
+        while True:
+            await asyncio.sleep(SAVE_PAUSE_SECONDS)
+            async with one.lock:
+                if one.id not in self._all or await self.try_to_save(one):
+                    del self._unsaved[one.id]
+                    return
+
+    async def _put_away(self, one: StandaloneContainer, *, keeps_exit: bool = False) -> None:
+        """Remove what a container only needs while it runs; what stays goes with the next start.
+
+        With `keeps_exit` the runtime's part stays, from which a new daemon learns the exit code.
+        """
 
         async def logged(work: Awaitable[None]) -> None:
             try:
@@ -564,9 +583,8 @@ class ContainerRuns:
                 log.warning("container_not_put_away", container_id=one.id, error=error.message)
 
         # Both mostly wait for the kernel.
-        await asyncio.gather(
-            logged(self._networks.detach(one.id)), logged(self._runtime.clear(one.id))
-        )
+        clearing = () if keeps_exit else (logged(self._runtime.clear(one.id)),)
+        await asyncio.gather(logged(self._networks.detach(one.id)), *clearing)
         await self.release(one)
 
     def remove_soon(self, one: StandaloneContainer) -> None:

@@ -190,3 +190,24 @@ def test_limits_can_be_lifted_and_are_shown(idle_node, eventually):
     one.reload()
     assert one.attrs["HostConfig"]["MemorySwap"] == 64 << 20
     assert one.attrs["State"]["Health"]["Status"] == "unhealthy"
+
+
+def test_a_full_disk_falsifies_nothing(bare_node, rootfs, eventually):
+    """An exit code survives the daemon, and a change is stored when there is room again."""
+    node, state = bare_node, bare_node.host.state
+    node.host.exec("mount", "-t", "tmpfs", "-o", "size=100m", "small", str(state))
+    node.start_daemon()
+    node.docker("import", str(rootfs), "bb:1")
+    script = "trap 'exit 3' TERM; echo ready; sleep 1000 & wait"
+    for name in ("ends", "stays"):
+        node.docker("run", "-d", "--name", name, "bb:1", "sh", "-c", script)
+    eventually(lambda: node.api.api.logs("ends"))
+    node.host.exec("sh", "-c", f"cat /dev/zero > {state}/filler", check=False)
+    node.docker("stop", "ends")
+    node.host.kill_daemon()
+    node.start_daemon()
+    node.docker("pause", "stays")
+    assert node.docker("wait", "ends").stdout == "3\n"
+    node.host.exec("rm", f"{state}/filler")
+    search = ("grep", "-rq", "is_paused", f"{state}/standalone")
+    eventually(lambda: node.host.exec(*search, check=False).returncode == 0, what="it is stored")
