@@ -253,9 +253,9 @@ def remove(layout: Layout, path: str) -> None:
                 _kill(pid)
             time.sleep(pause)
         else:
-            raise RuntimeFailedError(
-                f"cannot remove the cgroup {directory}: processes {processes(directory)} do not end"
-            )
+            left = processes(directory)
+            reason = f"processes {left} do not end" if left else "something is mounted in it"
+            raise RuntimeFailedError(f"cannot remove the cgroup {directory}: {reason}")
 
 
 def _remove_stray(directory: Path) -> None:

@@ -17,7 +17,7 @@ from gotext.units import parse_bytes
 from proto.errors import ConflictError, InvalidError
 from proto.healthchecks import check_health
 from proto.ids import ContainerID
-from proto.logdrivers import log_settings_of
+from proto.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.names import check_hostname, check_volume_name, clean_target
 from proto.objects import (
     ALL_ADDRESSES,
@@ -117,7 +117,7 @@ def check_spec(spec: StandaloneSpec, machine: Processors) -> None:
     if host.runtime not in _RUNTIMES:
         raise InvalidError(f"unknown or invalid runtime name: {host.runtime}")
     check_modes(host)
-    log_settings_of(Driver(name=host.log_driver, options=host.log_options))
+    _check_log(host)
     check_limits(host, machine)
     check_hostname(spec.hostname)
     if spec.working_dir and not spec.working_dir.startswith("/"):
@@ -136,6 +136,13 @@ def check_spec(spec: StandaloneSpec, machine: Processors) -> None:
     _cgroup_parent(host.cgroup_parent)
     for rule in host.device_cgroup_rules:
         _device_rule(rule)
+
+
+def _check_log(host: HostSettings) -> None:
+    if (name := host.log_driver) and name not in LOG_DRIVERS:
+        # Clients compare this sentence of Docker's to the letter.
+        raise InvalidError(f'error looking up logging plugin {name}: plugin "{name}" not found')
+    log_settings_of(Driver(name=name, options=host.log_options))
 
 
 # --- ports ----------------------------------------------------------------------------------

@@ -249,6 +249,7 @@ def test_limits_and_rights() -> None:
         ({"host_UTSMode": "host", "Hostname": "a"}, ConflictError, "hostname and the UTS mode"),
         ({"host_CgroupParent": "/a/../b"}, InvalidError, "invalid cgroup parent"),
         ({"host_SecurityOpt": ["what"]}, InvalidError, "invalid --security-opt"),
+        ({"host_LogConfig": {"Type": "no"}}, InvalidError, 'plugin no: plugin "no" not found'),
         ({"host_IpcMode": "others"}, InvalidError, "invalid IPC mode: others"),
         ({"host_CgroupnsMode": "x"}, InvalidError, "invalid cgroup namespace mode: x"),
         ({"host_Isolation": "hyperv"}, InvalidError, "invalid isolation: hyperv"),
