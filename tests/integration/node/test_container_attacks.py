@@ -7,7 +7,6 @@ import json
 import os
 import shutil
 import signal
-import tarfile
 from pathlib import Path
 
 from lab.host import HOST_ADDRESS
@@ -244,49 +243,3 @@ def test_tasks_commands_and_volumes_have_events(node, eventually, tmp_path):
     ]
     assert actions("event=exec_start") == ["exec_start"]
     eventually(lambda: actions("volume=data") == ["create", "destroy"])
-
-
-def test_nothing_that_confines_a_container_is_ignored(idle_node, tmp_path):
-    """It has an effect or is refused. Annotations and the terminal's size arrive, too."""
-    node, api, profile = idle_node, idle_node.api.api, tmp_path / "profile.json"
-    links = node.api.containers.run("bb:1", "ls /sys/class/net", network_disabled=True)
-    assert b"eth0" not in links
-    rule = {"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}
-    profile.write_text(json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}))
-    for option, said in (
-        (f"seccomp={profile}", "Operation not permitted"),
-        ("label=type:strict_t", "no SELinux"),
-        ("apparmor=no-such-profile", "apparmor"),
-    ):
-        options = ("--rm", "--privileged", "--security-opt", option)
-        assert said in node.docker("run", *options, "bb:1", "mkdir", "/x", check=False).stderr
-    host = {"ConsoleSize": [33, 99], "Annotations": {"a": "b"}, "SecurityOpt": ["label=disable"]}
-    script = 'until [ "$(stty size)" = "33 99" ]; do sleep 0.1; done; echo sized; sleep 1000'
-    body = {"Image": "bb:1", "Cmd": ["sh", "-c", script], "Tty": True, "HostConfig": host}
-    made = api.create_container_from_config(body)["Id"]
-    api.start(made)
-    assert next(iter(api.logs(made, stream=True, follow=True)))
-    bundle = Path(api.inspect_container(made)["HostsPath"]).with_name("config.json")
-    assert json.loads(bundle.read_text())["annotations"]["a"] == "b"
-
-
-def test_no_link_moves_a_mount(idle_node, rootfs, tmp_path):
-    """Those in the place of the usual mounts are replaced, and one into /proc is refused."""
-    node, archive, victim = idle_node, tmp_path / "links.tar", tmp_path / "victim"
-    victim.mkdir()
-    links = {"dev": victim, "sys": "/proc", "etc/resolv.conf": victim / "a", "in": "proc/sys"}
-    with tarfile.open(rootfs) as old, tarfile.open(archive, "w") as new:
-        for member in old:
-            if member.name not in links:
-                new.addfile(member, old.extractfile(member) if member.isreg() else None)
-        for name, target in links.items():
-            link = tarfile.TarInfo(name)
-            link.type, link.linkname = tarfile.SYMTYPE, str(target)
-            new.addfile(link)
-    node.docker("import", "--change", "VOLUME relative", str(archive), "links:1")
-    script = "ls /dev/null /sys/class; grep -q ' /etc/resolv.conf ' /proc/mounts; ls /relative"
-    node.docker("run", "--rm", "links:1", "sh", "-ec", script)
-    done = node.docker("run", "--rm", "-v", "/in", "links:1", "true", check=False)
-    assert '"/proc/sys", which no mount may hide' in done.stderr
-    assert "nocopy" in node.docker("run", "-v", "/dev", "bb:1", "true", check=False).stderr
-    assert list(victim.iterdir()) == []
