@@ -55,11 +55,13 @@ class CommandUser(msgspec.Struct):
     Attributes:
         streams: the connection.
         has_frames: whether what is written to it has headers that name the stream.
+        outputs: the streams that the user wants.
         is_gone: whether the user has left, or the connection is broken.
     """
 
     streams: Conversation
     has_frames: bool
+    outputs: frozenset[str]
     is_gone: bool = False
 
 
@@ -71,6 +73,7 @@ class CommandRecord:
         container_id: the container in which it runs.
         command: the command.
         detach_keys: what its user presses in a terminal to leave it.
+        outputs: the streams that its user wants, of `stdout` and `stderr`.
         execution: the running command; None before and after.
         exit_code: None until it has ended.
         pid: its PID in the daemon's PID namespace; 0 before it has begun.
@@ -83,6 +86,7 @@ class CommandRecord:
         command: ExecCommand,
         *,
         detach_keys: bytes = DEFAULT_KEYS,
+        outputs: frozenset[str] = frozenset({"stdout", "stderr"}),
         pace: Pace | None = None,
     ) -> None:
         """Begin with a command that was not started; `pace` is what it shares with others."""
@@ -93,6 +97,7 @@ class CommandRecord:
         self.exit_code: int | None = None
         self.pid = 0
         self.detach_keys = detach_keys
+        self.outputs = outputs
         self._is_started = False
         self._pace = pace or Pace()
         self._left = asyncio.Event()
@@ -263,7 +268,7 @@ class _CommandStreams:
             self._sending += 1
             try:
                 await self._pace.turn()
-                if user is not None and not user.is_gone:
+                if user is not None and not user.is_gone and name in user.outputs:
                     await user.streams.begun()
                     user.streams.output.write(frame(name, data) if user.has_frames else data)
                     await user.streams.output.drain()

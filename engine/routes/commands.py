@@ -42,6 +42,8 @@ class _CommandRequest(msgspec.Struct, frozen=True, rename="pascal"):
     user: str = ""
     working_dir: str = ""
     attach_stdin: bool = False
+    attach_stdout: bool = True
+    attach_stderr: bool = True
     tty: bool = False
     privileged: bool = False
     detach_keys: str = ""
@@ -87,11 +89,13 @@ async def create(request: web.Request) -> web.StreamResponse:
         is_privileged=asked.privileged,
     )
     keys = parse_keys(asked.detach_keys)
+    wanted = {"stdout": asked.attach_stdout, "stderr": asked.attach_stderr}
     record = CommandRecord(
         new_command_id(container.id, request.app[RNG]),
         container.id,
         command,
         detach_keys=keys,
+        outputs=frozenset(name for name, is_wanted in wanted.items() if is_wanted),
         pace=request.app[PACE],
     )
     if asked.console_size is not None:
@@ -119,7 +123,8 @@ async def start(request: web.Request) -> web.StreamResponse:
             try:
                 await record.begin(backend.begin_command)
                 until_begun.pop_all()
-                running = _finishing(request, record, CommandUser(user, has_frames=not asked.tty))
+                client = CommandUser(user, has_frames=not asked.tty, outputs=record.outputs)
+                running = _finishing(request, record, client)
                 try:
                     await record.until_left(running)
                 except asyncio.CancelledError:
@@ -175,8 +180,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
             "user": command.user,
         },
         "OpenStdin": command.has_input,
-        "OpenStderr": not command.tty,
-        "OpenStdout": True,
+        "OpenStderr": "stderr" in record.outputs and not command.tty,
+        "OpenStdout": "stdout" in record.outputs,
         "CanRemove": record.exit_code is not None,
         "ContainerID": record.container_id,
         "DetachKeys": base64.b64encode(record.detach_keys).decode(),

@@ -184,6 +184,7 @@ def test_limits_can_be_lifted_and_are_shown(node, eventually):
     script = "cd /sys/fs/cgroup; cat pids.max pids/pids.max cpu.max cpu/cpu.cfs_quota_us"
     limits = one.exec_run(["sh", "-c", script], stderr=False).output.split()
     assert limits[:2] in ([b"max", b"max"], [b"max", b"-1"])
+    assert one.exec_run(["sh", "-c", "echo a; echo b >&2"], stdout=False).output == b"b\n"
     assert b"/dev/shm" not in one.exec_run("cat /proc/mounts").output
     node.docker("exec", "-d", "one", "sleep", "1000")
     eventually(lambda: len(node.api.api.inspect_container("one")["ExecIDs"]) == 1)
