@@ -57,7 +57,7 @@ RARER_FACTOR_MIN = 2
 """A new session is opened again if its pings could be so many times rarer. Their period is a
 setting of the connection, and only a session tells how large the cluster is."""
 
-BUSY_SECONDS_MIN = 0.25
+BUSY_SECONDS_MIN = REGISTER_SECONDS / 4
 """A manager that has taken so long to open a session is spared the second one."""
 
 Call = aio.StreamStreamCall[pb.FromAgent, pb.ToAgent]
