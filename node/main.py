@@ -30,7 +30,7 @@ from node.config import DaemonConfig
 from node.configtext import default_text
 from node.logging import configure_logging
 from node.machine import RuntimeFacts, read_machine
-from node.memory import give_back_for_ever
+from node.memory import give_back_for_ever, outlive_containers
 from node.node import SwarmNode
 from node.options import CHECK, PRINT_CONFIG, make_parser, read_options, reloaded
 from node.statelevel import claim_state
@@ -129,6 +129,8 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
         app = make_manager_app()
         app.cleanup_ctx.append(keep_journal)
         listener = await serve_unix(app, config.socket, gid_of(config.group))
+        if not outlive_containers():
+            log.info("daemon_not_spared", reason="it may not lower its oom_score_adj")
         log.info("daemon_started", socket=str(config.socket), version=node.version)
         notify("READY=1")
         trimming = asyncio.create_task(give_back_for_ever())

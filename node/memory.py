@@ -1,4 +1,4 @@
-"""Keeps the daemon small: gives back what the start has used and the rest does not need."""
+"""The daemon's memory: gives back what only the start has used, and survives a shortage."""
 
 from __future__ import annotations
 
@@ -12,6 +12,9 @@ from pathlib import Path
 _M_ARENA_MAX = -8
 # The number of the advice in the kernel's mman-common.h.
 _MADV_DONTNEED = 4
+OOM_SCORE = -500
+"""Source: dockerd's own, where containers have 0."""
+_OOM_SCORE = Path("/proc/self/oom_score_adj")
 _FIRST_SECONDS = 1.0
 _LOOK_SECONDS = 5.0
 # After a start, the rules of networks are checked twice more.
@@ -23,6 +26,20 @@ def use_one_arena() -> None:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:  # only glibc has it
         mallopt(_M_ARENA_MAX, 1)
+
+
+def outlive_containers(file: Path = _OOM_SCORE) -> bool:
+    """Have the kernel end containers before the daemon when memory is short; tell whether it does.
+
+    A score that somebody has set stays, such as that of the unit file. Lowering it takes
+    CAP_SYS_RESOURCE, which a daemon in a container need not have.
+    """
+    try:
+        if not int(file.read_text()):
+            file.write_text(str(OOM_SCORE))
+    except PermissionError:
+        return False
+    return int(file.read_text()) < 0
 
 
 async def give_back_for_ever() -> None:

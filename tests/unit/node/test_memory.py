@@ -3,7 +3,9 @@
 import subprocess
 import sys
 
-from node.memory import clean_areas
+import pytest
+
+from node.memory import clean_areas, outlive_containers
 
 MAPS = """\
 55d0c4a00000-55d0c4a01000 r--p 00000000 08:01 131 /usr/bin/python3.11
@@ -71,3 +73,11 @@ def test_a_worker_loads_nothing_that_only_a_manager_runs():
         *("manager.orchestrator", "manager.dispatcher.loop", "manager.logbroker"),
     )
     assert set(parts).isdisjoint(done.stdout.split())
+
+
+@pytest.mark.parametrize(("before", "after"), [(0, -500), (-900, -900), (100, 100)])
+def test_the_daemon_outlives_containers_unless_somebody_has_decided(tmp_path, before, after):
+    """Only the score that every program begins with is lowered."""
+    file = tmp_path / "oom_score_adj"
+    file.write_text(f"{before}\n")
+    assert (after < 0, after) == (outlive_containers(file), int(file.read_text()))
