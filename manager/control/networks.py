@@ -21,6 +21,7 @@ from proto.errors import (
     PreconditionError,
 )
 from proto.ids import NetworkID, new_id
+from proto.mtu import OPTION_MTU, check_mtu
 from proto.objects import (
     GWBRIDGE_NAME,
     NODE_NETWORKS,
@@ -31,7 +32,6 @@ from proto.objects import (
     NetworkSpec,
     Service,
 )
-from proto.text import whole_number
 
 # Source: moby daemon/names (RestrictedNameChars).
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
@@ -41,16 +41,10 @@ PREDEFINED = ("bridge", *NODE_NETWORKS, GWBRIDGE_NAME)
 """The names of networks that every node has for itself, and which no other network may have."""
 
 OPTION_ENCRYPTED = "encrypted"
-OPTION_MTU = "com.docker.network.driver.mtu"
 DOCKERS_OPTIONS = "com.docker.network."
 """How other options of Docker's networks begin. Stack files have them, and Docker ignores them in a
 cluster. A misspelt `encrypted` must not be ignored."""
 
-MTU_MIN = 576
-MTU_MAX = 65_535
-"""Source of the minimum: RFC 791 sec. 3.1 (the size that every host must accept)."""
-MTU_IPV6_MIN = 1_280
-"""Source: RFC 8200 sec. 5."""
 
 REMOVAL_SECONDS_MAX = 25.0
 """How long a new network waits for the containers of removed ones to end, if it needs their subnet.
@@ -109,15 +103,9 @@ def _check_node_made(spec: NetworkSpec) -> None:
 
 
 def _check_options(spec: NetworkSpec) -> None:
-    for name, value in sorted(spec.options.items()):
-        if name == OPTION_MTU:
-            least = MTU_IPV6_MIN if spec.has_ipv6 else MTU_MIN
-            if not least <= (whole_number(value) or 0) <= MTU_MAX:
-                raise InvalidError(
-                    f"option {name} of network {spec.name} is {value[:20]!r}: it is the size of a "
-                    f"packet in bytes, from {least} to {MTU_MAX}"
-                )
-        elif name != OPTION_ENCRYPTED and not name.startswith(DOCKERS_OPTIONS):
+    check_mtu(spec)
+    for name in sorted(spec.options):
+        if name != OPTION_ENCRYPTED and not name.startswith(DOCKERS_OPTIONS):
             raise InvalidError(
                 f"network {spec.name} has the unknown option {name[:60]!r}: there are "
                 f"{OPTION_ENCRYPTED} and {OPTION_MTU}"
@@ -129,11 +117,6 @@ def note_on(spec: NetworkSpec) -> str:
     known = {OPTION_ENCRYPTED, OPTION_MTU}
     names = ", ".join(sorted(spec.options.keys() - known))
     return f"network {spec.name}: without effect in a cluster: {names}" if names else ""
-
-
-def mtu_of(spec: NetworkSpec) -> int:
-    """Return the largest packet that the network's spec allows, in bytes; 0 if it does not say."""
-    return int(spec.options.get(OPTION_MTU, "0"))
 
 
 class NetworkControl:

@@ -28,6 +28,7 @@ from manager.store.tables import View
 from manager.store.watch import Change
 from proto.choices import has_affinity
 from proto.ids import NetworkID, NodeID
+from proto.mtu import mtu_of
 from proto.networks import (
     Endpoint,
     NetworkUpdate,
@@ -47,8 +48,6 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.states import TaskState
-
-_MTU_OPTION = "com.docker.network.driver.mtu"
 
 _Key = tuple[str, str]
 _ENDPOINT, _SERVICE = "endpoint", "service"
@@ -252,7 +251,7 @@ class NetworkDirectory:
             name=row.spec.name,
             vni=row.vni,
             subnets=tuple(Subnet(one.subnet, one.gateway) for one in row.subnets),
-            mtu=int(row.spec.options.get(_MTU_OPTION, "0")),
+            mtu=mtu_of(row.spec),
             is_internal=row.spec.is_internal,
             is_encrypted=row.spec.is_encrypted,
             is_attachable=row.spec.is_attachable,

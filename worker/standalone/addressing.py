@@ -18,6 +18,7 @@ from overlay.parents import MODES, OPTION_PARENT, gateways_of, parent_link, refu
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.macs import parse_mac
+from proto.mtu import mtu_of
 from proto.networks import (
     Endpoint,
     NetworkUpdate,
@@ -461,7 +462,7 @@ def seen_as(network: Network) -> OverlayNetwork:
         name=spec.name,
         vni=network.vni,
         subnets=tuple(Subnet(part.subnet, part.gateway) for part in network.subnets),
-        mtu=_MTU,
+        mtu=_MTU if spec.driver in MODES else mtu_of(spec) or _MTU,
         is_internal=spec.is_internal or is_alone,
         parent=parent_link(spec, network.id),
     )

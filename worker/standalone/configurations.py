@@ -13,6 +13,7 @@ from collections.abc import Iterable
 import msgspec
 
 from proto.errors import DeniedError, InvalidError, NotFoundError
+from proto.mtu import check_mtu
 from proto.objects import ALL_ADDRESSES, Network, NetworkSpec
 
 CONFIG_DRIVER = "null"
@@ -34,11 +35,13 @@ _BINDING = "host_binding_ipv4"
 def check_options(spec: NetworkSpec) -> None:
     """Refuse options that confine containers in Docker and would not do so here.
 
-    Others of Docker's bridges are shown, and have no effect.
+    The size of packets has to be a possible one. Others of Docker's bridges are shown, and have no
+    effect.
 
     Raises:
         InvalidError: naming the option and what to do instead.
     """
+    check_mtu(spec)
     for option, value in sorted(spec.options.items()):
         name = option.removeprefix(_OPTIONS)
         values, remedy = _CONFINING.get(name, (frozenset[str](), ""))

@@ -210,3 +210,14 @@ def test_a_full_disk_falsifies_nothing(node, eventually):
     node.host.exec("rm", f"{state}/filler")
     search = ("grep", "-rq", "is_paused", f"{state}/standalone")
     eventually(lambda: node.host.exec(*search, check=False).returncode == 0, what="it is stored")
+
+
+def test_a_network_has_the_size_of_packets_that_its_user_names(node):
+    """One that no packet can have is refused."""
+    option = "--opt=com.docker.network.driver.mtu="
+    refused = node.docker("network", "create", f"{option}12", "small", check=False)
+    assert "from 576 to 65535" in refused.stderr
+    node.docker("network", "create", f"{option}1300", "small")
+    command = ("bb:1", "cat", "/sys/class/net/eth0/mtu", "/sys/class/net/eth1/mtu")
+    assert "1300" in node.docker("run", "--rm", "--network", "small", *command).stdout.split()
+    node.docker("network", "rm", "small")
