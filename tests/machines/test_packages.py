@@ -14,13 +14,17 @@ from tests.packages import ROOT
 pytestmark = pytest.mark.integration
 # What the package may have left: processes, files, links, rules, control groups.
 REMAINS = """
-pgrep -a 'conmon|swarmd' || true
+pgrep -a 'conmon|swarmd|python|wireguard' || true
 pgrep -f '^sleep 12345' || true
+ip rule | grep fwmark || true
 find /var/lib/swarm /run/swarm -mindepth 1 2>/dev/null || true
 ls -d /etc/swarm /usr/lib/swarm /sys/fs/cgroup/*/swarm 2>/dev/null | grep -v unified || true
 ip -brief link | grep -E '^(gw|sw)' || true
 nft list tables
 """
+# debconf takes the answer from standard input, as from somebody at a terminal.
+PURGE = "DEBIAN_FRONTEND=teletype script -qec 'dpkg --purge swarm-orchestrator' /dev/null"
+QUESTION = "Remove the containers and the state of this node?"
 
 
 @pytest.fixture
@@ -60,7 +64,8 @@ def test_the_life_of_an_installation(lab, suite):
     assert "Git commit" in shell("swarm version")
     shell("swarm init")
     shell("swarm image load -i /root/images/web.tar")
-    shell("swarm service create --detach=false --name web web:1 sleep 12345")
+    shell("swarm network create back")
+    shell("swarm service create --detach=false --name web --network back -p 80 web:1 sleep 12345")
     (process,) = shell("pgrep -f '^sleep 12345'").split()
 
     shell("service swarmd start")
@@ -79,7 +84,24 @@ def test_the_life_of_an_installation(lab, suite):
         'mkdir -p "/srv/my 1"; echo mine >"/srv/my 1/file"; mkdir "/var/lib/swarm/worker/my 1";'
         'mount --bind "/srv/my 1" "/var/lib/swarm/worker/my 1"',
     )
-    question = "swarm-orchestrator swarm-orchestrator/remove-state boolean true"
-    shell(f"echo {question} | debconf-set-selections; {APT} purge swarm-orchestrator")
+    assert QUESTION in shell(PURGE, input="yes\n")
+    eventually(lambda: not shell("pgrep 'conmon|python' || true"), "the monitors have ended")
     assert shell(REMAINS) == ""
     assert shell('cat "/srv/my 1/file"') == "mine\n"
+
+
+def test_a_purge_keeps_the_state_unless_it_is_told(lab):
+    """The state lies on another disk here, and the machine reboots before the last purge."""
+    shell = partial(lab.on, "m1")
+    install = f"{APT} update; {APT} install swarm-orchestrator && service swarmd start"
+    shell(install)
+    shell("swarm init; echo word | swarm secret create password -")
+    assert "stay in /var/lib/swarm" in shell(f"service swarmd stop; {APT} purge swarm-orchestrator")
+    shell(install)
+    assert "password" in shell("swarm secret ls")
+
+    shell(f"service swarmd stop; {APT} remove swarm-orchestrator")
+    shell("umount -l /var/lib/swarm /run/swarm; rm -r /var/lib/swarm /run/swarm")
+    shell("mkdir -p /srv/disk/raft; ln -s /srv/disk /var/lib/swarm")
+    assert QUESTION in shell(PURGE, input="yes\n")
+    assert shell("ls /srv/disk") == ""
