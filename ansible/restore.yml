@@ -15,6 +15,15 @@
         fail_msg: Name the files swarm_backup_file and swarm_backup_identity (or set swarm_backup_passphrase), and use no --limit.
         quiet: true
   roles: [common]
+  post_tasks:
+    # The backup does not know the address of a manager that has joined after it.
+    - name: Check that no manager has survived
+      ansible.builtin.assert:
+        that: not common_node.ControlAvailable | default(false)
+        fail_msg: >-
+          {{ inventory_hostname }} is a manager, so nothing has to be restored: run
+          swarm init --force-new-cluster there if it has no majority, and then site.yml.
+        quiet: true
 
 - name: Restore the state on the first manager
   hosts: managers[0]
@@ -56,6 +65,13 @@
     - name: Tell them of the new manager
       ansible.builtin.command: swarm --context default rejoin {{ groups.managers[:1] | swarm_addresses(hostvars) | first }}
       when: common_node.LocalNodeState | default('inactive') != 'inactive'
+      register: rejoined
+      changed_when: true
+      failed_when: rejoined.rc | default(0) != 0 and 'run swarm leave on it' not in rejoined.stderr
+
+    - name: Let those leave that the backup does not know, so that they can join anew
+      ansible.builtin.command: swarm --context default leave
+      when: rejoined.rc | default(0) != 0
       changed_when: true
 
 - name: Forget the nodes that are gone

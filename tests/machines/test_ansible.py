@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.machines.whole import (
+    APT,
     PAGE,
     STACK,
     SWARM,
@@ -176,7 +177,7 @@ def test_bare_machines_become_a_cluster(operator, machines):
     kept = machines.outside(PROGRAMS / "ansible-vault", "view", vault)
     assert kept == machines.on("m1", "swarm unlock-key -q")
     machines.on("m2", "systemctl is-active swarm-backup.timer")
-    assert "Backup written" in machines.on("m1", "/etc/cron.daily/swarm-backup")
+    assert "Backup written" in machines.on("m1", "pgrep -x cron; /etc/cron.daily/swarm-backup")
 
 
 def test_the_firewalls_let_the_stack_through_and_nothing_else(operator, machines):
@@ -272,25 +273,35 @@ def test_a_manager_and_a_worker_are_removed(operator, machines):
     assert machines.nodes("m4") == well("m3", "m4", "w2")
     assert machines.on("m2", "test ! -e /usr/bin/swarmd; ls /var/lib/swarm") == ""
     assert changed(operator.play("remove.yml", swarm_remove="m2,w1", swarm_purge=True)) == []
-    operator.lose("m2", "w1")
+    operator.lose("m2")
     operator.name_hosts("m3", "m4", "w2")
 
 
 def test_a_backup_outlives_all_managers(operator, machines):
-    """A new manager has services, secrets and the root; the worker that is left finds it."""
+    """A new manager has services, secrets and the root; the workers that are left find it.
+
+    One of them has joined after the backup.
+    """
     machines.on("m3", "echo word | swarm secret create password -")
     state = "swarm service ls -q; swarm secret ls -q; swarm ca; swarm unlock-key -q"
     before = machines.on("m3", state)
     operator.play("backup.yml", swarm_backup_file="saved")
-    operator.lose("m3", "m4")
-    operator.name_hosts("m5", "w2")
+    machines.on("w1", f"{APT} install /var/cache/apt/archives/swarm*.deb; service swarmd start")
+    join = f"swarm join --token - --advertise-addr eth0 {machines.lab.host('m3').address}"
+    machines.on("w1", join, input=machines.on("m3", "swarm join-token -q worker"))
+    operator.load_image("w1")
+    backup = {"swarm_backup_file": "saved", "swarm_backup_identity": "backup"}
+    operator.lose("m3")
+    operator.name_hosts("m4")
+    assert "m4 is a manager" in operator.play("restore.yml", "--check", fails=True, **backup)
+    operator.lose("m4")
+    operator.name_hosts("m5", "w1", "w2")
     assert "No manager answers" in operator.play("site.yml", fails=True)
     operator.load_image("m5")
-    backup = {"swarm_backup_file": "saved", "swarm_backup_identity": "backup"}
     assert "m5" in changed(operator.play("restore.yml", "--check", **backup))
     operator.play("restore.yml", **backup)
     assert machines.on("m5", state) == before
-    assert machines.nodes("m5") == well("m5", "w2")
+    assert machines.nodes("m5") == well("m5", "w1", "w2")
     eventually(lambda: "3/3" in machines.on("m5", "swarm service ls"), "the tasks run")
     assert [machines.page("m5"), machines.page("w2")] == [PAGE] * 2
-    operator.lose("m5", "w2")
+    operator.lose("m5", "w1", "w2")

@@ -18,11 +18,27 @@
     line: SWARM_BACKUP_KEEP={{ common_backup_keep }}
 
 - name: Leave daily backups to cron
-  ansible.builtin.file:
-    src: /usr/lib/swarm/bin/scheduled-backup
-    dest: /etc/cron.daily/swarm-backup
-    state: link
   when: not common_has_systemd
+  block:
+    - name: Install cron
+      ansible.builtin.apt:
+        name: cron
+        install_recommends: false
+      register: manager_cron
+
+    - name: Start cron
+      ansible.builtin.service:
+        name: cron
+        state: started
+        enabled: true
+      when: not (ansible_check_mode and manager_cron is changed)
+
+    - name: Give it the job
+      ansible.builtin.file:
+        src: /usr/lib/swarm/bin/scheduled-backup
+        dest: /etc/cron.daily/swarm-backup
+        state: link
+      when: not (ansible_check_mode and manager_cron is changed)
 
 - name: Leave backups to a timer
   when: common_has_systemd
