@@ -62,6 +62,11 @@ def read_header(line: bytes) -> BackupHeader:
     return BackupHeader("argon2id" if method == b"argon2id" else "x25519", wrapped)
 
 
+def may_be_replaced(beginning: bytes) -> bool:
+    """Tell whether a file that begins like this is empty or a backup, of whichever version."""
+    return not beginning or beginning.startswith(_NAME + b" ")
+
+
 def _cipher_of(passphrase: str, salt: bytes) -> AESGCM:
     # Keyboards and systems differ in how they compose letters with accents.
     text = unicodedata.normalize("NFC", passphrase).encode(errors="surrogateescape")

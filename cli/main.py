@@ -8,6 +8,7 @@ traceback.
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
 
@@ -296,6 +297,8 @@ def _unexpected(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename:
         # A file of the user that cannot be looked at, such as one in somebody else's directory.
         return f"{os.fsdecode(error.filename)}: {system_reason(error)}"
+    if isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}:
+        return f"swarm: the output is incomplete: {system_reason(error)}"
     message = f"swarm: internal error: {type(error).__name__}: {error}"
     return f"{message}\nPlease report it with the output of SWARM_DEBUG=1 swarm …"
 
@@ -303,7 +306,7 @@ def _unexpected(error: Exception) -> str:
 def _report(message: str, code: int) -> int:
     try:
         sys.stdout.flush()
-    except BrokenPipeError:
+    except OSError:
         _discard_output()
     if message:
         sys.stderr.write(printable_lines(message) + "\n")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
 
@@ -32,3 +33,10 @@ def write_private(path: Path, data: bytes, *, mode: int = MODE) -> None:
     except BaseException:
         partial.unlink(missing_ok=True)
         raise
+    # Only now is the new name safe from lost power. Some file systems cannot sync a directory.
+    with contextlib.suppress(OSError):
+        directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)

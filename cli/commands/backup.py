@@ -50,12 +50,21 @@ def _write(name: str, data: bytes) -> None:
         raise CommandError(f"cannot write {name}: {system_reason(error)}") from error
 
 
+def _refuse_other_file(name: str) -> None:
+    """Keep a slip of the hand from replacing a file, such as the key of all backups."""
+    if name != STDIN and Path(name).is_file():
+        with _opened(name) as file:
+            if not backupfile.may_be_replaced(file.read(backupfile.HEADER_BYTES_MAX)):
+                raise CommandError(f"{name} exists and is no backup: choose another name")
+
+
 def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
     (name,) = arguments
     if "recipient" in flags and "passphrase-file" in flags:
         raise CommandError("give either --recipient or --passphrase-file, not both")
     if name == STDIN and console.is_terminal:
         raise CommandError("a backup is not written to a terminal: name a file, or redirect it")
+    _refuse_other_file(name)
     key = secrets.token_bytes(BACKUP_KEY_BYTES)
     if "recipient" in flags:
         header = backupfile.for_recipient(key, given_text(flags.text("recipient")))

@@ -79,13 +79,33 @@ def test_a_backup_shows_nothing_and_is_its_owners(saved):
             assert text.encode() not in path.read_bytes()
 
 
+def test_a_backup_replaces_no_other_file(cluster, saved):
+    """The name of the private key is only a slip of the hand away."""
+    key = saved["folder"] / "key"
+    before = key.read_bytes()
+    assert "is no backup" in refusal(cluster, "m2", "backup", "--recipient", f"{key}.pub", key)
+    assert key.read_bytes() == before
+
+
+def test_a_full_disk_fails_the_backup_with_a_sentence(cluster, saved):
+    """Here the output is redirected to it."""
+    script = f"swarm backup --recipient {saved['folder']}/key.pub - >/dev/full"
+    done = cluster.host("m2").exec("sh", "-c", script, check=False)
+    assert done.returncode == 1
+    assert done.stderr == "swarm: the output is incomplete: no space left on device\n"
+
+
 def test_what_cannot_be_restored_leaves_nothing(cluster, saved):
-    """A wrong passphrase, a file that is cut short, a node in a swarm, a manager that answers."""
-    whole, cut = saved["folder"] / "by-phrase", saved["folder"] / "cut"
-    cut.write_bytes(whole.read_bytes()[:-1])
+    """A wrong passphrase, a cut or changed file, a node in a swarm, a manager that answers."""
+    whole, cut, changed = (saved["folder"] / name for name in ("by-phrase", "cut", "changed"))
+    data = bytearray(whole.read_bytes())
+    cut.write_bytes(data[:-1])
+    data[len(data) // 2] ^= 1
+    changed.write_bytes(data)
     for name, path, phrase, sentence in (
         ("m3", whole, "open barley", "the passphrase is wrong"),
         ("m3", cut, "open sesame", "damaged or incomplete"),
+        ("m3", changed, "open sesame", "damaged or incomplete"),
         ("w1", whole, "open sesame", "already part of a swarm"),
         ("m3", whole, "open sesame", "still answers (m1 at"),
     ):

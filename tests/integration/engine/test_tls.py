@@ -77,6 +77,9 @@ async def test_without_a_manager_s_certificate_there_is_only_joining(managers: M
         for path in ("/_ping", "/info", "/nodes", "/swarm", "/nowhere", "/v1.56/join/v1/x"):
             answer = await managers.ask_tls("m1", path, who)
             assert (path, answer.status) == (path, 403)
+        for path in ("/backup/v1/create", "/backup/v1/restore", "/backup/v1/rejoin"):
+            answer = await managers.ask_tls("m1", path, who, method="POST")
+            assert (path, answer.status) == (path, 403)
     refused = await managers.ask_tls("m1", "/nodes", worker)
     assert "node w1 has the role swarm-worker" in refused.message
 
