@@ -13,10 +13,12 @@ from typing import Any, NamedTuple
 
 from cli.errors import CommandError
 from cli.tables import layout
+from proto.address import ip_of
 from proto.errors import InvalidError
 
 PACKAGE = "swarm-orchestrator"
 MANAGER, WORKER = "manager", "worker"
+_OTHER_INTERFACE = "say with --interface how nodes reach each other"
 _TARGET = re.compile(r"(\w[\w.-]*@)?(?P<host>\w[\w.-]*|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
 
 
@@ -28,6 +30,7 @@ class MachineFacts(NamedTuple):
         role: what it is to be in the cluster.
         user: who logs in there.
         address: the address at which it took the SSH connection.
+        node_address: that by which nodes reach it; "" if it is not known before the installation.
         release: the name of its release of Debian.
         architecture: that of its packages; "" if it has no dpkg.
         is_installed: whether it has Swarm's package.
@@ -38,6 +41,7 @@ class MachineFacts(NamedTuple):
     role: str
     user: str
     address: str
+    node_address: str
     release: str
     architecture: str
     is_installed: bool
@@ -87,11 +91,16 @@ def facts_of(target: str, role: str, output: str) -> MachineFacts:
             f"{target} has the state of a node, but no daemon that says of which swarm; start it "
             "there (service swarmd start), or remove /var/lib/swarm"
         )
+    if found.get("interface_address") == "":
+        raise CommandError(
+            f"{target} has no interface {found['interface']} with an address; ip address lists them"
+        )
     return MachineFacts(
         target,
         role,
         found["user"],
         found["address"],
+        found.get("interface_address", "") if "interface" in found else found["address"],
         found["release"],
         found["architecture"],
         is_installed=found["package"] == "installed",
@@ -108,13 +117,19 @@ def plan(machines: Sequence[MachineFacts], packages: Sequence[str]) -> list[Mach
     ordered = sorted(machines, key=lambda one: (one.role != MANAGER, not one.is_member))
     seen: dict[str, MachineFacts] = {}
     for one in ordered:
-        if (other := seen.setdefault(one.address, one)) is not one:
+        address = one.node_address
+        if address and (other := seen.setdefault(address, one)) is not one:
             raise CommandError(
-                f"{other.target} and {one.target} both have the address {one.address}; "
-                "name each machine once"
+                f"{other.target} and {one.target} both have the address {address}; "
+                f"name each machine once, or {_OTHER_INTERFACE}"
             )
         if one.is_member:
             _check_member(one, ordered[0])
+        elif len(machines) > 1 and (ip := ip_of(address)) is not None and ip.is_loopback:
+            raise CommandError(
+                f"SSH arrives at {address} on {one.target}, where no other node would find it; "
+                f"name it by another address, or {_OTHER_INTERFACE}"
+            )
     return [MachinePlan(one, _package_for(one, packages)) for one in ordered]
 
 
@@ -164,5 +179,5 @@ def described(plans: Sequence[MachinePlan]) -> str:
             steps.append(f"have {facts.user} in the group swarm")
         if not facts.is_member:
             steps.append("join" if index else "create the swarm")
-        rows.append((facts.target, facts.address, facts.role, ", ".join(steps) or "nothing"))
+        rows.append((facts.target, facts.node_address, facts.role, ", ".join(steps) or "nothing"))
     return layout(rows)

@@ -39,6 +39,14 @@ _POLL_SECONDS = 0.1
 
 _SURVEY = f"""
 . /etc/os-release
+if [ -n "$1" ]; then
+    printf 'interface=%s\\n' "$1"
+    # Without the program `ip`, which comes with the package, the address is not known yet.
+    if ip -V >/dev/null; then
+        set -- $(ip -oneline address show dev "$1" scope global)
+        echo "interface_address=${{4%/*}}"
+    fi
+fi
 set -- $SSH_CONNECTION
 echo "address=$3"
 echo "user=$(id -un)"
@@ -46,7 +54,7 @@ echo "root=$($root id -u)"
 echo "release=$VERSION_CODENAME"
 echo "architecture=$(dpkg --print-architecture)"
 echo "package=$(dpkg-query -W -f '${{db:Status-Status}}' {PACKAGE})"
-echo "state=$($root ls /var/lib/swarm | head -n 1)"
+echo "state=$($root ls /var/lib/swarm/node.json)"
 printf 'swarm=%s\\n' "$($root swarm --context default info --format '{{{{json .Swarm}}}}')"
 """
 # The recommendations of WireGuard's tools would bring a kernel, so ours are named here.
@@ -113,7 +121,8 @@ class _ClusterSetup:
                 connection = SshConnection(target, directory / str(len(found)), options)
                 self._cleanup.callback(connection.close)
                 self._connections[target] = connection
-                found.append(clusterplan.facts_of(target, role, connection.run(_SURVEY)))
+                said = connection.run(_SURVEY, self._flags.text("interface"))
+                found.append(clusterplan.facts_of(target, role, said))
         plans = clusterplan.plan(found, self._flags.many("package"))
         if contexts.exists(self._name) and not self._is_context_of(plans[0].facts):
             raise CommandError(

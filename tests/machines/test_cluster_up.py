@@ -53,6 +53,9 @@ def test_a_user_with_sudo_and_a_key_adds_machines(tmp_path):
         assert "imagee" in lab.outside(*command, "-c", tmp_path / "bad.yml", fails=True)
         lab.on("m1", "test ! -e /usr/bin/swarm")
 
+        assert "no interface eth9" in lab.outside(*command, "--interface", "eth9", fails=True)
+        # A disk of its own for the state is no state yet.
+        lab.on("m1", "mkdir /var/lib/swarm/lost+found")
         lab.outside(*command)
         other = (*UP, "--yes", "--key", key, "--manager", "w1")
         assert "belongs to another swarm" in lab.outside(*other, fails=True)

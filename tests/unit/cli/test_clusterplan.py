@@ -46,6 +46,8 @@ def test_a_new_first_manager_joins_the_swarm_of_the_others():
         (lambda: [member("a"), member("b", "worker")], "b is a manager already"),
         (lambda: [member("a", state="locked")], "swarm unlock"),
         (lambda: [machine("a"), machine("b", address="a")], "name each machine once"),
+        (lambda: [machine("a", address="::1"), machine("b")], "no other node would find it"),
+        (lambda: [machine("a", interface="eth9", interface_address="")], "no interface eth9"),
         (lambda: [machine("a", architecture="arm64")], "bookworm_arm64.deb"),
         (lambda: [machine("a", architecture="")], "has no dpkg"),
         (lambda: [machine("a", root="")], "allow sudo"),
@@ -56,6 +58,15 @@ def test_what_cannot_become_one_cluster_is_refused(machines, sentence):
     """The message has the remedy."""
     with pytest.raises(SwarmError, match=sentence):
         plan(machines(), PACKAGES)
+
+
+def test_with_an_interface_it_does_not_matter_where_ssh_arrives():
+    """Virtual machines behind forwarded ports all take it at one address."""
+    found = [
+        machine(name, address="10.0.2.15", interface="eth1", **more)
+        for name, more in (("a", {"interface_address": "192.0.2.1"}), ("b", {}), ("c", {}))
+    ]
+    assert [one.facts.node_address for one in plan(found, [])] == ["192.0.2.1", "", ""]
 
 
 def test_machines_may_have_a_user_and_a_port():
