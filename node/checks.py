@@ -114,7 +114,7 @@ def _state(node: NodeReadings) -> Iterator[Check]:
     if node.is_locked:
         yield Check("node", "failure", "This manager is locked.", "Run swarm unlock on it.")
     for trouble in node.troubles:
-        remedy = "If that does not say what to do, read the log: journalctl -u swarmd."
+        remedy = "The log says more: journalctl -u swarmd, or /var/log/swarmd.log without systemd."
         yield Check("node", "failure", f"swarmd reports: {trouble.rstrip('.')}.", remedy)
 
 
@@ -125,7 +125,7 @@ def _clock(node: NodeReadings) -> Iterator[Check]:
 
 
 def _disks(node: NodeReadings) -> Iterator[Check]:
-    remedy = "Remove what is unused (docker system df, docker system prune), or enlarge the disk."
+    remedy = "Run swarm image prune --all, limit logs with --log-opt max-size, or enlarge the disk."
     for disk in node.disks:
         if disk.free_share < FREE_SHARE_MIN and disk.free_bytes < FREE_BYTES_AMPLE:
             what = f"The disk of {disk.path} has {disk.free_bytes >> 20} MiB left."
