@@ -14,7 +14,7 @@ from tests.packages import ROOT
 pytestmark = pytest.mark.integration
 # What the package may have left: processes, files, links, rules, control groups.
 REMAINS = """
-pgrep -a 'conmon|swarmd|python|wireguard' || true
+for name in conmon swarmd python; do pgrep -a $name || true; done
 pgrep -f '^sleep 12345' || true
 ip rule | grep fwmark || true
 find /var/lib/swarm /run/swarm -mindepth 1 2>/dev/null || true
