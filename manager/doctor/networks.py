@@ -43,6 +43,9 @@ A test makes both ends of an idle tunnel begin a handshake at the same moment. I
 neither succeeds, and WireGuard tries again after this time. That must not look like a firewall.
 """
 
+REPEATS_MAX = 2
+"""How often such a test is repeated; the last time only if the tests before it disagree."""
+
 Examine = Callable[[NodeID, Examination], Awaitable[ExaminationResult]]
 _Reports = Mapping[NodeID, Sequence[NetworkReport]]
 
@@ -96,13 +99,14 @@ class NetworkDoctor:
             }
             reports = await self._test(nodes.values(), members)
             encrypted = {network.id for network in networks if network.spec.is_encrypted}
-            if any(
-                report.faults and report.network_id in encrypted
-                for of_node in reports.values()
-                for report in of_node
-            ):
+            for _ in range(REPEATS_MAX):
+                if not (suspects := _faulty_ways(reports, encrypted)):
+                    break
                 await asyncio.sleep(HANDSHAKE_SECONDS)
-                reports = await self._test(nodes.values(), members)
+                later = await self._test(nodes.values(), members)
+                reports = lasting_faults(reports, later)
+                if _faulty_ways(later, encrypted) == suspects:
+                    break
             tested = _tested(view, networks, reports)
             found = await self._sizes(nodes, members, tested)
         names = {
@@ -182,6 +186,38 @@ class NetworkDoctor:
                 ahead = seconds_ahead(result.wall, begun, self._clock.wall())
                 return accepted(result, examination, ahead)
         return [NetworkReport(network_id=one, problem=problem) for one in examination.network_ids]
+
+
+def _faulty_ways(
+    reports: _Reports, network_ids: set[NetworkID]
+) -> set[tuple[NetworkID, Direction]]:
+    return {
+        (report.network_id, Direction(fault.node_id, receiver))
+        for receiver, of_node in reports.items()
+        for report in of_node
+        if report.network_id in network_ids
+        for fault in report.faults
+    }
+
+
+def lasting_faults(earlier: _Reports, later: _Reports) -> dict[NodeID, Sequence[NetworkReport]]:
+    """Return the later reports without the faults of ways on which all had arrived earlier.
+
+    Such a way is open. Its probes came too late, or a busy node was not listening yet.
+    """
+    missed = {
+        (receiver, report.network_id): {fault.node_id for fault in report.faults}
+        for receiver, of_node in earlier.items()
+        for report in of_node
+        if report.mtu and not report.problem
+    }
+
+    def lasting(receiver: NodeID, report: NetworkReport) -> NetworkReport:
+        senders = missed.get((receiver, report.network_id))
+        faults = tuple(one for one in report.faults if senders is None or one.node_id in senders)
+        return msgspec.structs.replace(report, faults=faults)
+
+    return {key: [lasting(key, one) for one in of_node] for key, of_node in later.items()}
 
 
 def accepted(

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from manager.doctor.findings import ExaminedNetwork, ExaminedNode, findings_of, lossy_ways
-from manager.doctor.networks import accepted, seconds_ahead
+from manager.doctor.networks import accepted, lasting_faults, seconds_ahead
 from proto.examination import (
     DIFFERENCES_MAX,
     KernelDifference,
@@ -46,6 +46,17 @@ def told(*networks, sizes=None):
     found = findings_of(networks, NODES, {"app": sizes or {}})
     assert all(one.remedy for one in found)
     return [(",".join(one.networks), ",".join(one.nodes), one.kind, one.problem) for one in found]
+
+
+def test_only_a_way_that_fails_in_each_test_is_at_fault():
+    """A node that could not make the earlier test has cleared no way."""
+
+    def reports(ways, **more):
+        tested = network(dict.fromkeys(map(tuple, ways), NO_TUNNEL), **more)
+        return {node: [report] for node, report in tested.reports.items()}
+
+    earlier = reports(["ab", "ba"], c={"problem": "it did not answer"})
+    assert lasting_faults(earlier, reports(["ab", "ca", "ac"])) == reports(["ab", "ac"])
 
 
 def test_nothing_is_wrong():
