@@ -213,9 +213,9 @@ class DispatcherClient:
     def _silence_seconds(self) -> float:
         """Return after how much silence the manager gets a ping.
 
-        Pings in each second would cost it a third of what its nodes cost. Only they notice a
-        manager whose process is stopped while its kernel goes on, and a new leader waits for twice
-        the time over which its nodes spread their return: once for this, and once for that.
+        Pings in each second would be most of the packets of an idle leader. They are only needed
+        for a manager whose process is stopped while its kernel goes on. A new leader waits for
+        twice the time over which nodes spread their return, so half of that is left for noticing.
         """
         return max(self._limits.silence_seconds, self._spread_seconds)
 

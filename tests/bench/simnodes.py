@@ -614,8 +614,8 @@ async def act(directory, cluster, first, count, seconds_between):
         lives.append(asyncio.create_task(node.agent.run()))
         await asyncio.sleep(seconds_between)
     gc.freeze()
-    # Hundreds of nodes in one process would all miss their heartbeats during a full collection.
-    gc.set_threshold(20_000, 20, 10**9)
+    # Hundreds of nodes in one process would all miss their heartbeats during a long collection.
+    gc.set_threshold(10_000, 1, 10**9)
 
     async def flap():
         """Have the last node say goodbye; its agent comes back by itself."""
