@@ -40,7 +40,11 @@ IDLE_SECONDS, WATCHED_SECONDS = 10.0, 3.0
 SECOND = 10**9
 
 BAD_SPECS = {
-    "cron_never": {"Mode": {"ReplicatedJob": {}}, "Labels": {"swarm.job.schedule": "0 0 30 2 *"}},
+    "cron_never": {
+        "Mode": {"ReplicatedJob": {}},
+        "Labels": {"swarm.job.schedule": "0 0 30 2 *"},
+        "UpdateConfig": None,
+    },
     "short_window": {
         "task": {"RestartPolicy": {"Delay": 9 * SECOND, "Window": SECOND, "MaxAttempts": 2}}
     },
