@@ -102,11 +102,25 @@ def test_another_deployment_keeps_the_replicas_of_a_service_that_scales_itself(c
 
 
 def test_a_simulation_foretells_the_course_of_an_update(cluster, eventually, rootfs):
-    """The same tasks come to the same nodes in the same order, after the delays between them."""
+    """The same tasks come to the same nodes in the same order, after the delay between them.
+
+    There are two batches, since only the end of the first is one moment for all its slots: later
+    ones are formed by the order in which nodes happen to report.
+    """
     for name in ("m1", "w1", "w2"):
         cluster.docker(name, "import", str(rootfs), "bb:2")
-    pace = ("--update-parallelism", "2", "--update-delay", "1s", "--update-monitor", "1s")
+    pace = ("--update-parallelism", "3", "--update-delay", "2s", "--update-monitor", "2s")
     cluster.docker("m1", "service", "update", "-d", *pace, "web")
+
+    def ages():
+        return [
+            time.time() - parse_instant(task["Status"]["Timestamp"])
+            for task in cluster.api("m1", "GET", "/tasks")
+            if task["Status"]["State"] == "running"
+        ]
+
+    # Younger tasks are replaced first, so the order would change between the question and the deed.
+    eventually(lambda: min(ages()) > 2, what="all tasks have run for the monitoring time")
     shown = swarm(cluster, "simulate", "--image", "web=bb:2", "--format", "json").splitlines()
     foretold = [(one["Name"], one["To"]) for one in map(json.loads, shown)]
     seconds = float(json.loads(shown[-1])["RunsAfter"].removesuffix("s"))
@@ -123,7 +137,7 @@ def test_a_simulation_foretells_the_course_of_an_update(cluster, eventually, roo
     eventually(lambda: len(arrived()) == 6, what="all tasks are new")
     names, tasks = {node["ID"]: name for name, node in cluster.nodes("m1").items()}, arrived()
     assert [(f"web.{slot}", names[node]) for _, slot, node in tasks] == foretold
-    # A busy machine may take any time longer, but none is quicker than the two delays.
+    # A busy machine may take any time longer, but none is quicker than the delay.
     assert min(seconds, tasks[-1][0] - tasks[0][0]) >= 2
 
 
