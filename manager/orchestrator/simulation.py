@@ -219,6 +219,8 @@ class Simulation:
 
     def _follow(self, plan: ServicePlan) -> None:
         changes = [(None, task) for task in plan.created] + list(plan.updated)
+        # A plan's order is that of random IDs, which would tell a reader nothing.
+        changes.sort(key=lambda change: change[1].slot)
         for old, new in (*changes, *((task, None) for task in plan.deleted)):
             if self._usage.apply(old, new):
                 self._dirty.update(self._short)
