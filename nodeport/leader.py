@@ -35,8 +35,9 @@ StubMethod = Callable[[aio.Channel], Callable[..., Awaitable[Any]]]
 class LeaderSearch:
     """The order in which managers are asked: first the leader that one named, then by weight."""
 
-    def __init__(self, remotes: Remotes, rng: random.Random) -> None:
-        """Begin with no manager asked yet."""
+    def __init__(self, remotes: Remotes, rng: random.Random, *, doubtful: str = "") -> None:
+        """Begin with no manager asked yet; the one at `doubtful` comes last unless it is named."""
+        self._doubtful = doubtful
         self._remotes = remotes
         self._rng = rng
         self._tried: set[str] = set()
@@ -50,6 +51,8 @@ class LeaderSearch:
             return None
         address, self._named = self._named, ""
         peer = self._remotes.find(address) if address else None
+        if peer is None:
+            peer = self._remotes.choose(self._rng, tried={*self._tried, self._doubtful})
         if peer is None:
             peer = self._remotes.choose(self._rng, tried=self._tried)
         if peer is not None:

@@ -112,7 +112,8 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
         roots_pem: the root certificates to trust; two while the root is being replaced.
         renew_certificate: whether the node has to renew its certificate now.
         spread_seconds: when the session is lost, the node waits a random time of at most this
-            before it registers again, so that not all nodes come at once.
+            before it registers again, so that not all nodes come at once; once more as long if it
+            has found the managers busy.
         measures_usage: whether the node has to report what its tasks use.
     """
 

@@ -218,12 +218,12 @@ class FailureDetector:
         missing: list[NodeID] = []
         for node_id in self._timeouts.expired(now):
             is_expected = self._presence[node_id] is Presence.EXPECTED
-            has_grace = (is_expected or self._grace.is_for_all) and now < self._grace.until
+            until = self._grace.until if is_expected else self._grace.returned_until
             if node_id in registering:
                 self._timeouts.extend(node_id, now + RETRY_SECONDS)
-            elif has_grace and node_id not in unreachable:
+            elif now < until and node_id not in unreachable:
                 # The time to register was extended meanwhile, or the node is a manager that is up.
-                self._timeouts.extend(node_id, self._grace.until)
+                self._timeouts.extend(node_id, until)
             else:
                 self._presence[node_id] = Presence.FAILED
                 (missing if is_expected else silent).append(node_id)

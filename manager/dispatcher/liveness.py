@@ -24,9 +24,10 @@ REGISTRATIONS_PER_SECOND = 2.0
 """How many times a node may register in quick succession. Each rotation of the root takes two."""
 GRACE_FACTOR = 2.0
 GRACE_SECONDS_MAX = 60.0
-# A handshake and a registration cost a manager a few milliseconds. If more nodes come at once, all
-# of them wait until they time out, and then try again.
-RETURNS_PER_SECOND = 200
+# A handshake and a registration cost a manager 5 ms, so this is half of a core. The other half is
+# for the log and for those who are back. If more come than it can take, all wait until they time
+# out, and the leader is replaced for its silence.
+RETURNS_PER_SECOND = 100
 SPREAD_NODES_MIN = 32
 HEARTBEAT_SECONDS_MIN = 0.1
 JITTER = 0.1
@@ -166,17 +167,25 @@ class Grace:
     Nodes of a large cluster spread their attempts, so it has room for two of those besides.
 
     Attributes:
-        is_for_all: whether it holds for nodes that have registered, too. While hundreds of others
-            do so, a first heartbeat may be late, and each node taken for dead adds to the load.
+        until: when it ends.
     """
 
     def __init__(self, now: float, timeout_seconds: float, nodes: int = 0) -> None:
         """Begin at the start of a leadership over so many nodes."""
-        attempts = 2 * spread_seconds(nodes)
-        self.is_for_all = bool(attempts)
+        self._spread_seconds = spread_seconds(nodes)
+        attempts = 2 * self._spread_seconds
         self._timeout_seconds = timeout_seconds + attempts
         self._latest = now + max(GRACE_SECONDS_MAX, GRACE_FACTOR * timeout_seconds) + 4 * attempts
         self.until = now + GRACE_FACTOR * timeout_seconds + attempts
+
+    @property
+    def returned_until(self) -> float:
+        """When the time ends for nodes that have registered; a small cluster has none for them.
+
+        While hundreds of others register, a heartbeat may be late, and each node taken for dead
+        adds to the load. One that loses its session then has to wait for another turn.
+        """
+        return self.until - self._spread_seconds if self._spread_seconds else float("-inf")
 
     def returned(self, now: float) -> None:
         """Record that a node has registered; the others have at least one timeout more from now."""

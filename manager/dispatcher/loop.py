@@ -159,9 +159,7 @@ class Dispatcher:
         self._check_leader()
         term = self._store.term
         async with self._store.watch(Task, Node, Cluster, Service, Network) as watch:
-            networks = None
-            if len(watch.view.tasks) > READ_TASKS_MAX:
-                networks = await asyncio.to_thread(NetworkDirectory, watch.view, Breaks())
+            networks = await _read_networks(watch)
             leadership = _Leadership(
                 self._clock,
                 self._rng,
@@ -283,6 +281,17 @@ class Dispatcher:
             renewing=self._renewing(),
             unreachable=self._unreachable(),
         )
+
+
+async def _read_networks(watch: Watch) -> NetworkDirectory | None:
+    """Return the networks of the state that the watch's events follow; None if that is small."""
+    while len(watch.view.tasks) > READ_TASKS_MAX:
+        networks = await asyncio.to_thread(NetworkDirectory, watch.view, Breaks())
+        if not watch.has_missed_events:
+            return networks
+        # The machine would read them again, in the event loop.
+        watch.drain()
+    return None
 
 
 class _Leadership:

@@ -118,6 +118,11 @@ class Watch:
         self._event_count -= len(events)
         return events
 
+    @property
+    def has_missed_events(self) -> bool:
+        """Whether the next event is a `Resync`."""
+        return self._must_resync
+
     def drain(self) -> tuple[Event, ...]:
         """Return all events that are queued now, without waiting."""
         if self._must_resync:

@@ -23,6 +23,7 @@ from nodeport.reachability import is_reachable_again
 from nodeport.remotes import Remotes
 from nodeport.sessions import wire
 from nodeport.sessions.describing import keep_described
+from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
 from nodeport.streams import is_admitted
 from pki.identity import CredentialsSource
 from proto.assignments import Chain, Orders, SessionInfo, StatusUpdate
@@ -55,10 +56,8 @@ MESSAGES_MAX = 64
 
 RARER_FACTOR_MIN = 2
 """A new session is opened again if its pings could be so many times rarer. Their period is a
-setting of the connection, and only a session tells how large the cluster is."""
-
-BUSY_SECONDS_MIN = REGISTER_SECONDS / 4
-"""A manager that has taken so long to open a session is spared the second one."""
+setting of the connection, and only a session tells how large the cluster is. A busy manager is
+spared the second one."""
 
 Call = aio.StreamStreamCall[pb.FromAgent, pb.ToAgent]
 
@@ -118,6 +117,9 @@ class DispatcherClient:
         self._spread_seconds = self._heartbeat_seconds = 0.0
         # The manager of the last session, unless that has said that it leads no more.
         self._leader: ManagerPeer | None = None
+        # The address of that manager if it has not opened another session; it may be dead.
+        self._doubtful = ""
+        self._turn = Turn(rng)
         self._register_seconds = REGISTER_SECONDS
 
     async def close(self, *, is_goodbye: bool = False) -> None:
@@ -162,24 +164,26 @@ class DispatcherClient:
 
     async def _find_leader(self, description: NodeDescription) -> Node:
         """Open a session with the first manager that accepts it, which is the leader."""
-        pause = self._rng.uniform(0, self._spread_seconds)
+        pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
         former, self._leader = self._leader, None
         if former is not None and pause > self._heartbeat_seconds:
             # If only this node has lost its session, it would be taken for dead during the pause.
-            turn_at = self._clock.monotonic() + pause
             await asyncio.sleep(self._rng.uniform(0, self._heartbeat_seconds))
             try:
                 return await self._open(former, description, timeout=REGISTER_SECONDS / 2)
             except (TimeoutError, UnavailableError):
-                pause = turn_at - self._clock.monotonic()
+                self._doubtful = former.address
+                pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
         await asyncio.sleep(pause)
-        search = LeaderSearch(self._remotes, self._rng)
+        began = self._clock.monotonic()
+        search = LeaderSearch(self._remotes, self._rng, doubtful=self._doubtful)
         reason = "this node knows no manager"
         while (peer := search.next()) is not None:
+            # To give up costs more in a large cluster: the next turn is far away.
+            seconds = min(max(self._register_seconds, self._spread_seconds), REGISTER_SECONDS_MAX)
             try:
-                return await self._open(peer, description, timeout=self._register_seconds)
+                return await self._open(peer, description, timeout=seconds)
             except TimeoutError:
-                seconds = self._register_seconds
                 self._register_seconds = min(seconds * 2, REGISTER_SECONDS_MAX)
                 search.failed(peer, UnavailableError("the manager did not answer in time"))
                 reason = f"{peer.address} did not answer within {seconds:g} s"
@@ -188,6 +192,7 @@ class DispatcherClient:
             except UnavailableError as error:
                 search.failed(peer, error)
                 reason = f"{peer.address}: {error.message}"
+        self._turn.failed(self._clock.monotonic() - began)
         raise UnavailableError(f"no manager lets this node in ({reason})")
 
     async def _open(
@@ -204,6 +209,8 @@ class DispatcherClient:
             await session.close()
         self._remotes.observe(peer.address, is_good=True)
         self._session, self._leader = session, peer
+        self._doubtful = ""
+        self._turn.succeeded()
         self._register_seconds = REGISTER_SECONDS
         self._take(info)
         session.start(description)
@@ -215,9 +222,9 @@ class DispatcherClient:
 
         Pings in each second would be most of the packets of an idle leader. They are only needed
         for a manager whose process is stopped while its kernel goes on. A new leader waits for
-        twice the time over which nodes spread their return, so half of that is left for noticing.
+        twice the time over which nodes spread their return, so there is room for half of it.
         """
-        return max(self._limits.silence_seconds, self._spread_seconds)
+        return max(self._limits.silence_seconds, self._spread_seconds / 2)
 
     def _new_session(self, peer: ManagerPeer, silence_seconds: float) -> _ClientSession:
         limits = msgspec.structs.replace(self._limits, silence_seconds=silence_seconds)

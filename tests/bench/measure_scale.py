@@ -11,7 +11,8 @@ and for a change of it; `loaded`, idle with all tasks; `lists`, what `service ls
 `service ps` and `node ps` ask for. `leader_mib` and `follower_mib` are resident memory, `log_mib`
 the leader's log and snapshots on the disk. `failover`: the leader is killed; `write_s` until a new
 service is stored, `task_s` until its task runs, `sessions_s` until all nodes are back. A size that
-is not through within the time has `gave_up`. `elections` counts the leaders that it took.
+is not through within the time has `gave_up`. `elections` counts the leaders that it took. With
+`--filled` the tasks are written into the store as running, which is quicker, to see that alone.
 """
 
 import argparse
@@ -119,10 +120,21 @@ def fail_over(cluster, nodes):
                 raise
 
 
-def measure(cluster, nodes, *, is_light):
+def join(cluster, nodes, *, is_light):
     period = 1 if nodes <= QUICK_NODES_MAX else SLOW_HEARTBEAT_SECONDS
     with cluster.measured("join"):
         cluster.start_nodes(nodes, is_light=is_light, heartbeat_seconds=period)
+
+
+def fill(cluster, nodes):
+    cluster.api.create("model", 0)
+    model = cluster.api.call("GET", "/services/model")["ID"]
+    with cluster.measured("fill"):
+        cluster.leader.ask("fill", model=model, nodes=nodes, replicas=REPLICAS)
+    time.sleep(SETTLE_SECONDS)
+
+
+def load(cluster, nodes):
     with cluster.measured("idle"):
         time.sleep(IDLE_SECONDS)
     create(cluster, nodes)
@@ -137,7 +149,6 @@ def measure(cluster, nodes, *, is_light):
     }
     print({key: value for key, value in cluster.figures.items() if "mib" in key}, file=sys.stderr)
     lists(cluster)
-    fail_over(cluster, nodes)
 
 
 def drawn(sizes):
@@ -162,6 +173,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--nodes", type=int, nargs="+", default=SIZES)
     parser.add_argument("--agents", action="store_true")
+    parser.add_argument("--filled", action="store_true", help="measure only the fail-over")
     parser.add_argument("--profile", default="", metavar="DIR", help="for profiles by py-spy")
     parser.add_argument("--draw", type=Path, nargs="+", metavar="FILE", help="earlier outputs")
     options = parser.parse_args()
@@ -172,12 +184,14 @@ def main():
         print(f"{nodes} nodes", file=sys.stderr)
         with sim_cluster(3, options.profile) as cluster:
             try:
-                measure(cluster, nodes, is_light=not options.agents)
+                join(cluster, nodes, is_light=not options.agents)
+                (fill if options.filled else load)(cluster, nodes)
+                fail_over(cluster, nodes)
             except (TimeoutError, RefusedError) as error:
                 cluster.figures["gave_up"] = str(error)
             sizes[nodes] = cluster.figures
     print(json.dumps({"name": "scale", "sizes": sizes, "load": round(os.getloadavg()[0], 2)}))
-    if len(sizes) >= len(SIZES):
+    if len(sizes) >= len(SIZES) and not options.filled:
         PICTURE.write_text(drawn(sizes))
 
 

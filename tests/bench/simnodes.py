@@ -24,6 +24,7 @@ import socket
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
 
 from disk import jobthread
@@ -398,6 +399,45 @@ class ManagerHost:
             "managers": [[peer.node_id, peer.address] for peer in self.manager.peers()],
         }
 
+    async def fill(self, model, nodes, replicas):
+        """Store a copy of a service for each node, with running tasks, as if they had started."""
+        from msgspec.structs import replace
+
+        from proto.ids import new_id
+        from proto.objects import ReplicatedMode, ServiceSpecVersion, spec_version_id
+
+        store, rng = self.manager.store, random.Random(0)
+        service = store.view().services.get(model)
+        version, mode = service.spec_version, ReplicatedMode(replicas=replicas)
+
+        def add(tx, number):
+            spec = replace(service.spec, name=f"web{number}", mode=mode)
+            owner = {"service_id": tx.create(replace(service, id=new_id(rng), spec=spec)).id}
+            row_id = spec_version_id(owner["service_id"], version)
+            tx.create(ServiceSpecVersion(id=row_id, spec_version=version, spec=spec, **owner))
+            for slot in range(replicas):
+                task_id = new_id(rng)
+                status = TaskStatus(
+                    state=TaskState.RUNNING,
+                    timestamp=tx.now,
+                    message="running",
+                    container_id=container_id_of(task_id),
+                    running_at=tx.now,
+                )
+                task = Task(
+                    id=task_id,
+                    spec_version=version,
+                    slot=slot + 1,
+                    node_id=sim_id((number * replicas + slot) % nodes),
+                    desired_state=TaskState.RUNNING,
+                    status=status,
+                    **owner,
+                )
+                tx.create(task)
+
+        for number in range(nodes):
+            await store.update(partial(add, number=number))
+
     async def look(self):
         """Describe the cluster and this process."""
         view, tally = self.manager.store.view(), self.tally
@@ -436,7 +476,7 @@ async def manage(directory, port, admitted=None):
     host = ManagerHost(Path(directory), port)
     await (host.found() if admitted is None else host.join(admitted))
     print("{}", flush=True)
-    orders = ("admit", "expect", "look", "reset")
+    orders = ("admit", "expect", "fill", "look", "reset")
     await obey({name: getattr(host, name) for name in orders})
 
 

@@ -371,7 +371,7 @@ async def test_a_node_of_a_large_cluster_returns_to_its_leader_without_waiting_f
 
 
 @pytest.mark.parametrize(
-    "case", [(0.0, 60, [1.0]), (1.5, 60, [1.0]), (5.0, 60, [1.0, 5.0]), (5.0, 0, [1.0])]
+    "case", [(0.0, 60, [1.0]), (3.0, 60, [1.0]), (10.0, 60, [1.0, 5.0]), (10.0, 0, [1.0])]
 )
 async def test_a_node_of_a_large_cluster_pings_rarely(manager, client, monkeypatch, case):
     """It connects once more for that when it has learned the size, unless its manager is busy."""

@@ -532,6 +532,32 @@ def test_no_change_is_missed_when_events_are_lost(play):
     play(scenario)
 
 
+def test_a_new_leader_that_misses_events_reads_a_large_state_in_a_thread_again(play, monkeypatch):
+    """In the event loop it would take so long that another manager became the leader."""
+    read = []
+
+    async def scenario(world):
+        async def to_thread(work, view, checkpoint):
+            read.append(len(view.tasks))
+            if len(read) == 1:
+                await world.assign("t2")
+                world.store._watches[-1].resync()
+            return work(view, checkpoint)
+
+        world.running.cancel()
+        await asyncio.wait([world.running])
+        await world.assign("t1")
+        monkeypatch.setattr("manager.dispatcher.loop.READ_TASKS_MAX", 0)
+        monkeypatch.setattr("manager.dispatcher.machine.NetworkDirectory", None)
+        monkeypatch.setattr(asyncio, "to_thread", to_thread)
+        await world.run()
+        _, _, complete = await opened(world)
+        assert [one.task.id for one in complete.assignments] == ["t1", "t2"]
+
+    play(scenario)
+    assert read == [1, 2]
+
+
 def test_a_node_is_told_what_changes_about_it(play):
     """Role, availability, managers, roots and the wish for a new certificate; nothing else."""
 

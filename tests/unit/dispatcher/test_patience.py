@@ -36,10 +36,15 @@ def test_a_manager_that_is_always_late_finds_failures_all_the_same():
 
 
 def test_nobody_is_taken_for_dead_while_a_large_cluster_comes_back():
-    """Neither a node that needs a second attempt, nor one whose first heartbeat is late."""
+    """Neither a node that needs a second attempt, nor one whose first heartbeat is late.
+
+    400 nodes have 4.48 s for each attempt; the one that is back has the time for one of them.
+    """
     driver = Driver(*(node(f"n{number}") for number in range(400)))
     driver.open("n0")
-    driver.pass_time(9.0)
+    driver.pass_time(10.0)
     assert not any(one.down_since for one in driver.view.nodes)
-    driver.pass_time(3.0)
+    driver.pass_time(4.5)
+    assert [one.id for one in driver.view.nodes if one.down_since] == ["n0"]
+    driver.pass_time(1.0)
     assert all(one.down_since for one in driver.view.nodes)

@@ -1,0 +1,40 @@
+"""When a node that has lost its session searches for the leader. Pure.
+
+After the loss of a leader all nodes search, and each search costs the managers a handshake or two.
+So each node draws its turn within the time that the last leader has named, which grows with the
+cluster (`SessionInfo.spread_seconds`).
+"""
+
+from __future__ import annotations
+
+import random
+
+BUSY_SECONDS_MIN = 1.0
+"""Managers that take so long to answer are busy."""
+
+
+class Turn:
+    """The time of a node's next search; all times are monotonic seconds."""
+
+    def __init__(self, rng: random.Random) -> None:
+        """Begin without a turn."""
+        self._rng = rng
+        self._at: float | None = None
+        self._was_busy = False
+
+    def seconds_left(self, now: float, spread_seconds: float) -> float:
+        """Return how long to wait; a turn is drawn once, however often the wait is interrupted."""
+        if self._at is None:
+            # Those come first who have not tried yet. If failed searches were repeated among
+            # theirs, a manager that is behind would get twice as many, and never catch up.
+            earliest = spread_seconds if self._was_busy else 0.0
+            self._at = now + earliest + self._rng.uniform(0, spread_seconds)
+        return max(self._at - now, 0.0)
+
+    def failed(self, seconds: float) -> None:
+        """Record that a search has found no leader in so many seconds."""
+        self._at, self._was_busy = None, seconds > BUSY_SECONDS_MIN
+
+    def succeeded(self) -> None:
+        """Record that the node has a session."""
+        self._at, self._was_busy = None, False

@@ -1,0 +1,47 @@
+"""When, and in which order of managers, a node searches for the leader."""
+
+import random
+
+import pytest
+
+from nodeport.leader import LeaderSearch
+from nodeport.remotes import Remotes
+from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
+from proto.errors import NotLeaderError
+from proto.managers import ManagerPeer
+
+SEEDS = range(20)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_node_that_found_the_managers_busy_lets_the_others_go_first(seed):
+    """A quick refusal, as during an election, costs it no place; nor does an earlier search."""
+    turn = Turn(random.Random(seed))
+    assert turn.seconds_left(0.0, 50.0) <= 50.0
+    turn.failed(2 * BUSY_SECONDS_MIN)
+    assert 50.0 <= turn.seconds_left(60.0, 50.0) <= 100.0
+    turn.failed(BUSY_SECONDS_MIN / 2)
+    assert turn.seconds_left(200.0, 50.0) <= 50.0
+    turn.failed(2 * BUSY_SECONDS_MIN)
+    turn.succeeded()
+    assert turn.seconds_left(300.0, 50.0) <= 50.0
+
+
+def test_a_turn_outlasts_an_interrupted_wait():
+    """The agent ends a registration after 90 s, and turns in a very large cluster are later."""
+    turn = Turn(random.Random(0))
+    seconds = turn.seconds_left(0.0, 1000.0)
+    assert turn.seconds_left(90.0, 1000.0) == pytest.approx(seconds - 90.0)
+    assert turn.seconds_left(2000.0, 1000.0) == 0.0
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_manager_that_was_lost_is_asked_last_unless_it_is_named(seed):
+    """If its machine is gone, asking it takes a whole time-out."""
+    remotes = Remotes(ManagerPeer(name, name) for name in "abc")
+    search = LeaderSearch(remotes, random.Random(seed), doubtful="a")
+    assert [peer.address for peer in iter(search.next, None)][2:] == ["a"]
+
+    search = LeaderSearch(remotes, random.Random(seed), doubtful="a")
+    search.failed(search.next(), NotLeaderError("a"))
+    assert search.next().address == "a"
