@@ -160,6 +160,7 @@ class DispatcherClient:
             addresses = [peer.address for peer in self._remotes.peers()]
             if not await is_reachable_again(addresses, seconds_max=CUT_SECONDS_MAX):
                 raise
+        self._turn.reset()  # The search was slow for want of a network, not of a manager's time.
         return await self._find_leader(description)
 
     async def _find_leader(self, description: NodeDescription) -> Node:
@@ -210,7 +211,7 @@ class DispatcherClient:
         self._remotes.observe(peer.address, is_good=True)
         self._session, self._leader = session, peer
         self._doubtful = ""
-        self._turn.succeeded()
+        self._turn.reset()
         self._register_seconds = REGISTER_SECONDS
         self._take(info)
         session.start(description)

@@ -35,6 +35,6 @@ class Turn:
         """Record that a search has found no leader in so many seconds."""
         self._at, self._was_busy = None, seconds > BUSY_SECONDS_MIN
 
-    def succeeded(self) -> None:
-        """Record that the node has a session."""
+    def reset(self) -> None:
+        """Forget earlier searches: the node has a session, or has found another cause."""
         self._at, self._was_busy = None, False

@@ -23,7 +23,7 @@ def test_a_node_that_found_the_managers_busy_lets_the_others_go_first(seed):
     turn.failed(BUSY_SECONDS_MIN / 2)
     assert turn.seconds_left(200.0, 50.0) <= 50.0
     turn.failed(2 * BUSY_SECONDS_MIN)
-    turn.succeeded()
+    turn.reset()
     assert turn.seconds_left(300.0, 50.0) <= 50.0
 
 
