@@ -234,7 +234,10 @@ def _refuse_failed_job(view: ServiceSnapshot) -> None:
     Raises:
         UpdateStoppedError: the message has the newest error.
     """
-    is_over = all(task.get("DesiredState") == "shutdown" for task in view.tasks)
+    is_over = all(
+        task.get("DesiredState") == "shutdown" or task["Status"].get("State") == "complete"
+        for task in view.tasks
+    )
     if view.service.get("JobStatus") is None or not is_over:
         return
     policy = view.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}

@@ -11,6 +11,7 @@ from gotext.units import binary_size
 
 _NANO = 1_000_000_000
 _WAITING = frozenset({"new", "pending", "assigned", "accepted", "preparing", "ready", "starting"})
+_WANTED = frozenset({"ready", "running", "complete"})
 _FAILED = frozenset({"failed", "rejected"})
 
 _HEADERS = {
@@ -59,7 +60,8 @@ def summary(
         now: seconds since the epoch.
     """
     name = service["Spec"]["Name"]
-    wanted = [task for task in tasks if task["DesiredState"] in {"running", "ready"}]
+    wanted = [task for task in tasks if task["DesiredState"] in _WANTED]
+    wanted = [task for task in wanted if task["Status"]["State"] != "complete"]
     waiting = [task for task in wanted if task["Status"]["State"] in _WAITING]
     running = sum(task["Status"]["State"] == "running" for task in wanted)
     # A slot has no wanted task while it waits to try again, or when it has given up.

@@ -16,6 +16,7 @@ from typing import TypeVar
 import msgspec
 
 from engine.convert.common import Json
+from engine.convert.task import state_word
 from engine.schema.words import choices, word_of
 from engine.timestamps import parse_moment
 from gotext.durations import parse_duration
@@ -298,6 +299,7 @@ class TaskFacts(msgspec.Struct, frozen=True):
     Attributes:
         name_of: returns a task's full name (`web.1.<id>`).
         labels_of: returns the labels of the container in a task's spec.
+        desired_state_of: returns the desired state that clients see of a task.
         is_up_to_date: returns whether a task complies with its service's present spec.
         service_ids: the IDs of the services that the `service` filters name.
         node_ids: the IDs of the nodes that the `node` filters name.
@@ -305,6 +307,7 @@ class TaskFacts(msgspec.Struct, frozen=True):
 
     name_of: Callable[[Task], str]
     labels_of: Callable[[Task], Mapping[str, str]]
+    desired_state_of: Callable[[Task], TaskState]
     is_up_to_date: Callable[[Task], bool]
     service_ids: frozenset[ServiceID] = frozenset()
     node_ids: frozenset[NodeID] = frozenset()
@@ -316,7 +319,7 @@ def select_tasks(tasks: Iterable[Task], filters: Filters, facts: TaskFacts) -> l
     Raises:
         InvalidError: a filter has an unknown state.
     """
-    states = _checked_words(filters, "desired-state", [state.name.lower() for state in TaskState])
+    states = _checked_words(filters, "desired-state", [state_word(state) for state in TaskState])
     must_be_current = flag_of(filters, "_up-to-date", default=False)
     if "container" not in filters.get("runtime", ("container",)):
         return []
@@ -325,7 +328,7 @@ def select_tasks(tasks: Iterable[Task], filters: Filters, facts: TaskFacts) -> l
         for task in tasks
         if ("service" not in filters or task.service_id in facts.service_ids)
         and ("node" not in filters or task.node_id in facts.node_ids)
-        and (not states or task.desired_state.name.lower() in states)
+        and (not states or state_word(facts.desired_state_of(task)) in states)
         and ("id" not in filters or _has_prefix(task.id, filters["id"]))
         and ("name" not in filters or _has_prefix(facts.name_of(task), filters["name"]))
         and ("label" not in filters or matches_labels(facts.labels_of(task), filters["label"]))

@@ -178,7 +178,7 @@ def _places(console: Console, beginning: str) -> Iterator[str]:
     names = {service["ID"]: service["Spec"]["Name"] for service in services}
     yield from names.values()
     if 0 < len(names) <= SLOTS_OF_SERVICES_MAX:
-        wanted = filters({"service": list(names), "desired-state": ["running"]})
+        wanted = filters({"service": list(names), "desired-state": ["running", "complete"]})
         for task in console.engine.get("/tasks", {"filters": wanted}):
             if task.get("Slot") and task["Status"]["State"] == "running":
                 yield f"{names[task['ServiceID']]}.{task['Slot']}"

@@ -206,9 +206,11 @@ class Board:
     def summary(self) -> str:
         """Return one line about the whole cluster."""
         ready = sum(node["Status"].get("State") == "ready" for node in self._nodes.values())
+        # A job that has completed, or waits for its next run, has fewer tasks than it may have.
+        lasting = (one for one in self._services.values() if "JobStatus" not in one)
         wanting = sum(
             status.get("RunningTasks", 0) < status.get("DesiredTasks", 0)
-            for status in (one.get("ServiceStatus") or {} for one in self._services.values())
+            for status in (one.get("ServiceStatus") or {} for one in lasting)
         )
         missing = f", {wanting} without all their tasks" if wanting else ""
         return f"{ready} of {len(self._nodes)} nodes ready, {len(self._services)} services{missing}"

@@ -14,6 +14,7 @@ from engine.timestamps import rfc3339
 from manager.control import ServiceStatus
 from proto.objects import (
     NANOSECONDS,
+    ReplicatedJobMode,
     Service,
     ServiceSpec,
     TaskSpec,
@@ -78,7 +79,7 @@ def service_to_json(
     if status is not None:
         members["ServiceStatus"] = {
             "RunningTasks": status.running_tasks,
-            "DesiredTasks": status.desired_tasks,
+            "DesiredTasks": _desired_tasks(service, status),
             "CompletedTasks": status.completed_tasks,
         }
         if status.retry_at:
@@ -87,6 +88,16 @@ def service_to_json(
     if is_job(service.spec.mode):
         members["JobStatus"] = _job_status(service)
     return members
+
+
+def _desired_tasks(service: Service, status: ServiceStatus) -> int:
+    """Return the second number of `service ls`.
+
+    For a replicated job it is how many tasks may run at a time, also when none is left to run.
+    Source: swarmkit manager/controlapi/service.go (ListServiceStatuses).
+    """
+    mode = service.spec.mode
+    return mode.at_once if isinstance(mode, ReplicatedJobMode) else status.desired_tasks
 
 
 def _job_status(service: Service) -> Json:

@@ -21,6 +21,22 @@ def state_word(state: TaskState) -> str:
     return state.name.lower()
 
 
+def shown_desired_state(task: Task, *, is_of_job: bool) -> TaskState:
+    """Return the desired state that clients see, and that their filters match.
+
+    The store has the same desired states for the tasks of jobs as for others: RUNNING, and SHUTDOWN
+    when they have ended. In Docker Swarm such a task is to be COMPLETE from its start, and stays so
+    when it has completed. Only one that has failed or was given up is to be SHUTDOWN.
+
+    Source: swarmkit manager/orchestrator/jobs, and manager/orchestrator/restart.
+    """
+    desired = task.desired_state
+    has_completed = desired is TaskState.SHUTDOWN and task.status.state is TaskState.COMPLETE
+    if is_of_job and (desired is TaskState.RUNNING or has_completed):
+        return TaskState.COMPLETE
+    return desired
+
+
 def task_to_json(task: Task, spec: ServiceSpec, networks: Iterable[Network] = ()) -> Json:
     """Convert a task to JSON.
 
@@ -76,7 +92,7 @@ def _task_to_json(
         compact({"ServiceID": task.service_id, "Slot": task.slot, "NodeID": task.node_id})
     )
     members["Status"] = status_to_json(task.status) | _contents(task.status, spec)
-    members["DesiredState"] = state_word(task.desired_state)
+    members["DesiredState"] = state_word(shown_desired_state(task, is_of_job=is_job(spec.mode)))
     if task.networks:
         members["NetworksAttachments"] = [
             {"Network": network, "Addresses": list(place.addresses)}

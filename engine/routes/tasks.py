@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from engine.convert.task import task_list_to_json, task_to_json
+from engine.convert.task import shown_desired_state, task_list_to_json, task_to_json
 from engine.filters import (
     TASK_FILTERS,
     Filters,
@@ -20,7 +20,9 @@ from engine.lists import list_response
 from engine.requests import backend_of, json_response
 from manager.allocator.collisions import TaskCollisions
 from manager.control import Control
-from proto.objects import ReplicatedJobMode, ServiceSpec, Task
+from proto.ids import ServiceID
+from proto.objects import ReplicatedJobMode, ServiceSpec, Task, is_job
+from proto.states import TaskState
 
 
 def task_facts(control: Control, filters: Filters) -> TaskFacts:
@@ -33,9 +35,18 @@ def task_facts(control: Control, filters: Filters) -> TaskFacts:
     def labels_of(task: Task) -> Mapping[str, str]:
         return control.tasks.spec_of(task).task.container.labels
 
+    # The mode of a service never changes, so one of its tasks tells it for all.
+    are_jobs: dict[ServiceID, bool] = {}
+
+    def desired_state_of(task: Task) -> TaskState:
+        if task.service_id not in are_jobs:
+            are_jobs[task.service_id] = is_job(control.tasks.spec_of(task).mode)
+        return shown_desired_state(task, is_of_job=are_jobs[task.service_id])
+
     return TaskFacts(
         name_of=control.tasks.name,
         labels_of=labels_of,
+        desired_state_of=desired_state_of,
         is_up_to_date=control.tasks.is_up_to_date,
         service_ids=frozenset(control.services.get(ref).id for ref in filters.get("service", ())),
         node_ids=frozenset(control.nodes.get(ref).id for ref in filters.get("node", ())),

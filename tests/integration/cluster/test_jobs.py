@@ -41,10 +41,12 @@ def replicas(cluster, name):
 def test_a_job_completes_as_often_as_asked(cluster):
     """A few at a time; and again when it is updated."""
     create(cluster, "five", "replicated-job", "--replicas", "5", "--max-concurrent", "2")
-    assert replicas(cluster, "five") == "0/0 (5/5 completed)"
+    assert replicas(cluster, "five") == "0/2 (5/5 completed)"
     assert [state for _, state in tasks(cluster, "five")] == ["Complete"] * 5
+    listing = ("service", "ps", "--filter", "desired-state=complete", "--format")
+    assert cluster.docker("m1", *listing, "{{.DesiredState}}", "five").stdout == "Complete\n" * 5
     cluster.docker("m1", "service", "update", "--force", "five")
-    assert replicas(cluster, "five") == "0/0 (5/5 completed)"
+    assert replicas(cluster, "five") == "0/2 (5/5 completed)"
     assert [state for _, state in tasks(cluster, "five")] == ["Complete"] * 10
 
 
@@ -94,7 +96,7 @@ def test_a_job_runs_when_its_schedule_says_so(cluster, eventually):
 
     eventually(lambda: "-02-29T00:00:00Z" in job().get("NextExecution", ""))
     assert (job()["Runs"], tasks(cluster, "nightly")) == ([], [])
-    assert replicas(cluster, "nightly") == "0/0 (0/1 completed)"
+    assert replicas(cluster, "nightly") == "0/1 (0/1 completed)"
     cluster.docker("m1", "service", "update", "-d", "--force", "nightly")
     eventually(lambda: [run["Outcome"] for run in job()["Runs"]] == ["complete"])
     assert [state for _, state in tasks(cluster, "nightly")] == ["Complete"]

@@ -134,3 +134,9 @@ def test_names_are_sorted_as_people_count() -> None:
     board.answer(board.questions(), Answers([service(3)], None, (), seconds=0.1), now=1.0)
     assert [key for key, _ in board.service_table()] == ["s2", "s3", "s9", "s10"]
     assert board.name_of(Selection("service", "s10")) == "web10"
+
+
+def test_a_job_that_has_completed_lacks_no_task() -> None:
+    """Its counts say 0 of 1, as those of a service whose task is missing."""
+    job = service(1, running=0) | {"JobStatus": {}}
+    assert board_with(job, service(2, running=0)).summary().endswith("1 without all their tasks")

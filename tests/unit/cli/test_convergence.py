@@ -222,3 +222,12 @@ def test_a_job_that_has_failed_for_good_ends_the_watch(policy: Any, attempts: in
     assert not watch.observe(ServiceSnapshot(asked, failed[1:], NODES), 0).is_done
     with pytest.raises(UpdateStoppedError, match="allows no other attempt: exit 3"):
         watch.observe(ServiceSnapshot(asked, failed, NODES), 1)
+
+
+def test_a_job_has_failed_for_good_although_one_of_its_tasks_has_completed() -> None:
+    """That task keeps the desired state Complete."""
+    asked = service({"ReplicatedJob": {"TotalCompletions": 2}}, JobStatus={})
+    asked["Spec"]["TaskTemplate"] = {"RestartPolicy": {"Condition": "none"}}
+    tasks = [task(1, "complete", "complete"), task(2, "failed", "shutdown", error="exit 3")]
+    with pytest.raises(UpdateStoppedError, match="exit 3"):
+        Convergence("job").observe(ServiceSnapshot(asked, tasks, NODES), 0)

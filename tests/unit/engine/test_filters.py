@@ -167,6 +167,7 @@ TASKS = [
 FACTS = TaskFacts(
     name_of=lambda task: f"web.{task.slot}.{task.id}",
     labels_of=lambda _: {"team": "x"},
+    desired_state_of=lambda task: task.desired_state,
     is_up_to_date=lambda task: task.id == "t1",
     service_ids=frozenset({ServiceID("s1")}),
     node_ids=frozenset({NodeID("n2bb")}),
