@@ -99,7 +99,7 @@ def write_status(tx: Transaction, node_id: NodeID, update: StatusUpdate) -> Igno
         reported = checked_status(update.status, since=task.created_at, now=tx.now)
     except InvalidError as error:
         return Ignored(task.id, error.message)
-    status = merge_status(task.status, reported)
+    status = merge_status(task.status, reported, now=tx.now)
     if status is None:
         old, new = task.status.state.name, update.status.state.name
         return Ignored(task.id, f"a task does not go from {old} to {new}")
@@ -110,8 +110,14 @@ def write_status(tx: Transaction, node_id: NodeID, update: StatusUpdate) -> Igno
     return None
 
 
-def merge_status(stored: TaskStatus, reported: TaskStatus) -> TaskStatus | None:
-    """Return the status to store, or None if it would take the task back to an earlier state."""
+def merge_status(stored: TaskStatus, reported: TaskStatus, *, now: float) -> TaskStatus | None:
+    """Return the status to store, or None if it would take the task back to an earlier state.
+
+    Restart delays and the time-out of an update count from the status's time. So a state that is
+    reported again keeps the time that it has, or a node could put them off for ever. A step on the
+    way to RUNNING gets the time `now`, or a node whose clock is behind would lose part of the
+    time-out.
+    """
     if reported.state is not stored.state and not is_transition(
         Actor.AGENT, stored.state, reported.state
     ):
@@ -119,7 +125,12 @@ def merge_status(stored: TaskStatus, reported: TaskStatus) -> TaskStatus | None:
     running_at = stored.running_at or reported.running_at
     if not running_at and reported.state is TaskState.RUNNING:
         running_at = reported.timestamp
-    return msgspec.structs.replace(reported, running_at=running_at)
+    timestamp = reported.timestamp
+    if reported.state is stored.state:
+        timestamp = stored.timestamp
+    elif reported.state < TaskState.RUNNING:
+        timestamp = now
+    return msgspec.structs.replace(reported, timestamp=timestamp, running_at=running_at)
 
 
 def orphan(tx: Transaction, task_id: TaskID, node_id: NodeID) -> bool:

@@ -336,6 +336,18 @@ class Draft:
                 msgspec.structs.replace(current, desired_state=desired, drain_seconds=drain_seconds)
             )
 
+    def release(self, task: Task) -> None:
+        """Let a READY task start.
+
+        The status of one that has a node gets the present time, since the time-out of an update
+        counts from that, and the task may have waited for hours through no fault of its own.
+        """
+        self.want(task, TaskState.RUNNING)
+        current = self._tasks[task.id]
+        if TaskState.ASSIGNED <= current.status.state < TaskState.RUNNING:
+            status = msgspec.structs.replace(current.status, timestamp=self.now)
+            self._put(msgspec.structs.replace(current, status=status))
+
     def _drain_seconds(self, task: Task, desired: TaskState) -> float:
         """Return how long a task runs on for its connections when it is to be stopped.
 

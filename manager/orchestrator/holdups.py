@@ -7,6 +7,9 @@ With start-first an old task is stopped when the new one runs. That takes a mome
 first confirm that they send it no more clients. The update waits for that, so that it never has
 more than a batch of old tasks beside the new ones. It does not wait for connections that a task may
 finish (`DRAIN_DELAY`), which can take hours.
+
+No node can prolong these waits without end by reporting the same state again and again, although
+each such report may change the task's row.
 """
 
 from __future__ import annotations
@@ -22,6 +25,8 @@ from proto.states import TaskState
 
 REPORTS_SECONDS = 30.0
 """How long a new leader gives nodes to report the tasks that have started while none was there."""
+STOP_LAG_SECONDS_MAX = 30.0
+"""How long after it was due the stop of an old task is taken to have been stored, at most."""
 
 
 def stuck_tasks(draft: Draft, tasks: Iterable[Task]) -> list[Task]:
@@ -51,7 +56,7 @@ def _due(draft: Draft, task: Task) -> float:
     ending = [one for one in rows if not is_wanted(one) and not draft.is_gone(one)]
     is_released = task.desired_state is TaskState.RUNNING
     if is_released and task.status.state >= TaskState.ASSIGNED:
-        return begin(max(task.created_at, task.not_before, draft.changed_at(task)))
+        return begin(max(task.created_at, task.not_before, task.status.timestamp))
     if not is_released and not ending:
         return inf  # It starts when its restart delay is over.
     # The row of a waiting task changes with each node that comes or goes, which is no progress.
@@ -66,15 +71,28 @@ def _stop_seconds(draft: Draft, task: Task) -> float:
     return task.drain_seconds + grace_ns / NANOSECONDS
 
 
-def draining_slots(draft: Draft) -> set[Slot]:
+def draining_slots(draft: Draft, *, monitor_seconds: float) -> set[Slot]:
     """Return the slots with an old task to which nodes may still send clients."""
     assert draft.service is not None
     timeout = DRAIN_TIMEOUT.of(draft.service.spec.labels)
     found = set()
     for task in (*draft.tasks(), *draft.troubled()):
         if task.desired_state is TaskState.SHUTDOWN and task.status.state is TaskState.RUNNING:
-            until = draft.times.begin(draft.changed_at(task)) + timeout
+            until = _stopped_at(draft, task, monitor_seconds) + timeout
             if until > draft.now and task.node_id in draft.nodes.answering:
                 draft.wake(until)
                 found.add(slot_of(task))
     return found
+
+
+def _stopped_at(draft: Draft, task: Task, monitor_seconds: float) -> float:
+    """Return when an old task was told to stop.
+
+    That is the last change of its row, unless its node has changed the row since. But it is stopped
+    at the latest when its successor has run for the monitoring time and a leader has seen that.
+    """
+    begin, slot = draft.times.begin, slot_of(task)
+    newest = draft.quiet.get(slot) or draft.stale.get(slot) or draft.rows(slot)[-1]
+    started_at = begin(newest.status.running_at or newest.created_at)
+    due = max(started_at + monitor_seconds, draft.times.known_since)
+    return min(begin(draft.changed_at(task)), due + STOP_LAG_SECONDS_MAX)

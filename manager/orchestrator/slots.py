@@ -149,4 +149,4 @@ def release(draft: Draft) -> None:
                 continue
             is_free = slot not in leaving and all(draft.is_gone(t) for t in tasks[:position])
             if start_first or is_free:
-                draft.want(task, TaskState.RUNNING)
+                draft.release(task)

@@ -181,8 +181,10 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
     # A slot whose failure the spec tolerates does not count, so the update goes on without it.
     failed_slots = set(map(slot_of, (*failed, *stuck)))
     in_flight = draft.waiting | starting.keys() | _in_their_delay(draft, fresh)
+    config = config_of(draft.service)
+    monitor = config.monitor_ns / NANOSECONDS
     if is_start_first(draft.service):
-        in_flight |= draining_slots(draft) - dirty.keys()
+        in_flight |= draining_slots(draft, monitor_seconds=monitor) - dirty.keys()
     unproven = in_flight
     has_steps = present_step(draft.service) is not None
     is_observed = is_first_batch_observed(draft.service) and not (has_steps and dirty)
@@ -194,12 +196,10 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
         if not in_flight - set(map(slot_of, stuck)):
             _complete(draft, fresh.values())
         return
-    config = config_of(draft.service)
     parallelism = config.parallelism or slot_count
     room = parallelism - len(in_flight - failed_slots)
     room_for_running = parallelism - len(unproven - failed_slots)
     if has_steps:
-        monitor = config.monitor_ns / NANOSECONDS
         left = room_in_step(draft, fresh, slot_count, failed_slots, monitor_seconds=monitor)
         room, room_for_running = min(room, left), min(room_for_running, left)
     _switch(draft, dirty, room=room, room_for_running=room_for_running)

@@ -381,6 +381,8 @@ class ServiceSpecVersion(Stored, frozen=True):
 class TaskStatus(Stored, frozen=True):
     """The observed status of a task. `timestamp` is the time at which it reached `state`.
 
+    For a task that was prepared and had to wait, it is the time at which it was allowed to start.
+
     Attributes:
         files: the IDs of the `FileVersion`s that the container has as its secrets and configs. They
             are empty while new contents are being swapped in. None if the task uses no files, or

@@ -25,20 +25,24 @@ from proto.states import TaskState
 )
 def test_a_report_never_moves_a_task_backwards(stored, reported, is_taken):
     """Only the agent's transitions are taken; what is refused changes nothing."""
-    merged = merge_status(TaskStatus(state=stored), TaskStatus(state=reported, timestamp=2.0))
+    merged = merge_status(
+        TaskStatus(state=stored), TaskStatus(state=reported, timestamp=2.0), now=9.0
+    )
 
     assert is_taken is (merged is not None)
 
 
 def test_the_time_of_running_is_kept():
     """`running_at` is set with RUNNING and survives the states after it."""
-    ran = merge_status(TaskStatus(), TaskStatus(state=TaskState.RUNNING, timestamp=5.0))
+    ran = merge_status(TaskStatus(), TaskStatus(state=TaskState.RUNNING, timestamp=5.0), now=9.0)
     assert ran is None  # NEW is not the agent's to leave
 
     ran = merge_status(
-        TaskStatus(state=TaskState.READY), TaskStatus(state=TaskState.RUNNING, timestamp=5.0)
+        TaskStatus(state=TaskState.READY),
+        TaskStatus(state=TaskState.RUNNING, timestamp=5.0),
+        now=9.0,
     )
-    failed = merge_status(ran, TaskStatus(state=TaskState.FAILED, timestamp=9.0))
+    failed = merge_status(ran, TaskStatus(state=TaskState.FAILED, timestamp=9.0), now=9.0)
 
     assert (failed.running_at, failed.timestamp) == (5.0, 9.0)
 

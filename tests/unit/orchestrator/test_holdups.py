@@ -3,8 +3,11 @@
 import msgspec
 import pytest
 
+from manager.dispatcher.statuses import write_status
 from manager.orchestrator.giving_way import GIVEN_WAY
 from manager.orchestrator.times import ClockWatch, Times
+from manager.store import Transaction, View
+from proto.assignments import StatusUpdate
 from proto.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT, VOLUME_WRITERS
 from proto.objects import (
     NANOSECONDS,
@@ -15,6 +18,7 @@ from proto.objects import (
     PortConfig,
     PortMode,
     Resources,
+    TaskStatus,
     UpdateConfig,
 )
 from proto.states import TaskState
@@ -269,3 +273,86 @@ def test_a_delay_that_is_handed_on_does_not_last_for_the_hour_that_a_clock_is_be
     (successor,) = world.step().created
 
     assert successor.not_before == world.now + 5
+
+
+def _says(world, task, state, *, clock_error=0.0):
+    """Let a node report a status with a new text, and store it as the dispatcher does."""
+    stored = world.tasks[task.id]
+    made = Transaction(View.empty(), stored.created_at)
+    row = made.create(stored)
+    tx = Transaction(made.to_view(), world.now)
+    status = TaskStatus(state=state, timestamp=world.now + clock_error, message=f"{world.now}")
+    assert write_status(tx, row.node_id, StatusUpdate(row.id, status)) is None
+    world.tasks[task.id] = tx.tasks.get(task.id)
+
+
+def _starting_beside(make_world, replicas=1):
+    """Return a service in a start-first update, and its first new task."""
+    world = make_world(replicas=replicas)
+    world.settle()
+    world.now += 100
+    world.change(image="web:2", update=START_FIRST, labels={"swarm.update.canary": "false"})
+    (new,) = world.step().created
+    return world, new
+
+
+@pytest.mark.parametrize("state", [TaskState.ASSIGNED, TaskState.PREPARING, TaskState.STARTING])
+def test_a_node_that_repeats_a_state_does_not_put_the_time_out_off(make_world, state):
+    """Each report changes the task's row, and none brings it nearer to running."""
+    world, new = _starting_beside(make_world)
+    for _ in range(11):
+        _says(world, new, state)
+        world.step()
+        world.now += 60
+
+    assert "did not run within 600 s" in world.service.update_status.message
+
+
+def test_each_later_state_gives_a_task_the_whole_time_again(make_world):
+    """The time is that of the leader, so a node whose clock is behind gets no less."""
+    world, new = _starting_beside(make_world)
+    for state in (TaskState.PREPARING, TaskState.STARTING):
+        world.now += 599
+        _says(world, new, state, clock_error=-300)
+        assert world.step().wake_at == world.now + 600
+
+
+def test_a_task_that_has_waited_for_long_has_the_whole_time_to_start(make_world):
+    """It was ready an hour ago, and the task before it is deleted as soon as it has ended."""
+    world = make_world(replicas=1)
+    world.history_limit = 0
+    world.settle()
+    (old,) = world.running()
+    world.change(image="web:2", labels={"swarm.drain.delay": "1h"})
+    (new,) = world.step().created
+    _says(world, new, TaskState.READY)
+    world.now += 3600
+    _says(world, old, TaskState.SHUTDOWN)
+    world.step()
+
+    assert world.step().wake_at == world.now + 600
+
+
+def test_an_old_task_that_is_reported_again_and_again_does_not_hold_the_next_batch(make_world):
+    """Its node never stops it, and changes its row more often than a drain may last."""
+    world, new = _starting_beside(make_world, replicas=2)
+    (old,) = [task for task in world.running() if task.slot == new.slot]
+    _says(world, new, TaskState.RUNNING)
+    for _ in range(15):
+        world.step()
+        world.now += 3
+        _says(world, old, TaskState.RUNNING)
+
+    assert [world.image(task) for task in world.wanted()].count("web:2") == 2
+
+
+def test_a_failure_that_is_reported_again_and_again_does_not_put_the_restart_off(make_world):
+    """The restart delay counts from the first report."""
+    world = make_world(replicas=1)
+    (first,) = world.step().created
+    for _ in range(6):
+        _says(world, first, TaskState.REJECTED)
+        world.step()
+        world.now += 1
+
+    assert len(world.wanted()) == 1
