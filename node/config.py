@@ -79,6 +79,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "node.json"
 
     @property
+    def founding_file(self) -> Path:
+        """The empty file that exists while an init or a restore has not written the identity."""
+        return self.state_dir / "founding"
+
+    @property
     def raft_dir(self) -> Path:
         """The manager's log, snapshots and keys."""
         return self.state_dir / "raft"

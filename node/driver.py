@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable, Coroutine
 import structlog
 
 from node import events as on
-from node.identity import Identity
 from node.lifecycle import Lifecycle
 from node.steps import Steps
 from proto.clock import Clock
@@ -50,9 +49,9 @@ class LifecycleDriver:
             if found is not None:
                 await self._drive(found)
 
-    async def take_up(self, identity: Identity | None) -> None:
-        """Handle the first event, with the identity on the disk; `docker info` shows what fails."""
-        await self._run_unasked(lambda: on.DaemonStarted(identity=identity))
+    async def take_up(self, started: on.DaemonStarted) -> None:
+        """Handle the first event, which says what is on the disk; `docker info` shows failures."""
+        await self._run_unasked(lambda: started)
 
     def begin(self, event: Callable[[], on.Event | None]) -> None:
         """Handle an event in the background; `docker info` shows what fails."""

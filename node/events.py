@@ -37,9 +37,13 @@ class Addresses(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DaemonStarted(msgspec.Struct, frozen=True, kw_only=True):
-    """The daemon has started, and has read this identity from the disk."""
+    """The daemon has started, and has read this identity from the disk.
+
+    `was_founding`: the disk has the mark of `MarkFounding`.
+    """
 
     identity: Identity | None
+    was_founding: bool = False
 
 
 class IdentityUnreadable(msgspec.Struct, frozen=True, kw_only=True):
@@ -217,8 +221,19 @@ class RemoveIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """Remove the identity: the node is in no cluster."""
 
 
+class MarkFounding(msgspec.Struct, frozen=True, kw_only=True):
+    """Note durably that the log which is created next is of no use without an identity."""
+
+
+class UnmarkFounding(msgspec.Struct, frozen=True, kw_only=True):
+    """Remove the mark of `MarkFounding` durably, if there is one."""
+
+
 class ClearRemains(msgspec.Struct, frozen=True, kw_only=True):
-    """Remove the other files of a membership: log, keys, certificate, known managers."""
+    """Remove the other files of a membership: log, keys, certificate, known managers.
+
+    The mark of `MarkFounding` is removed last, so that the next start completes the removal.
+    """
 
 
 class ClearLog(msgspec.Struct, frozen=True, kw_only=True):
@@ -402,6 +417,8 @@ Instruction: TypeAlias = (
     RefuseRequest
     | WriteIdentity
     | RemoveIdentity
+    | MarkFounding
+    | UnmarkFounding
     | ClearRemains
     | ClearLog
     | RememberManagers

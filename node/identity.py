@@ -1,7 +1,8 @@
 """The node's identity, in a file that is written last when joining and removed last when leaving.
 
 The file holds nothing secret. A node without it is in no swarm, whatever else a crash has left in
-the directories; the next `init` or `join` removes that.
+the directories. The next start removes what an interrupted `init` or restore has left
+(`plans.founding`), and the next `init` or `join` removes anything else.
 """
 
 from __future__ import annotations

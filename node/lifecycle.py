@@ -106,7 +106,7 @@ class Lifecycle:
     def _observe(self, event: on.Event, now: float) -> Instructions:  # noqa: C901, PLR0911, PLR0912 -- a table
         match event:
             case on.DaemonStarted():
-                return self._started(event.identity)
+                return self._started(event)
             case on.IdentityUnreadable():
                 self.error = event.error
                 return ()
@@ -151,16 +151,17 @@ class Lifecycle:
 
     # --- events of the disk, of users, of the leader and of the clock ---
 
-    def _started(self, identity: Identity | None) -> Instructions:
-        self.identity = identity
+    def _started(self, event: on.DaemonStarted) -> Instructions:
+        identity = self.identity = event.identity
         if identity is None:
-            return ()
+            return (on.ClearRemains(),) if event.was_founding else ()
         if identity.is_leaving:
             self.state = State.LEAVING
             return on.AdoptContainers(identity=identity), *plans.CLEARING
         self.state = State.OPENING
+        unmarking = (on.UnmarkFounding(),) if event.was_founding else ()
         # The agent starts first, since it does not need the manager.
-        return on.StartAgent(identity=identity), *plans.opening(identity)
+        return on.StartAgent(identity=identity), *unmarking, *plans.opening(identity)
 
     def _requested(self, event: on.Request) -> Instructions:
         assert not self._is_busy
@@ -256,7 +257,7 @@ class Lifecycle:
         match self.state:
             case State.FOUNDING:
                 self._work(identity)
-                return (on.StartAgent(identity=identity),)
+                return on.StartAgent(identity=identity), on.UnmarkFounding()
             case State.JOINING if identity.role == "worker":
                 self._work(identity)
                 return on.FollowLeader(), on.StartAgent(identity=identity)

@@ -176,7 +176,10 @@ class SwarmNode:
             unreadable = on.IdentityUnreadable(error=error.message)
             await self._parts.driver.run(lambda: unreadable)
             return
-        await self._parts.driver.take_up(identity)
+        was_founding = self._parts.config.founding_file.exists()
+        await self._parts.driver.take_up(
+            on.DaemonStarted(identity=identity, was_founding=was_founding)
+        )
 
     async def close(self) -> None:
         """Stop working; containers go on."""

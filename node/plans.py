@@ -34,6 +34,16 @@ CLEARING: Instructions = (
 """Leaves the cluster after the identity was marked; each instruction may be repeated."""
 
 
+def founding(creation: on.CreateCluster) -> Instructions:
+    """Create the log of a new or restored cluster.
+
+    The mark lets the next start remove a log that a crash has left unfinished, with the secrets of
+    a backup in it. A missing identity is not proof enough: the file may have been lost, and the log
+    may be the only copy of a cluster. So the mark is made only when any former log is gone.
+    """
+    return *CLEANING, on.MarkFounding(), creation
+
+
 def leaving(identity: Identity) -> Identity:
     """Mark the identity, so that the next start goes on with leaving after a crash."""
     return msgspec.structs.replace(identity, is_leaving=True)

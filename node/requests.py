@@ -86,7 +86,7 @@ def _found(event: on.InitRequested, identity: Identity | None) -> on.Instruction
         data_path_addr=resolve_data_path(request.data_path_addr, event.machine),
         is_own_address=is_own(advertise_addr, event.machine),
     )
-    return *plans.CLEANING, on.CreateCluster(request=request, addresses=addresses)
+    return plans.founding(on.CreateCluster(request=request, addresses=addresses))
 
 
 def _force(event: on.InitRequested, state: State, identity: Identity | None) -> on.Instructions:

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, assert_never
 
 import msgspec
 
-from disk.files import Files, disk_error
+from disk.files import Files, disk_error, sync_directory
+from disk.replace import replace_file
 from node import events as on
 from node.certificate import NodeCertificate
 from node.config import DaemonConfig
@@ -85,6 +86,10 @@ class Steps:
                 return on.IdentityWritten(identity=identity)
             case on.RemoveIdentity():
                 remove_identity(self._config.identity_file)
+            case on.MarkFounding():
+                _mark_founding(self._config)
+            case on.UnmarkFounding():
+                _unmark_founding(self._config)
             case on.ClearRemains():
                 self._managing.forget_key()
                 _clear_remains(self._config, self._files)
@@ -203,6 +208,32 @@ class Steps:
         )
 
 
+def _mark_founding(config: DaemonConfig) -> None:
+    """Create the mark of an init or a restore; it is durable on return.
+
+    Raises:
+        ResourceExhaustedError, UnavailableError: the disk failed.
+    """
+    try:
+        replace_file(config.founding_file, b"")
+    except OSError as error:
+        raise disk_error(config.founding_file, error) from error
+
+
+def _unmark_founding(config: DaemonConfig) -> None:
+    """Remove the mark of an init or a restore durably, if there is one.
+
+    Raises:
+        ResourceExhaustedError, UnavailableError: the disk failed.
+    """
+    try:
+        if config.founding_file.exists():
+            config.founding_file.unlink()
+            sync_directory(config.state_dir)
+    except OSError as error:
+        raise disk_error(config.founding_file, error) from error
+
+
 def _clear_log(config: DaemonConfig) -> None:
     """Remove the manager's log and keys.
 
@@ -227,3 +258,4 @@ def _clear_remains(config: DaemonConfig, files: Files | None) -> None:
         config.managers_file.unlink(missing_ok=True)
     except OSError as error:
         raise disk_error(config.managers_file, error) from error
+    _unmark_founding(config)

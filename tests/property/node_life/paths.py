@@ -80,6 +80,7 @@ def walk():
     todo = []
     for event in (
         *(on.DaemonStarted(identity=one) for one in _DISKS),
+        *(on.DaemonStarted(identity=one, was_founding=True) for one in _DISKS),
         on.IdentityUnreadable(error="x"),
     ):
         life = Lifecycle()

@@ -87,11 +87,13 @@ CASES = {
         [
             ("RemoveIdentity", NOBODY),
             ("ClearRemains", NOBODY),
+            ("MarkFounding", NOBODY),
             ("CreateCluster", NOBODY),
             ("SaveCertificate", NOBODY),
             ("Serve", NOBODY),
             ("WriteIdentity", MANAGER),
             ("StartAgent", MANAGER),
+            ("UnmarkFounding", MANAGER),
         ],
     ),
     "join as a worker": (
@@ -260,6 +262,8 @@ def test_what_fails_to_begin_leaves_nothing(name):
     for place, (step, _) in enumerate(steps):
         if step in {"FollowLeader", "StartAgent"}:
             continue  # they never fail
+        if step == "UnmarkFounding":
+            continue  # the cluster has begun by then
         world = begin()
         asked = []
 
@@ -298,3 +302,28 @@ def test_a_member_that_forgot_joins_anew_under_another_number():
     world.settle()
     assert world.life.state is State.MANAGER
     assert world.log == "member 8"
+
+
+@pytest.mark.parametrize("count", range(1, len(CASES["init"][2]) + 1))
+def test_the_next_start_removes_the_log_of_an_interrupted_founding(count):
+    """That of a restore has secrets. A cluster that has its identity keeps its log."""
+    world = World()
+    world.drive(INIT, crashes=lambda done: len(done) == count)
+    is_founded = world.identity is not None
+
+    world.start()
+
+    assert is_founded is (world.log is not None)
+    assert is_founded is (world.certificate is not None)
+    assert not world.is_marked
+
+
+def test_a_start_keeps_a_log_whose_identity_was_lost():
+    """The operator may put the file back, and the log may be the only one of its cluster."""
+    world = founded()
+    world.crash()
+    world.identity = None
+
+    world.start()
+
+    assert world.log is not None

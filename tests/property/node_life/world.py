@@ -66,6 +66,7 @@ class World:
         # On the disk, and what outlives the daemon.
         self.identity = None
         self.log = None
+        self.is_marked = False
         self.certificate = None
         self.containers = False
         self.rules = False
@@ -136,7 +137,8 @@ class World:
 
     def start(self, **ways):
         """Start the daemon."""
-        return self.drive(on.DaemonStarted(identity=self.identity), **ways)
+        started = on.DaemonStarted(identity=self.identity, was_founding=self.is_marked)
+        return self.drive(started, **ways)
 
     def wait(self, **ways):
         """Let the time pass until the next attempt."""
@@ -217,10 +219,17 @@ class World:
                 return on.IdentityWritten(identity=identity)
             case on.RemoveIdentity():
                 self.identity = None
+            case on.MarkFounding():
+                assert self.log is None
+                self.is_marked = True
+            case on.UnmarkFounding():
+                assert self.identity is not None
+                self.is_marked = False
             case on.ClearRemains():
                 assert self.open_log is None
                 assert self.identity is None or self.identity.is_leaving
                 self.log = self.certificate = None
+                self.is_marked = False
             case on.ClearLog():
                 assert self.open_log is None
                 assert self.identity is None or self.identity.role == "worker"

@@ -6,6 +6,7 @@ import itertools
 import pytest
 
 from engine.backend import InitRequest
+from node import events as on
 from node.steps import Steps
 
 from .simulation import Simulation, simulate
@@ -67,3 +68,43 @@ def test_the_next_start_goes_on_after_every_instruction(change, state, tmp_path,
         if is_whole[0]:
             assert count > 5
             return
+
+
+@pytest.mark.parametrize("is_interrupted", [True, False])
+def test_a_start_removes_only_the_log_of_a_founding_that_was_interrupted(
+    is_interrupted, tmp_path, monkeypatch
+):
+    """One that was completed stays, even if the node's identity is lost afterwards."""
+    carry_out = Steps.carry_out
+
+    async def story(host: Simulation) -> None:
+        segment, reached = host.config.raft_dir / "segment", asyncio.Event()
+
+        async def watched(steps, instruction):
+            outcome = await carry_out(steps, instruction)
+            if isinstance(instruction, on.CreateCluster):
+                # The log itself is on a disk in memory, so this file stands for it.
+                segment.parent.mkdir(exist_ok=True)
+                segment.write_text("a secret")
+                if is_interrupted:
+                    reached.set()
+                    await asyncio.Event().wait()
+            return outcome
+
+        monkeypatch.setattr(Steps, "carry_out", watched)
+        monkeypatch.setattr(host, "look", lambda _store: None)  # It knows only its own cluster.
+        host.machine.is_rough = False
+        await host.start()
+        node, request = host.node, InitRequest(advertise_addr="10.0.0.1")
+        founding = asyncio.ensure_future(host.call(lambda: node.swarm_init(request)))
+        await (reached.wait() if is_interrupted else founding)
+        host.kill()
+        await asyncio.gather(founding, return_exceptions=True)
+        host.config.identity_file.unlink(missing_ok=True)
+
+        await host.start()
+
+        assert is_interrupted is not segment.exists()
+        assert not host.config.founding_file.exists()
+
+    simulate(1, tmp_path, story)
