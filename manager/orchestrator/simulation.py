@@ -5,6 +5,10 @@ Only the nodes are pretended. They start a task in the time that the service's t
 far, and stop it at once, or after its grace period if an earlier task had to be killed. Images are
 taken to be on every node, and no task fails. A node that is killed answers nothing, and is DOWN
 when its heartbeats have been missing for as long as the cluster's settings say.
+
+A task of a job completes after as long as the job's tasks have run so far; if none has completed
+yet, it runs on. For schedules the date stands still: runs in progress go on and end, and no later
+one begins, since there would be no end to them. Services are not scaled by what their tasks use.
 """
 
 from __future__ import annotations
@@ -14,6 +18,7 @@ import random
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
+from math import inf
 from statistics import median
 
 import msgspec
@@ -23,13 +28,14 @@ from manager.allocator.endpoints import allocate_places
 from manager.orchestrator.dependencies import Dependents, obstacle_of, update_obstacle_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
+from manager.orchestrator.scheduled import has_due_run, write_runs
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import history_limit_of, split, state_of, write
 from manager.store.occupancy import most_important_first, needs_in, residents_in
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.objects import NANOSECONDS, Node, NodeState, Task, TaskStatus, spec_version_id
+from proto.objects import NANOSECONDS, Node, NodeState, Task, TaskStatus, is_job, spec_version_id
 from proto.states import TaskState
 from scheduler import Usage
 
@@ -75,7 +81,8 @@ class Forecast(msgspec.Struct, frozen=True):
     Attributes:
         arrivals: the tasks that nodes would be given, in the order of the decisions.
         shortages: what would find no place.
-        seconds: after how long the last task has changed.
+        seconds: after how long the last task has changed. The completion of a task that ran before
+            the change does not count, but whatever starts because of it does.
         is_settled: whether nothing would change any more after that.
     """
 
@@ -83,6 +90,14 @@ class Forecast(msgspec.Struct, frozen=True):
     shortages: tuple[Shortage, ...]
     seconds: float
     is_settled: bool
+
+
+class _Pace(msgspec.Struct, frozen=True):
+    """How long the tasks of a service take; `run_seconds` is None if they run until stopped."""
+
+    start_seconds: float
+    run_seconds: float | None
+    stop_seconds: float
 
 
 class Simulation:
@@ -94,7 +109,7 @@ class Simulation:
 
     def __init__(self, view: View, *, now: float, rng: random.Random) -> None:
         """Begin with the state after the user's changes, at `now` (seconds since the epoch)."""
-        self.view = view
+        self.view = self._first_view = view
         self._began = self._now = now
         self._rng = rng
         self._usage = Usage((), lambda task: needs_in(self.view, task))
@@ -104,13 +119,14 @@ class Simulation:
         self._round: deque[ServiceID] = deque()
         self._short: dict[ServiceID, None] = {}
         self._dependents = Dependents()
-        self._paces: dict[ServiceID, tuple[float, float]] = {}
+        self._paces: dict[ServiceID, _Pace] = {}
         self._queue: list[tuple[float, int, TaskID | ServiceID | NodeID]] = []
         self._count = 0
         self._changed_at = now
         self._given: dict[TaskID, NodeID] = {}
         self._running: dict[TaskID, float] = {}
         self._arrived: dict[TaskID, Task] = {}
+        self._completes_at: dict[TaskID, float] = {}
 
     def run(
         self, killed: Iterable[NodeID] = (), *, checkpoint: Callable[[], None] = lambda: None
@@ -145,7 +161,7 @@ class Simulation:
                 break
             else:
                 self._advance()
-        return self._forecast(is_settled=not self._dirty and not self._queue)
+        return self._forecast()
 
     def _later(self, at: float, what: TaskID | ServiceID | NodeID) -> None:
         self._count += 1
@@ -180,6 +196,11 @@ class Simulation:
 
     def _pass(self, service_id: ServiceID) -> None:
         """Run a pass of the orchestrator, store its plan, and let the nodes begin."""
+        if has_due_run(self.view, service_id, self._nodes, self._began):
+            tx = Transaction(self.view, self._now)
+            write_runs(tx, service_id, self._nodes, self._began)
+            self.view = tx.to_view()
+            self._mark_dependents(service_id)
         view = self.view
         obstacle = obstacle_of(view, service_id, self._now)
         update_obstacle = update_obstacle_of(view, service_id)
@@ -248,18 +269,24 @@ class Simulation:
             return
         if not TaskState.ASSIGNED <= state <= TaskState.RUNNING:
             return
-        start, stop = self._pace(task.service_id)
+        pace = self._pace(task.service_id)
         if task.desired_state > TaskState.RUNNING:
-            is_running = state is TaskState.RUNNING
-            self._later(self._now + (stop + task.drain_seconds if is_running else 0.0), task.id)
-        elif task.desired_state is TaskState.RUNNING and state is not TaskState.RUNNING:
-            self._later(self._now + start, task.id)
+            seconds = pace.stop_seconds + task.drain_seconds if state is TaskState.RUNNING else 0.0
+            self._later(self._now + seconds, task.id)
+        elif state is not TaskState.RUNNING:
+            if task.desired_state is TaskState.RUNNING:
+                self._later(self._now + pace.start_seconds, task.id)
+        elif pace.run_seconds is not None and task.id not in self._completes_at:
+            self._completes_at[task.id] = task.status.running_at + pace.run_seconds
+            self._later(self._completes_at[task.id], task.id)
 
     def _report(self, task: Task) -> None:
-        """Let a task reach the state that it is to have, if it is not there yet."""
+        """Let a task complete, or reach the state that it is to have if it is not there yet."""
         if task.status.state > TaskState.RUNNING:
             return
         state = TaskState.RUNNING if is_wanted(task) else TaskState.SHUTDOWN
+        if self._completes_at.get(task.id, inf) <= self._now:
+            state = TaskState.COMPLETE
         if state is task.status.state or task.desired_state is TaskState.READY:
             return
         is_running = state is TaskState.RUNNING
@@ -272,20 +299,28 @@ class Simulation:
         tx = Transaction(self.view, self._now)
         changed = tx.update(msgspec.structs.replace(task, status=status))
         self.view = tx.to_view()
-        self._changed_at = self._now
+        if state is not TaskState.COMPLETE or task.id in self._running:
+            self._changed_at = self._now
         if is_running:
             self._running[task.id] = self._now
+            self._react(changed)
         if self._usage.apply(task, changed):
             self._dirty.update(self._short)
         self._dirty[task.service_id] = None
         self._mark_dependents(task.service_id)
 
-    def _pace(self, service_id: ServiceID) -> tuple[float, float]:
-        """Return how long tasks of a service take to start and to stop, as far as is known."""
+    def _pace(self, service_id: ServiceID) -> _Pace:
+        """Return how long tasks of a service take, by those that it had at the beginning."""
         pace = self._paces.get(service_id)
         if pace is None:
-            tasks = list(self.view.tasks.find("service_id", service_id))
-            pace = self._paces[service_id] = (_start_seconds(tasks), self._stop_seconds(tasks))
+            tasks = list(self._first_view.tasks.find("service_id", service_id))
+            service = self._first_view.services.get(service_id)
+            is_of_job = service is not None and is_job(service.spec.mode)
+            pace = self._paces[service_id] = _Pace(
+                start_seconds=_start_seconds(tasks),
+                run_seconds=_run_seconds(tasks) if is_of_job else None,
+                stop_seconds=self._stop_seconds(tasks),
+            )
         return pace
 
     def _stop_seconds(self, tasks: Iterable[Task]) -> float:
@@ -294,7 +329,7 @@ class Simulation:
                 task.status.state is TaskState.SHUTDOWN
                 and task.status.exit_code == KILLED_EXIT_CODE
             ):
-                row = self.view.spec_versions.get(
+                row = self._first_view.spec_versions.get(
                     spec_version_id(task.service_id, task.spec_version)
                 )
                 container = row.spec.task.container if row is not None else None
@@ -304,7 +339,20 @@ class Simulation:
                 return GRACE_SECONDS if grace is None else grace / NANOSECONDS
         return STOP_SECONDS
 
-    def _forecast(self, *, is_settled: bool) -> Forecast:
+    def _is_awaited(self, what: TaskID | ServiceID | NodeID, *, has_shortages: bool) -> bool:
+        """Tell whether something that is due after the simulation's end belongs to the answer.
+
+        The completion of a task that ran before the change does only if tasks wait, which may get
+        its room.
+        """
+        if what not in self._completes_at:
+            return True
+        task = self.view.tasks.get(what)
+        if task is None or task.status.state.is_terminal:
+            return False
+        return has_shortages or task.id in self._running or not is_wanted(task)
+
+    def _forecast(self) -> Forecast:
         arrivals = tuple(
             Arrival(
                 seconds=self._running[task_id] - self._began if task_id in self._running else None,
@@ -323,6 +371,9 @@ class Simulation:
             Shortage(service_id, len(tasks), tasks[0].status.err)
             for service_id, tasks in sorted(waiting.items())
         )
+        is_settled = not self._dirty and not any(
+            self._is_awaited(what, has_shortages=bool(shortages)) for _, _, what in self._queue
+        )
         return Forecast(arrivals, shortages, self._changed_at - self._began, is_settled)
 
 
@@ -335,3 +386,11 @@ def _start_seconds(tasks: Iterable[Task]) -> float:
     first = [task for task in ran if task.attempts is None]
     seconds = [task.status.running_at - task.created_at for task in first or ran]
     return max(median(seconds), 0.0) if seconds else START_SECONDS
+
+
+def _run_seconds(tasks: Iterable[Task]) -> float | None:
+    """Return how long tasks of a job have run until they completed; None if none has."""
+    ends = [task.status for task in tasks if task.status.state is TaskState.COMPLETE]
+    # A task may be so short that its node never reports it as running.
+    seconds = [end.timestamp - end.running_at if end.running_at else 0.0 for end in ends]
+    return max(median(seconds), 0.0) if seconds else None

@@ -21,13 +21,16 @@ from proto.objects import (
     NodeRole,
     NodeState,
     NodeStatus,
+    ReplicatedJobMode,
     ReplicatedMode,
     ResourceRequirements,
     Resources,
+    RunOutcome,
     Service,
     ServiceSpec,
     ServiceSpecVersion,
     TaskSpec,
+    TaskStatus,
     UpdateConfig,
     spec_version_id,
 )
@@ -159,3 +162,91 @@ def test_an_update_waits_for_that_of_the_service_it_depends_on():
     view = cluster_with(api, service_of("a", ReplicatedMode(replicas=2)))
     forecast = foretold(view, images={"api": "web:2", "a": "web:2"})
     assert [one.service_id for one in forecast.arrivals] == ["a", "a", "api"]
+
+
+def labelled(service, labels):
+    """Return a service with labels."""
+    return msgspec.structs.replace(
+        service, spec=msgspec.structs.replace(service.spec, labels=labels)
+    )
+
+
+def with_a_job(*services, seconds, labels=None):
+    """Return a node with a job of two tasks: one has run for `seconds`, the other for 10 so far.
+
+    With labels that have a schedule, they belong to a run that began by `--force`.
+    """
+    job = service_of("job", ReplicatedJobMode(max_concurrent=2, total_completions=2))
+    tx = Transaction(cluster_with(labelled(job, labels or {}), *services, nodes=1), BEGAN - 900)
+    if labels:
+        job = tx.services.get("job")
+        known = msgspec.structs.replace(job.job_schedule, force_update=1)
+        tx.update(msgspec.structs.replace(job, job_schedule=known))
+    simulation = Simulation(tx.to_view(), now=BEGAN - 10.2, rng=random.Random(3))
+    simulation.run()
+    tx = Transaction(simulation.view, BEGAN)
+    first, second = tx.tasks.find("service_id", "job")
+    start_seconds = first.status.running_at - first.created_at
+    tx.delete("tasks", first.id)
+    ended = TaskStatus(state=TaskState.COMPLETE, running_at=BEGAN - seconds, timestamp=BEGAN)
+    tx.restore(
+        msgspec.structs.replace(first, created_at=ended.running_at - start_seconds, status=ended)
+    )
+    running = msgspec.structs.replace(second.status, running_at=BEGAN - 10)
+    tx.delete("tasks", second.id)
+    tx.restore(msgspec.structs.replace(second, created_at=BEGAN - 10.2, status=running))
+    return tx.to_view()
+
+
+EACH_MINUTE = {"swarm.job.schedule": "* * * * *"}
+
+
+@pytest.mark.parametrize("labels", [{}, EACH_MINUTE])
+def test_a_task_of_a_job_leaves_its_room_to_others_when_it_completes(labels):
+    """It runs for as long as the one before it; later runs of a schedule are not listed."""
+    view = with_a_job(service_of("web", ReplicatedMode(replicas=0)), seconds=100, labels=labels)
+    forecast = foretold(view, scaled={"web": 4})
+    assert [one.service_id for one in forecast.arrivals] == ["web"] * 4
+    assert [one.seconds for one in forecast.arrivals] == pytest.approx([0.2] * 3 + [90.2])
+    assert (forecast.shortages, forecast.is_settled) == ((), True)
+
+
+def test_a_job_that_runs_again_takes_its_time_for_each_task():
+    """Five tasks, two at a time, are three rounds."""
+    forecast = foretold(with_a_job(seconds=100), scaled={"job": 5})
+    assert len(forecast.arrivals) == 5
+    assert 300 < forecast.seconds < 302
+    assert forecast.is_settled
+
+
+@pytest.mark.parametrize("labels", [{}, EACH_MINUTE])
+def test_a_service_starts_when_the_job_that_it_depends_on_has_completed(labels):
+    """For a job with a schedule that is the end of its run."""
+    web = service_of("web", ReplicatedMode(replicas=0))
+    web = labelled(web, {"swarm.depends.on": "job=completed"})
+    (arrival,) = foretold(with_a_job(web, seconds=100, labels=labels), scaled={"web": 1}).arrivals
+    assert arrival.seconds == pytest.approx(90.2)
+
+
+@pytest.mark.parametrize("seconds", [100, 7200])
+def test_a_run_that_has_nothing_to_do_with_the_question_does_not_prolong_the_answer(seconds):
+    """That holds within the hour of a simulation and beyond it."""
+    web = service_of("web", ReplicatedMode(replicas=0))
+    forecast = foretold(with_a_job(web, seconds=seconds, labels=EACH_MINUTE), scaled={"web": 1})
+    assert (forecast.seconds, forecast.is_settled) == (pytest.approx(0.2), True)
+
+
+def test_tasks_that_wait_for_the_room_of_a_long_job_keep_the_cluster_from_rest():
+    """They would start after two hours."""
+    view = with_a_job(service_of("web", ReplicatedMode(replicas=0)), seconds=7200)
+    forecast = foretold(view, scaled={"web": 4})
+    assert ([one.tasks for one in forecast.shortages], forecast.is_settled) == ([1], False)
+
+
+def test_a_run_ends_and_no_other_begins():
+    """Two more would have been due meanwhile."""
+    view = with_a_job(seconds=150, labels=EACH_MINUTE)
+    simulation = Simulation(view, now=BEGAN, rng=random.Random(2))
+    assert simulation.run().arrivals == ()
+    runs = simulation.view.services.get("job").job_schedule.runs
+    assert [run.outcome for run in runs] == [RunOutcome.COMPLETE]
