@@ -138,15 +138,20 @@ def test_a_port_answers_at_its_addresses_alone(idle_node, eventually):
         }
         return [one for one, done in pages.items() if "hello" in done.stdout]
 
+    expected = {
+        82: addresses,
+        81: addresses[:2],
+        83: addresses[2:],
+        84: ["127.0.0.1", "[::1]"],
+        85: ["[fd00:5::1]"],
+    }
     for is_restarted in (False, True):
         if is_restarted:
             node.host.kill_daemon()
             node.start_daemon()
-        eventually(lambda: answering(82) == addresses)
-        assert answering(81) == addresses[:2]
-        assert answering(83) == addresses[2:]
-        assert answering(84) == ["127.0.0.1", "[::1]"]
-        assert answering(85) == ["[fd00:5::1]"]
+        # A daemon answers before it has taken its containers over, so each port may come late.
+        for port, at in expected.items():
+            eventually(lambda port=port, at=at: answering(port) == at, what=f"{port} at {at}")
     node.host.exec("busybox", "httpd", "-p", "[fd00:5::1]:86")
     for port in ("127.0.0.1:81:80", "[::1]:83:80", "85:80", "86:80"):
         assert "allocated" in node.docker("run", "-d", "-p", port, *SLEEP, check=False).stderr

@@ -113,7 +113,7 @@ def test_a_copy_sees_a_stopped_container_as_a_running_one(node, tmp_path):
     assert len(node.api.api.containers(all=True)) == 2
 
 
-def test_nothing_that_confines_a_container_is_ignored(node, tmp_path):
+def test_nothing_that_confines_a_container_is_ignored(node, eventually, tmp_path):
     """It has an effect or is refused. Annotations and the terminal's size arrive, too."""
     api, profile = node.api.api, tmp_path / "profile.json"
     links = node.api.containers.run("bb:1", "ls /sys/class/net", network_disabled=True)
@@ -132,7 +132,7 @@ def test_nothing_that_confines_a_container_is_ignored(node, tmp_path):
     body = {"Image": "bb:1", "Cmd": ["sh", "-c", script], "Tty": True, "HostConfig": host}
     made = api.create_container_from_config(body)["Id"]
     api.start(made)
-    assert next(iter(api.logs(made, stream=True, follow=True)))
+    eventually(lambda: b"sized" in api.logs(made), what="the terminal has its size")
     bundle = Path(api.inspect_container(made)["HostsPath"]).with_name("config.json")
     assert json.loads(shell(node, f"cat {bundle}"))["annotations"]["a"] == "b"
 
@@ -187,7 +187,7 @@ def test_limits_can_be_lifted_and_are_shown(node, eventually):
     assert one.exec_run(["sh", "-c", "echo a; echo b >&2"], stdout=False).output == b"b\n"
     assert b"/dev/shm" not in one.exec_run("cat /proc/mounts").output
     node.docker("exec", "-d", "one", "sleep", "1000")
-    eventually(lambda: len(node.api.api.inspect_container("one")["ExecIDs"]) == 1)
+    eventually(lambda: len(node.api.api.inspect_container("one")["ExecIDs"] or ()) == 1)
     one.kill()
     one.reload()
     assert one.attrs["HostConfig"]["MemorySwap"] == 64 << 20

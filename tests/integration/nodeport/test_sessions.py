@@ -376,6 +376,7 @@ async def test_a_node_of_a_large_cluster_returns_to_its_leader_without_waiting_f
 async def test_a_node_of_a_large_cluster_pings_rarely(manager, client, monkeypatch, case):
     """It connects once more for that when it has learned the size, unless its manager is busy."""
     spread, busy_seconds, pings = case
+    monkeypatch.setattr(clients, "REGISTER_SECONDS", 60.0)
     monkeypatch.setattr(clients, "BUSY_SECONDS_MIN", busy_seconds)
     monkeypatch.setattr("manager.dispatcher.machine.spread_seconds", lambda _nodes: spread)
     opening = Mock(wraps=clients.open_channel)
