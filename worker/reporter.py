@@ -31,6 +31,9 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 BATCH_UPDATES_MAX = 10_000
 CALL_SECONDS_MAX = 5.0
 PASSING_SECONDS = 0.25
+BUSY_FACTOR, PASSING_SECONDS_MAX = 30, 3.0
+"""Statuses on the way to RUNNING wait so many times as long as the last report took, if that is
+longer. A busy manager is late with a task's next step, and would get more reports for that."""
 
 
 class Reporter:
@@ -47,6 +50,7 @@ class Reporter:
         self._clock = clock
         self._failing_since = 0.0
         self._reason = ""
+        self._passing_seconds = PASSING_SECONDS
         self._wake = asyncio.Event()
         self._is_urgent = asyncio.Event()
         self._has_session = asyncio.Event()
@@ -86,7 +90,7 @@ class Reporter:
         while True:
             await self._wake.wait()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(PASSING_SECONDS):
+                async with asyncio.timeout(self._passing_seconds):
                     await self._is_urgent.wait()
             await self._has_session.wait()
             self._wake.clear()
@@ -98,6 +102,7 @@ class Reporter:
         if not batch:
             return
         updates = [StatusUpdate(task_id, status) for task_id, status in batch.items()]
+        began = self._clock.monotonic()
         try:
             async with asyncio.timeout(CALL_SECONDS_MAX):
                 await self._dispatcher.update_statuses(self._node_id, updates)
@@ -114,6 +119,8 @@ class Reporter:
             log.error("statuses_refused", updates=len(updates), error=error.message)  # noqa: TRY400 -- the world's fault, no trace needed
         else:
             self._backoff.reset()
+            seconds = BUSY_FACTOR * (self._clock.monotonic() - began)
+            self._passing_seconds = min(max(seconds, PASSING_SECONDS), PASSING_SECONDS_MAX)
         self._failing_since, self._reason = 0.0, ""
         for task_id, status in batch.items():
             if self._pending.get(task_id) is status:

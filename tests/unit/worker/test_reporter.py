@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+import random
 from collections.abc import Callable
+from types import SimpleNamespace
+
+import pytest
 
 from proto.errors import ResourceExhaustedError
 from proto.ids import TaskID
+from proto.objects import TaskStatus
 from proto.states import TaskState
 from worker.api import Assignment
+from worker.reporter import Reporter
 
 T1 = TaskID("t1")
 
@@ -32,5 +39,34 @@ def test_statuses_survive_a_full_disk_of_the_manager(
         await world.until(T1, TaskState.RUNNING)
         assert (refusals, world.manager.sessions) == ([], 1)
         await world.stop(agent)
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(("answer_seconds", "wait_seconds"), [(0, 0.25), (0.05, 1.5), (2, 3.0)])
+def test_a_busy_manager_hears_later_of_steps_on_the_way(play, answer_seconds, wait_seconds) -> None:
+    """It hears at once that a task runs."""
+
+    async def scenario(_world) -> None:
+        now, sent = asyncio.get_running_loop().time, asyncio.Queue()
+
+        async def update_statuses(_node_id, _updates) -> None:
+            began = now()
+            await asyncio.sleep(answer_seconds)
+            sent.put_nowait(began)
+
+        async def delay_of(task_id, state) -> float:
+            began = now()
+            reporter.add(task_id, TaskStatus(state=state))
+            return await sent.get() - began
+
+        manager = SimpleNamespace(update_statuses=update_statuses)
+        reporter = Reporter("n1", manager, random.Random(0), SimpleNamespace(monotonic=now))
+        reporter.open()
+        running = asyncio.create_task(reporter.run())
+        await delay_of("t0", TaskState.RUNNING)
+        assert await delay_of(T1, TaskState.READY) == pytest.approx(wait_seconds)
+        assert await delay_of(T1, TaskState.RUNNING) == 0
+        running.cancel()
 
     play(scenario)
