@@ -34,7 +34,7 @@ def common_node(rootfs):
     try:
         node.host.root.chmod(0o711)  # Containers with IDs of their own are strangers there.
         node.host.start()
-        shell(node, f"mount -t tmpfs -o size=100m small {node.host.state}; mount --make-rshared /")
+        shell(node, f"mount -t tmpfs -o size=100m small {node.host.state}")
         mount_disk(node, "/run/data/disk")
         node.start_daemon()
         node.docker("import", str(rootfs), "bb:1")
