@@ -38,19 +38,13 @@ async def is_refused(address: str) -> bool:
     return False
 
 
+async def is_cut_off(addresses: Sequence[str]) -> bool:
+    """Tell whether there are managers and none answers; to refuse a connection is an answer."""
+    return bool(addresses) and not await _is_answered(addresses)
+
+
 async def is_reachable_again(addresses: Sequence[str], *, seconds_max: float) -> bool:
-    """Wait until a manager accepts connections, if all of them are cut off.
-
-    Args:
-        addresses: the managers' addresses.
-        seconds_max: how long to wait.
-
-    Returns:
-        True as soon as a manager accepts connections. False at once if a manager answers already,
-        even if it refuses the connection, and after `seconds_max`.
-    """
-    if not addresses or await _is_answered(addresses):
-        return False
+    """Wait until one of the managers answers; tell whether that was within `seconds_max`."""
     try:
         async with asyncio.timeout(seconds_max):
             while not await _is_answered(addresses):

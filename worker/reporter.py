@@ -69,7 +69,7 @@ class Reporter:
         assert older is None or older.state <= status.state
         self._pending[task_id] = status
         self._wake.set()
-        if status.state >= TaskState.RUNNING:
+        if _is_urgent(status):
             self._is_urgent.set()
 
     def forget(self, task_id: TaskID) -> None:
@@ -112,6 +112,8 @@ class Reporter:
             self._failing_since = self._failing_since or self._clock.wall()
             self._reason = reason_of(error)
             self._wake.set()
+            if any(map(_is_urgent, batch.values())):
+                self._is_urgent.set()
             await asyncio.sleep(self._backoff.next_seconds())
             return
         except SwarmError as error:
@@ -127,3 +129,7 @@ class Reporter:
                 del self._pending[task_id]
         if self._pending:
             self._wake.set()
+
+
+def _is_urgent(status: TaskStatus) -> bool:
+    return status.state >= TaskState.RUNNING

@@ -16,6 +16,7 @@ import msgspec
 from nodeport.allowance import Rate
 from proto.ids import NodeID
 from proto.objects import NANOSECONDS, ClusterSpec
+from proto.spread import return_seconds, spread_seconds
 
 BUCKET_SECONDS = 1 / 16
 
@@ -24,11 +25,6 @@ REGISTRATIONS_PER_SECOND = 2.0
 """How many times a node may register in quick succession. Each rotation of the root takes two."""
 GRACE_FACTOR = 2.0
 GRACE_SECONDS_MAX = 60.0
-# A handshake and a registration cost a manager 5 ms, so this is half of a core. The other half is
-# for the log and for those who are back. If more come than it can take, all wait until they time
-# out, and the leader is replaced for its silence.
-RETURNS_PER_SECOND = 100
-SPREAD_NODES_MIN = 32
 HEARTBEAT_SECONDS_MIN = 0.1
 JITTER = 0.1
 
@@ -63,17 +59,6 @@ class HeartbeatSettings(msgspec.Struct, frozen=True):
     def drawn(self, rng: random.Random) -> float:
         """Draw the period for one node, so that the heartbeats of all nodes are spread out."""
         return self.period_seconds * rng.uniform(1 - JITTER, 1 + JITTER)
-
-
-def spread_seconds(nodes: int) -> float:
-    """Return the time over which so many nodes spread their attempts to reach a new leader.
-
-    It grows in steps. Otherwise all nodes would have to be sent another time whenever a node joins.
-    """
-    if nodes <= SPREAD_NODES_MIN:
-        return 0.0
-    step = 1 << max(nodes.bit_length() - 3, 0)
-    return float(-(-nodes // step) * step) / RETURNS_PER_SECOND
 
 
 class Timeouts:
@@ -173,7 +158,7 @@ class Grace:
     def __init__(self, now: float, timeout_seconds: float, nodes: int = 0) -> None:
         """Begin at the start of a leadership over so many nodes."""
         self._spread_seconds = spread_seconds(nodes)
-        attempts = 2 * self._spread_seconds
+        attempts = return_seconds(nodes)
         self._timeout_seconds = timeout_seconds + attempts
         self._latest = now + max(GRACE_SECONDS_MAX, GRACE_FACTOR * timeout_seconds) + 4 * attempts
         self.until = now + GRACE_FACTOR * timeout_seconds + attempts

@@ -72,7 +72,7 @@ from manager.dispatcher.events import (
     WriteFailed,
     WriteStored,
 )
-from manager.dispatcher.liveness import HeartbeatSettings, spread_seconds
+from manager.dispatcher.liveness import HeartbeatSettings
 from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
 from manager.dispatcher.statuses import IgnoredStatuses, cost
@@ -96,6 +96,7 @@ from proto.examination import ExaminationRequest
 from proto.ids import NodeID, ServiceID, TaskID, new_id
 from proto.managers import ManagerPeer
 from proto.objects import Cluster, Node, Task, root_certificates_pem
+from proto.spread import spread_seconds
 from proto.states import TaskState
 
 REVIEW_SECONDS = 1.0

@@ -21,6 +21,7 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from proto.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
 from proto.objects import NANOSECONDS, Task
+from proto.spread import return_seconds
 from proto.states import TaskState
 
 REPORTS_SECONDS = 30.0
@@ -38,7 +39,7 @@ def stuck_tasks(draft: Draft, tasks: Iterable[Task]) -> list[Task]:
     timeout = UPDATE_TIMEOUT.of(draft.service.spec.labels)
     if not timeout:
         return []
-    earliest = draft.times.known_since + min(timeout, REPORTS_SECONDS)
+    earliest = _nodes_back_at(draft) + min(timeout, REPORTS_SECONDS)
     found = []
     for task in tasks:
         if task.status.state < TaskState.RUNNING:
@@ -48,6 +49,11 @@ def stuck_tasks(draft: Draft, tasks: Iterable[Task]) -> list[Task]:
             elif until < inf:
                 draft.wake(until)
     return found
+
+
+def _nodes_back_at(draft: Draft) -> float:
+    """Return by when all nodes have had their turn to come to this leader."""
+    return draft.times.known_since + return_seconds(len(draft.nodes.by_id))
 
 
 def _due(draft: Draft, task: Task) -> float:
@@ -94,5 +100,5 @@ def _stopped_at(draft: Draft, task: Task, monitor_seconds: float) -> float:
     begin, slot = draft.times.begin, slot_of(task)
     newest = draft.quiet.get(slot) or draft.stale.get(slot) or draft.rows(slot)[-1]
     started_at = begin(newest.status.running_at or newest.created_at)
-    due = max(started_at + monitor_seconds, draft.times.known_since)
+    due = max(started_at + monitor_seconds, _nodes_back_at(draft))
     return min(begin(draft.changed_at(task)), due + STOP_LAG_SECONDS_MAX)

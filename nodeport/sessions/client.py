@@ -19,7 +19,7 @@ from grpc import aio
 from nodeport.channel import ChannelLimits, open_channel
 from nodeport.errors import error_of, error_of_call
 from nodeport.leader import LeaderSearch
-from nodeport.reachability import is_reachable_again
+from nodeport.reachability import is_cut_off, is_reachable_again
 from nodeport.remotes import Remotes
 from nodeport.sessions import wire
 from nodeport.sessions.describing import keep_described
@@ -54,7 +54,7 @@ ACK_SECONDS_MAX = 5.0
 GOODBYE_SECONDS_MAX = 1.0
 MESSAGES_MAX = 64
 
-RARER_FACTOR_MIN = 2
+RARER_FACTOR_MIN = 2.5
 """A new session is opened again if its pings could be so many times rarer. Their period is a
 setting of the connection, and only a session tells how large the cluster is. A busy manager is
 spared the second one."""
@@ -158,13 +158,15 @@ class DispatcherClient:
             raise
         except UnavailableError:
             addresses = [peer.address for peer in self._remotes.peers()]
+            if not await is_cut_off(addresses):
+                raise
+            self._turn.reset()  # The search was slow for want of a network, not of a manager.
             if not await is_reachable_again(addresses, seconds_max=CUT_SECONDS_MAX):
                 raise
-        self._turn.reset()  # The search was slow for want of a network, not of a manager's time.
         return await self._find_leader(description)
 
     async def _find_leader(self, description: NodeDescription) -> Node:
-        """Open a session with the first manager that accepts it, which is the leader."""
+        """Open a session with the former leader, or else with the new one in this node's turn."""
         pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
         former, self._leader = self._leader, None
         if former is not None and pause > self._heartbeat_seconds:
@@ -177,6 +179,14 @@ class DispatcherClient:
                 pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
         await asyncio.sleep(pause)
         began = self._clock.monotonic()
+        try:
+            return await self._search(description)
+        except BaseException:  # Also if it is cancelled: the turn is used up.
+            self._turn.failed(self._clock.monotonic() - began)
+            raise
+
+    async def _search(self, description: NodeDescription) -> Node:
+        """Ask one manager after the other for a session."""
         search = LeaderSearch(self._remotes, self._rng, doubtful=self._doubtful)
         reason = "this node knows no manager"
         while (peer := search.next()) is not None:
@@ -193,7 +203,6 @@ class DispatcherClient:
             except UnavailableError as error:
                 search.failed(peer, error)
                 reason = f"{peer.address}: {error.message}"
-        self._turn.failed(self._clock.monotonic() - began)
         raise UnavailableError(f"no manager lets this node in ({reason})")
 
     async def _open(

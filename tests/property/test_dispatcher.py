@@ -19,11 +19,9 @@ from manager.dispatcher.liveness import (
     BUCKET_SECONDS,
     GRACE_SECONDS_MAX,
     REGISTRATIONS_BURST,
-    RETURNS_PER_SECOND,
     Grace,
     HeartbeatSettings,
     Timeouts,
-    spread_seconds,
 )
 from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
@@ -44,6 +42,7 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.spread import RETURNS_PER_SECOND, spread_seconds
 from proto.states import TaskState
 
 NODES = ("a", "b", "c")

@@ -4,7 +4,7 @@ import asyncio
 import socket
 
 from nodeport import reachability
-from nodeport.reachability import PROBE_SECONDS, is_reachable_again
+from nodeport.reachability import PROBE_SECONDS, is_cut_off, is_reachable_again
 
 
 def full_listener():
@@ -26,9 +26,9 @@ def test_a_manager_that_answers_is_not_waited_for(monkeypatch):
     monkeypatch.setattr(reachability, "PROBE_SECONDS", 30.0)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = "{}:{}".format(*listener.getsockname())
-        assert not asyncio.run(is_reachable_again([address], seconds_max=60))
-    assert not asyncio.run(is_reachable_again([address], seconds_max=60))
-    assert not asyncio.run(is_reachable_again([], seconds_max=60))
+        assert not asyncio.run(is_cut_off([address]))
+    assert not asyncio.run(is_cut_off([address]))
+    assert not asyncio.run(is_cut_off([]))
 
 
 def test_the_end_of_a_cut_is_noticed():
@@ -37,6 +37,7 @@ def test_the_end_of_a_cut_is_noticed():
     async def scenario():
         listener, waiting = full_listener()
         address = "{}:{}".format(*listener.getsockname())
+        assert await is_cut_off([address])
         assert not await is_reachable_again([address], seconds_max=3 * PROBE_SECONDS)
         watching = asyncio.create_task(is_reachable_again([address], seconds_max=60))
         await asyncio.sleep(3 * PROBE_SECONDS)

@@ -83,7 +83,7 @@ async def test_a_follower_names_the_leader(start_manager, follower, client, monk
     """The agent that asks the wrong manager is with the right one without a pause."""
     monkeypatch.setattr(clients, "REGISTER_SECONDS", 30.0)
     pause = AsyncMock(return_value=False)
-    monkeypatch.setattr(clients, "is_reachable_again", pause)
+    monkeypatch.setattr(clients, "is_cut_off", pause)
     leader = await start_manager("a")
     other = await start_manager("b", kind=follower)
     other.leader = leader.address

@@ -1,14 +1,19 @@
 """When, and in which order of managers, a node searches for the leader."""
 
 import random
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from nodeport.leader import LeaderSearch
 from nodeport.remotes import Remotes
+from nodeport.sessions import client as clients
+from nodeport.sessions.client import DispatcherClient
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
-from proto.errors import NotLeaderError
+from proto.errors import NotLeaderError, ResourceExhaustedError, UnavailableError
 from proto.managers import ManagerPeer
+from proto.objects import NodeDescription
 
 SEEDS = range(20)
 
@@ -45,3 +50,41 @@ def test_the_manager_that_was_lost_is_asked_last_unless_it_is_named(seed):
     search = LeaderSearch(remotes, random.Random(seed), doubtful="a")
     search.failed(search.next(), NotLeaderError("a"))
     assert search.next().address == "a"
+
+
+@pytest.mark.parametrize(
+    ("error", "is_cut_off", "earliest"),
+    [
+        (UnavailableError("busy"), False, 50),
+        (ResourceExhaustedError("no room"), False, 50),
+        (UnavailableError("no answer"), True, 0),
+    ],
+)
+async def test_each_search_uses_up_a_turn(monkeypatch, error, is_cut_off, earliest):
+    """However it fails. A node that is cut off, even for long, has kept no manager busy."""
+    clock, sleep = SimpleNamespace(now=0.0), AsyncMock()
+    clock.monotonic = lambda: clock.now
+    client = DispatcherClient(
+        "n1",
+        "c1",
+        Mock(),
+        Remotes([ManagerPeer("a", "a")]),
+        clock=clock,
+        rng=random.Random(0),
+        on_session=Mock(),
+        describe=NodeDescription,
+    )
+
+    async def refuse_slowly(*_arguments, **_options):
+        clock.now += 60
+        raise error
+
+    client._open, client._spread_seconds = refuse_slowly, 50.0
+    monkeypatch.setattr(clients, "asyncio", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr(clients, "is_cut_off", AsyncMock(return_value=is_cut_off))
+    monkeypatch.setattr(clients, "is_reachable_again", AsyncMock(return_value=False))
+    for _ in range(2):
+        with pytest.raises(type(error)):
+            await client.register("n1", NodeDescription())
+
+    assert earliest < sleep.await_args.args[0] < earliest + 50

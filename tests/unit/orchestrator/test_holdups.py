@@ -165,16 +165,17 @@ def test_a_task_that_never_ends_does_not_hold_its_successor_up_for_ever(make_wor
     assert world.service.update_status.message.endswith("the task before it does not end")
 
 
-def test_a_new_leader_hears_the_nodes_before_a_task_has_timed_out(make_world):
-    """The task may have started in the hour in which there was no leader."""
-    world = make_world(replicas=1)
+@pytest.mark.parametrize(("nodes", "seconds"), [(3, 30), (630, 42.8)])
+def test_a_new_leader_hears_the_nodes_before_a_task_has_timed_out(make_world, nodes, seconds):
+    """The task may have started in the hour without a leader; many nodes come back in turns."""
+    world = make_world(replicas=1, nodes=nodes)
     world.settle()
     world.change(image="web:2", update=START_FIRST)
     world.step()
     world.now += 3600
     world.leads_since = world.now
 
-    assert world.step().wake_at == world.now + 30
+    assert world.step().wake_at - world.now == pytest.approx(seconds)
     assert world.service.update_status.state == "updating"
 
 

@@ -14,6 +14,7 @@ from proto.ids import TaskID
 from proto.objects import TaskStatus
 from proto.states import TaskState
 from worker.api import Assignment
+from worker.backoff import SECONDS_MIN
 from worker.reporter import Reporter
 
 T1 = TaskID("t1")
@@ -45,12 +46,15 @@ def test_statuses_survive_a_full_disk_of_the_manager(
 
 @pytest.mark.parametrize(("answer_seconds", "wait_seconds"), [(0, 0.25), (0.05, 1.5), (2, 3.0)])
 def test_a_busy_manager_hears_later_of_steps_on_the_way(play, answer_seconds, wait_seconds) -> None:
-    """It hears at once that a task runs."""
+    """It hears at once that a task runs, also if the first attempt to say so fails."""
 
     async def scenario(_world) -> None:
         now, sent = asyncio.get_running_loop().time, asyncio.Queue()
+        refusals = []
 
         async def update_statuses(_node_id, _updates) -> None:
+            if refusals:
+                raise refusals.pop()
             began = now()
             await asyncio.sleep(answer_seconds)
             sent.put_nowait(began)
@@ -61,12 +65,16 @@ def test_a_busy_manager_hears_later_of_steps_on_the_way(play, answer_seconds, wa
             return await sent.get() - began
 
         manager = SimpleNamespace(update_statuses=update_statuses)
-        reporter = Reporter("n1", manager, random.Random(0), SimpleNamespace(monotonic=now))
+        reporter = Reporter(
+            "n1", manager, random.Random(0), SimpleNamespace(monotonic=now, wall=now)
+        )
         reporter.open()
         running = asyncio.create_task(reporter.run())
         await delay_of("t0", TaskState.RUNNING)
         assert await delay_of(T1, TaskState.READY) == pytest.approx(wait_seconds)
         assert await delay_of(T1, TaskState.RUNNING) == 0
+        refusals.append(ResourceExhaustedError("no room"))
+        assert 0 < await delay_of(T1, TaskState.FAILED) <= SECONDS_MIN
         running.cancel()
 
     play(scenario)

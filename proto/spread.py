@@ -1,0 +1,29 @@
+"""Over how long the nodes of a cluster spread their return to a new leader. Pure.
+
+Whatever a leader expects to hear from nodes has to allow for that time.
+"""
+
+from __future__ import annotations
+
+RETURNS_PER_SECOND = 100
+"""A handshake and a registration cost a manager 5 ms, so this is half of a core. The other half is
+for the log and for those who are back. If more come than it can take, all wait until they time out,
+and the leader is replaced for its silence."""
+
+SPREAD_NODES_MIN = 32
+
+
+def spread_seconds(nodes: int) -> float:
+    """Return the time over which so many nodes spread their attempts to reach a new leader.
+
+    It grows in steps. Otherwise all nodes would have to be sent another time whenever a node joins.
+    """
+    if nodes <= SPREAD_NODES_MIN:
+        return 0.0
+    step = 1 << max(nodes.bit_length() - 3, 0)
+    return float(-(-nodes // step) * step) / RETURNS_PER_SECOND
+
+
+def return_seconds(nodes: int) -> float:
+    """Return by when so many nodes have had their turn, and another if the managers were busy."""
+    return 2 * spread_seconds(nodes)
