@@ -12,6 +12,7 @@ from proto.logs import LogOptions
 from proto.objects import Driver
 from worker.container import log_of
 from worker.runtime.api import LogConfig
+from worker.runtime.logroom import free_bytes_wanted
 
 
 async def text(records) -> bytes:
@@ -282,9 +283,11 @@ async def test_a_full_disk(small_disk, runtime, config):
     await runtime.start(flood.id)
     file = runtime._directory(flood.id).log
     await eventually(lambda: file.stat().st_size > 40_000_000)
-    assert shutil.disk_usage(small_disk).used <= 20 << 20
     await runtime.kill(flood.id, "KILL")
     await runtime.wait(flood.id)
+    # So small a disk fills between two looks at it, and may have done so just before the end.
+    wanted = free_bytes_wanted(shutil.disk_usage(small_disk).total)
+    await eventually(lambda: shutil.disk_usage(small_disk).free > wanted)
     runtime._guard.remove(flood.id)  # Its log could be shortened once more, which makes room.
     ends = config("dd if=/dev/zero of=/big bs=1M; exit 3")
     await finished(runtime, ends)
