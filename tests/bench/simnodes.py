@@ -677,8 +677,10 @@ def main():
     run = {"manage": manage, "act": act}[sys.argv[1]]
     if run is act:
         # A message to a node on another machine does not take the processor from its manager.
+        # With a still lower priority, a process beside a busy manager gets less of a core than the
+        # heartbeats of its nodes take, and all of them are taken for dead.
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-        os.nice(10)
+        os.nice(3)
     with asyncio.Runner(loop_factory=MeasuredLoop if run is manage else None) as runner:
         runner.run(run(**settings))
 
