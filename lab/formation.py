@@ -26,12 +26,12 @@ class ClusterHost(msgspec.Struct, frozen=True):
     @property
     def engine(self) -> HostEngine:
         """A client of the host's daemon."""
-        return HostEngine(self.host.socket, seconds=FORM_SECONDS_MAX)
+        return HostEngine(self.host.socket, seconds=FORM_SECONDS_MAX * self.host.slowness)
 
 
 def begin(first: Host, spec: Mapping[str, object] | None = None) -> dict[str, str]:
     """Create a cluster on a host; return the join token for each role."""
-    engine = HostEngine(first.socket, seconds=FORM_SECONDS_MAX)
+    engine = HostEngine(first.socket, seconds=FORM_SECONDS_MAX * first.slowness)
     request = {
         "ListenAddr": f"0.0.0.0:{MANAGER_PORT}",
         "AdvertiseAddr": first.address,
@@ -74,7 +74,8 @@ def form(members: Sequence[ClusterHost], spec: Mapping[str, object] | None = Non
         return not waiting
 
     try:
-        wait_for(is_formed, "", seconds=FORM_SECONDS_MAX, poll_seconds=0.05)
+        slowness = first.host.slowness
+        wait_for(is_formed, "", seconds=FORM_SECONDS_MAX * slowness, poll_seconds=0.05 * slowness)
     except RuntimeFailedError as error:
         raise RuntimeFailedError(f"the cluster is not complete: {'; '.join(waiting)}") from error
 

@@ -42,9 +42,10 @@ from lab.switch import CLIENT_ADDRESS, Switch
 from proto.errors import RuntimeFailedError
 from worker.files import tree
 
-__all__ = ["CLIENT_ADDRESS", "HOST_ADDRESS", "Host"]
+__all__ = ["CLIENT_ADDRESS", "HOST_ADDRESS", "SHUTDOWN_SECONDS_MAX", "Host"]
 
 HOST_ADDRESS = "10.77.0.1"
+SHUTDOWN_SECONDS_MAX = 900.0
 _INIT = "tini"
 _SYSTEMD = "systemd"
 _PING_SECONDS_MAX = 5.0
@@ -234,6 +235,11 @@ class Host:
         return self._system is not None
 
     @property
+    def slowness(self) -> float:
+        """The factor by which timeouts for this host's daemon are multiplied."""
+        return 1.0
+
+    @property
     def _own_log(self) -> Path:
         return self.root / "host.log"
 
@@ -365,18 +371,29 @@ class Host:
         """Start `swarmd` in the host without waiting until it answers."""
         with self.log.open("ab") as log:
             self._daemon = spawn(
-                self.enter(
-                    [
-                        *("swarmd", "--state-dir", str(self.state), "--run-dir", str(self.run)),
-                        # It is alone in its network namespace, and so has the plain names.
-                        *("--instance", "", "--cgroup-parent", self.cgroup_parent, *options),
-                    ]
-                ),
+                self.enter(self._daemon_command(options)),
                 mark=self._mark,
                 environment=self.environment,
                 dies_with_us=False,  # it ends with the host
                 output=log,
             )
+
+    def _daemon_command(self, options: Sequence[str]) -> list[str]:
+        return [
+            *("swarmd", "--state-dir", str(self.state), "--run-dir", str(self.run)),
+            # It is alone in its network namespace, and so has the plain names.
+            *("--instance", "", "--cgroup-parent", self.cgroup_parent, *options),
+        ]
+
+    def shut_down(self, *options: str) -> None:
+        """Stop the containers as before a reboot. `options` are those of the daemon."""
+        self.exec(*self._daemon_command([*options, "--shutdown"]), timeout=SHUTDOWN_SECONDS_MAX)
+
+    def daemon_status(self) -> str:
+        """Return "running", or what `swarm lab ls` shows for a host whose daemon does not run."""
+        if self.daemon is not None:
+            return "running"
+        return "daemon stopped" if self.log.exists() else "no daemon"
 
     def wait_daemon(self) -> None:
         """Wait until `swarmd` answers."""

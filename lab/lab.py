@@ -24,6 +24,9 @@ from lab.image import WEB_IMAGE, make_web_archive
 from lab.processes import ProcessRef, marked, marks, wait_for
 from lab.state import LabFiles, LabState, check_name, plan
 from lab.switch import Switch
+from lab.vm.host import VmHost
+from lab.vm.options import VmOptions
+from lab.vm.provision import image_path, plan_vms, provision
 from proto.errors import ConflictError, InvalidError, NotFoundError, UnavailableError
 from worker.files import tree
 
@@ -121,7 +124,15 @@ class Lab:
         """
         state = state or self.state
         kept = state.host(name)
-        if name not in self._own:
+        if name not in self._own and kept.vm is not None:
+            self._own[name] = VmHost(
+                kept,
+                self.data / name,
+                switch=self.switch(state),
+                cgroup_parent=f"/{self._cgroup_prefix}{name}",
+                mark=f"{self._mark}{name}",
+            )
+        elif name not in self._own:
             self._own[name] = Host(
                 name,
                 self.data / name,
@@ -181,6 +192,7 @@ class Lab:
         images: Sequence[Path] = (),
         system: Path | None = None,
         packages: Sequence[Path] = (),
+        vm: VmOptions | None = None,
         say: Callable[[str], object] = lambda _line: None,
     ) -> None:
         """Make the lab. On return, all nodes of its cluster are ready.
@@ -196,6 +208,7 @@ class Lab:
             system: the tree of a Debian. With it the hosts are bare machines with an SSH server,
                 without daemons and cluster, and the archives of images lie in their /root/images.
             packages: what the mirror of such machines serves: packages, or directories of them.
+            vm: with it the hosts are virtual machines, whose mirror serves `packages` too.
             say: called with a line of text after each step.
 
         Raises:
@@ -207,13 +220,16 @@ class Lab:
             daemon_options=tuple(daemon_options),
             system=str(system.resolve()) if system else "",
         )
-        check_machine(is_root=os.geteuid() == 0, find=find_tool, is_whole=system is not None)
+        if vm is None:
+            check_machine(is_root=os.geteuid() == 0, find=find_tool, is_whole=system is not None)
+        elif system is not None or daemon_options:
+            raise InvalidError("--vm cannot be combined with --root or with options for swarmd")
+        else:
+            state = plan_vms(state, vm, find_tool)
         if state.system:
             machines.check_system(Path(state.system))
         served = machines.packages_in(packages)
-        for image in images:
-            if not image.is_file():
-                raise InvalidError(f"{image} is no file; --image takes what `docker save` writes")
+        _check_archives(images)
         with self._files.locked(self.name):
             known = self._files.load(self.name)
             if known is not None and known.is_alive:
@@ -223,21 +239,16 @@ class Lab:
                 )
             self._remove()
             try:
-                hosts = self._build(state, say)
+                self._create_files(state)
                 archives = {str(image): image for image in images}
                 if has_web_image:
                     make_web_archive(self.data / "web.tar")
                     archives = {WEB_IMAGE: self.data / "web.tar", **archives}
-                if state.system:
-                    self._boot(hosts, served, list(archives.values()))
-                    say(f"{len(hosts)} SSH servers, and a mirror with {len(served)} packages")
-                    return
-                _start_daemons(hosts, state.daemon_options)
-                say(f"{len(hosts)} daemons")
-                for name, archive in archives.items():
-                    _load(hosts, archive)
-                    say(f"The image {name} on every host")
-                if is_formed:
+                if vm is None:
+                    self._start_namespaces(state, served, archives, say)
+                else:
+                    self._start_vms(state, vm, served, archives, say)
+                if is_formed and (vm.is_installed if vm else not state.system):
                     form(self.members(), spec)
                     say(f"One swarm of {managers} managers and {workers} workers")
             except BaseException:
@@ -245,11 +256,50 @@ class Lab:
                 self._files.forget(self.name)
                 raise
 
-    def _build(self, state: LabState, say: Callable[[str], object]) -> list[Host]:
+    def _start_namespaces(
+        self,
+        state: LabState,
+        served: list[Path],
+        archives: dict[str, Path],
+        say: Callable[[str], object],
+    ) -> None:
+        hosts = self._build(state, say)
+        if state.system:
+            self._boot(hosts, served, list(archives.values()))
+            say(f"{len(hosts)} SSH servers, and a mirror with {len(served)} packages")
+            return
+        _start_daemons(hosts, state.daemon_options)
+        say(f"{len(hosts)} daemons")
+        for name, archive in archives.items():
+            _load(hosts, archive)
+            say(f"The image {name} on every host")
+
+    def _start_vms(
+        self,
+        state: LabState,
+        options: VmOptions,
+        served: list[Path],
+        archives: dict[str, Path],
+        say: Callable[[str], object],
+    ) -> None:
+        provision(self.data, state, options, served=served, images=[*archives.values()], say=say)
+        hosts = [host for host in self._build(state, say) if isinstance(host, VmHost)]
+        self.switch().add_ipv6()
+        machines.start_mirror(self.data / "mirror", self.switch(), f"{self._mark}mirror")
+        for host in hosts:
+            host.wait_boot()
+            say(f"{host.name} has booted {host.vm.suite} with {host.vm.accelerator.upper()}")
+        for index, (name, archive) in enumerate(archives.items() if options.is_installed else ()):
+            _load(hosts, Path(image_path(index, archive)))
+            say(f"The image {name} on every host")
+
+    def _create_files(self, state: LabState) -> None:
         self.data.mkdir(mode=0o755, parents=True)
         names = "".join(f"{host.address}\t{host.name}\n" for host in state.hosts)
         (self.data / "hosts").write_text(f"127.0.0.1\tlocalhost\n{names}")
         self._files.save(state)
+
+    def _build(self, state: LabState, say: Callable[[str], object]) -> list[Host]:
         switch = self.switch(state)
         switch.start(self.data / "switch.log")
         hosts = [self.host(host.name, state) for host in state.hosts]
@@ -346,16 +396,34 @@ class Lab:
         with self.changing() as state:
             host = self.host(name)
             if not host.is_up:
-                host.cut_power()  # removes what is left if the host ended by itself
-                host.begin()
-                host.connect()
-                self._note(state)
-            elif host.daemon is not None:
+                self._power_cycle(host, state)
+            elif host.daemon_status() == "running":
                 raise ConflictError(f"host {name} is up, and so is its daemon")
+            _start_services(host, state)
+
+    def reboot(self, name: str) -> None:
+        """Shut a host down cleanly and boot it again. On return, its daemon answers.
+
+        Raises:
+            UnavailableError: the host is off.
+        """
+        with self.changing() as state:
+            host = self.running(name)
+            if isinstance(host, VmHost):
+                host.reboot()
+                return
             if host.is_whole:
-                machines.boot(host)
+                machines.shut_down(host)
             else:
-                host.start_daemon(*state.daemon_options)
+                host.shut_down(*state.daemon_options)
+            self._power_cycle(host, state)
+            _start_services(host, state)
+
+    def _power_cycle(self, host: Host, state: LabState) -> None:
+        host.cut_power()  # also removes what is left of a host that ended by itself
+        host.begin()
+        host.connect()
+        self._note(state)
 
     def cut(self, one: str, others: Sequence[str] = ()) -> list[tuple[str, str]]:
         """Drop all traffic between a host and some others, or all others if none is named.
@@ -372,6 +440,21 @@ class Lab:
         """Undo cuts between a host and some others, all cuts of a host, or all cuts."""
         with self.changing() as state:
             self.switch(state).heal(_pairs(state, one, others) if one else None)
+
+
+def _check_archives(images: Sequence[Path]) -> None:
+    for image in images:
+        if not image.is_file():
+            raise InvalidError(f"{image} is no file; --image takes what `docker save` writes")
+
+
+def _start_services(host: Host, state: LabState) -> None:
+    if isinstance(host, VmHost):
+        host.wait_boot()
+    elif host.is_whole:
+        machines.boot(host)
+    else:
+        host.start_daemon(*state.daemon_options)
 
 
 def _start_daemons(hosts: Sequence[Host], options: Sequence[str]) -> None:

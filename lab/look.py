@@ -37,10 +37,10 @@ def rows(lab: Lab) -> list[list[str]]:
 def _place(host: Host) -> tuple[str, str]:
     if not host.is_up:
         return "off", ""
-    if host.daemon is None:
-        return "daemon stopped" if host.log.exists() else "no daemon", ""
     try:
-        swarm = HostEngine(host.socket, seconds=_ANSWER_SECONDS_MAX)("GET", "/info")["Swarm"]
+        if (status := host.daemon_status()) != "running":
+            return status, ""
+        swarm = _engine(host)("GET", "/info")["Swarm"]
     except SwarmError:
         return "daemon silent", ""
     place = str(swarm.get("LocalNodeState", ""))
@@ -49,9 +49,13 @@ def _place(host: Host) -> tuple[str, str]:
     return "up", place
 
 
+def _engine(host: Host) -> HostEngine:
+    return HostEngine(host.socket, seconds=_ANSWER_SECONDS_MAX * host.slowness)
+
+
 def _standing(host: Host) -> str:
     """Return what kind of manager a host is, in the words of `node ls`."""
-    engine = HostEngine(host.socket, seconds=_ANSWER_SECONDS_MAX)
+    engine = _engine(host)
     try:
         node = engine("GET", "/nodes/" + engine("GET", "/info")["Swarm"]["NodeID"])
     except SwarmError:

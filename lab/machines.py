@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from lab.host import Host
+from lab.host import SHUTDOWN_SECONDS_MAX, Host
 from lab.image import BUSYBOX
 from lab.processes import run, spawn, wait_for
 from lab.switch import CLIENT_ADDRESS, Switch
@@ -26,6 +26,10 @@ until systemctl is-system-running 2>&1 | grep -qE '^(running|degraded)'; do slee
 systemctl default
 """
 _BOOT_SECONDS_MAX = 180.0
+_SHUT_DOWN = """
+if [ -r /etc/default/swarmd ]; then . /etc/default/swarmd; fi
+exec swarmd --shutdown ${SWARMD_OPTIONS:-}
+"""
 _OUTSIDE = """
 mount --bind "$1/hosts" /etc/hosts
 if [ -e "$1/ssh/config" ]; then mount --bind "$1/ssh/config" /etc/ssh/ssh_config; fi
@@ -69,13 +73,22 @@ def packages_in(paths: Sequence[Path]) -> list[Path]:
 
 def serve_mirror(data: Path, packages: Sequence[Path], switch: Switch, mark: str) -> None:
     """Serve packages to the hosts, by HTTP at the address of the switch."""
-    mirror = data / "mirror"
-    mirror.mkdir()
+    index_packages(data / "mirror", packages)
+    start_mirror(data / "mirror", switch, mark)
+
+
+def index_packages(mirror: Path, packages: Sequence[Path]) -> None:
+    """Create a directory that is an apt repository with these packages."""
+    mirror.mkdir(parents=True)
     for package in packages:
         # In its cache apt writes the colon of an epoch as %3a, which a web server would decode.
         (mirror / package.name.replace("%", "_")).symlink_to(package)
     index = ["apt-ftparchive", "--no-md5", "--no-sha1", "--no-sha512", "packages", "."]
-    (mirror / "Packages").write_text(run(["env", "-C", str(mirror), *index]))
+    (mirror / "Packages").write_text(run(["env", "-C", str(mirror), *index], seconds=300.0))
+
+
+def start_mirror(mirror: Path, switch: Switch, mark: str) -> None:
+    """Serve a directory by HTTP at the address of the switch."""
     server = [str(BUSYBOX), "httpd", "-f", "-p", f"{CLIENT_ADDRESS}:80", "-h", str(mirror)]
     spawn(switch.enter(server), mark=mark, dies_with_us=False)
     wait_for(lambda: run(switch.enter(["ss", "-Hlnt"])), "the lab's package mirror did not start")
@@ -85,7 +98,7 @@ def prepare(data: Path, hosts: Sequence[Host], images: Sequence[Path]) -> None:
     """Give running hosts their names, keys, source of packages and archives of images."""
     keys = data / "ssh"
     keys.mkdir(mode=0o700)
-    allowed = _new_key(keys / "key")
+    allowed = new_key(keys / "key")
     known = []
     for host in hosts:
         # All of it is written from inside, where no link of the tree leads to the machine's files.
@@ -94,6 +107,11 @@ def prepare(data: Path, hosts: Sequence[Host], images: Sequence[Path]) -> None:
         for image in images:
             shutil.copyfile(image, host.run / image.name)
             host.exec("mv", f"/run/swarm/{image.name}", "/root/images/")
+    write_ssh_config(keys, known)
+
+
+def write_ssh_config(keys: Path, known: Sequence[str]) -> None:
+    """Write the configuration for `ssh` outside. `known` has the lines of known_hosts."""
     (keys / "known_hosts").write_text("".join(known))
     (keys / "config").write_text(
         f'User root\nIdentityFile "{keys}/key"\nUserKnownHostsFile "{keys}/known_hosts"\n'
@@ -112,7 +130,8 @@ cat /etc/ssh/ssh_host_ed25519_key.pub
 """
 
 
-def _new_key(path: Path) -> str:
+def new_key(path: Path) -> str:
+    """Create an SSH key; return its public half."""
     run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", str(path)])
     return path.with_suffix(".pub").read_text().strip()
 
@@ -121,6 +140,17 @@ def boot(host: Host) -> None:
     """Start the services that are enabled in a host, as an init system would."""
     script = _BOOT_SYSTEMD if host.has_systemd else _BOOT
     host.exec("setsid", "--wait", "sh", "-ec", script, timeout=_BOOT_SECONDS_MAX)
+
+
+def shut_down(host: Host) -> None:
+    """Stop the containers and services of a host, as its init system does before a reboot."""
+    if host.has_systemd:
+        # The host may be gone before the command returns, so only its end counts.
+        done = host.exec("systemctl", "poweroff", check=False)
+        message = f"host {host.name} did not shut down. {done.stderr}".strip()
+        wait_for(lambda: not host.is_up, message, seconds=SHUTDOWN_SECONDS_MAX, poll_seconds=0.1)
+    elif host.daemon is not None:
+        host.exec("sh", "-ec", _SHUT_DOWN, timeout=SHUTDOWN_SECONDS_MAX)
 
 
 def outside(data: Path, switch: Switch, command: Sequence[str]) -> list[str]:

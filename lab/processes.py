@@ -203,20 +203,22 @@ def _pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 -- 500 Paths
 
 
-def run(command: Sequence[str], text: str | None = None) -> str:
+def run(command: Sequence[str], text: str | None = None, *, seconds: float = 30.0) -> str:
     """Run a command and return its output.
 
     Raises:
-        RuntimeFailedError: the command failed, is missing, or took longer than 30 s.
+        RuntimeFailedError: the command failed, is missing, or took longer than `seconds`.
     """
     try:
         done = subprocess.run(
-            command, input=text, capture_output=True, text=True, check=False, timeout=30
+            command, input=text, capture_output=True, text=True, check=False, timeout=seconds
         )
     except FileNotFoundError as error:
         raise RuntimeFailedError(f"the program {command[0]} is missing on this machine") from error
     except subprocess.TimeoutExpired as error:
-        raise RuntimeFailedError(f"{' '.join(command)} did not end within 30 s") from error
+        raise RuntimeFailedError(
+            f"{' '.join(command)} did not end within {seconds:.0f} s"
+        ) from error
     if done.returncode:
         raise RuntimeFailedError(f"{' '.join(command)} failed: {done.stderr.strip()}")
     return done.stdout

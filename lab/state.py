@@ -20,13 +20,22 @@ HOSTS_MAX = 200
 _NAME = re.compile(r"[a-z][a-z0-9-]*")
 
 
+class VmState(msgspec.Struct, frozen=True):
+    """A host's VM: its Debian release, qemu's accelerator ("kvm" or "tcg"), and its memory."""
+
+    suite: str
+    accelerator: str
+    memory_mib: int
+
+
 class HostState(msgspec.Struct, frozen=True):
-    """One host. `init` is its init process; None while its power is cut."""
+    """One host. `init` is its init process, or qemu for a VM; None while its power is cut."""
 
     name: str
     role: str
     address: str
     init: ProcessRef | None = None
+    vm: VmState | None = None
 
 
 class LabState(msgspec.Struct, frozen=True):

@@ -21,7 +21,7 @@ PREFIX_BITS = 24
 _NAME_LENGTH_MAX = 15  # the kernel's limit for the name of a link (IFNAMSIZ)
 
 
-def _hardware(address: str) -> str:
+def hardware_address(address: str) -> str:
     """Return the hardware address that belongs to an IPv4 address on the switch.
 
     It has to stay the same. Otherwise, others reach the owner again only after they have given up
@@ -31,6 +31,11 @@ def _hardware(address: str) -> str:
     return "02:4c" + "".join(f":{int(part):02x}" for part in address.split("."))
 
 
+def ipv6_address(address: str) -> str:
+    """Return the IPv6 address that goes with an IPv4 address. Only VM labs use IPv6."""
+    return f"fd77::{address.rpartition('.')[2]}"
+
+
 # By default, some kernels pass the traffic of a bridge through iptables as well. The script turns
 # this off in the namespace, so that no such rule disturbs the hosts.
 _SETUP = f"""
@@ -38,7 +43,7 @@ set -e
 ip -batch - <<END
 link set lo up
 link add switch type bridge stp_state 0 forward_delay 0 mcast_snooping 0
-link set switch address {_hardware(CLIENT_ADDRESS)}
+link set switch address {hardware_address(CLIENT_ADDRESS)}
 addr add {CLIENT_ADDRESS}/{PREFIX_BITS} dev switch
 link set switch up
 END
@@ -124,7 +129,7 @@ class Switch:
     def attach(self, name: str, init_pid: int, address: str) -> None:
         """Connect a host to the switch by a link, which is called `eth0` in the host."""
         self.detach(name)
-        port, hardware = name[:_NAME_LENGTH_MAX], _hardware(address)
+        port, hardware = name[:_NAME_LENGTH_MAX], hardware_address(address)
         self._ip(
             f"link add {port} type veth peer name eth0 address {hardware} netns {init_pid}",
             f"link set {port} master switch up",
@@ -136,6 +141,17 @@ class Switch:
             "link set eth0 up\n"
             f"route add default via {CLIENT_ADDRESS}\n",
         )
+
+    def attach_tap(self, name: str) -> None:
+        """Add a tap device with a host's name to the switch, for its VM to open."""
+        self.detach(name)
+        self._ip(f"tuntap add dev {name} mode tap", f"link set dev {name} master switch up")
+
+    def add_ipv6(self) -> None:
+        """Give the switch its IPv6 address, unless this machine's kernel has no IPv6."""
+        if Path(f"/proc/{self.pid}/net/if_inet6").exists():
+            run(self.enter(["sh", "-c", "echo 0 >/proc/sys/net/ipv6/conf/switch/disable_ipv6"]))
+            self._ip(f"addr add {ipv6_address(CLIENT_ADDRESS)}/64 dev switch nodad")
 
     def detach(self, name: str) -> None:
         """Remove a host's link, if it has one."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
+from typing import NoReturn
 
 from cli.errors import CommandError
 from cli.flags import Flag, Flags, parse, unsigned
@@ -16,12 +17,32 @@ from cli.tables import layout
 from lab.host import path_inside
 from lab.lab import Lab, choose, choose_any, known_names, labs
 from lab.look import rows
+from lab.vm.host import VmHost
+from lab.vm.options import MEMORY_MIB, SUITES, VmOptions
 
 DEFAULT_NAME = "lab"
 NAME = Flag("name", "string", "Name of the lab (default the only one there is)")
 OUTSIDE = "outside"
 """In the place of a host: this machine's files, on the network of the lab."""
 _SBIN = "/usr/sbin:/sbin"
+_VM_FLAGS = (
+    Flag(
+        "suite",
+        "string",
+        "Debian release of the VMs: bookworm (default) or trixie; hosts take several in turn",
+        many=True,
+    ),
+    Flag(
+        "package",
+        "path",
+        "Swarm's package for the VMs, one for each release (default built from the checkout)",
+        many=True,
+    ),
+    Flag("accel", "string", 'Accelerator of the VMs: auto, kvm or tcg (default "auto")'),
+    Flag("memory", "uint", f"Memory of each VM in MiB (default {MEMORY_MIB})", parse=unsigned),
+    Flag("no-install", "", "Do not install Swarm in the VMs; its package is in /root"),
+    Flag("download", "name", "Debian package that the VMs can install with apt", many=True),
+)
 
 
 def _find_tools() -> None:
@@ -39,6 +60,26 @@ def _need_root() -> None:
     _find_tools()
 
 
+def _vm_options(flags: Flags) -> VmOptions | None:
+    if not flags.is_on("vm"):
+        for flag in _VM_FLAGS:
+            if flag.name in flags:
+                raise CommandError(f"--{flag.name} is only for virtual machines; add --vm")
+        return None
+    return VmOptions(
+        suites=_comma_separated(flags, "suite") or SUITES[:1],
+        packages=tuple(Path(path) for path in flags.many("package")),
+        accelerator=flags.get("accel", "auto"),
+        is_installed=not flags.is_on("no-install"),
+        downloads=_comma_separated(flags, "download"),
+        memory_mib=flags.get("memory", MEMORY_MIB),
+    )
+
+
+def _comma_separated(flags: Flags, name: str) -> tuple[str, ...]:
+    return tuple(word for value in flags.many(name) for word in value.split(","))
+
+
 def _up(console: Console, flags: Flags, _arguments: list[str]) -> None:
     _find_tools()
     name = flags.text("name") or DEFAULT_NAME
@@ -51,18 +92,22 @@ def _up(console: Console, flags: Flags, _arguments: list[str]) -> None:
 
     system = Path(flags.text("root")).resolve() if flags.text("root") else None
     packages = [Path(path) for path in flags.many("packages")]
-    if packages and system is None:
-        raise CommandError("only hosts with a system of their own install --packages; add --root")
+    vm = _vm_options(flags)
+    if packages and system is None and vm is None:
+        raise CommandError(
+            "only hosts with a system of their own install --packages; add --root or --vm"
+        )
     if system is not None and (beside := Path(f"{system}.packages")).is_dir():
         packages.insert(0, beside)
     Lab(name).up(
-        flags.get("managers", 3),
-        flags.get("workers", 2),
+        flags.get("managers", 1 if vm else 3),
+        flags.get("workers", 1 if vm else 2),
         is_formed=not flags.is_on("no-form"),
         has_web_image=True,
         images=[Path(path) for path in flags.many("image")],
         system=system,
         packages=packages,
+        vm=vm,
         say=say,
     )
     if not flags.is_on("quiet"):
@@ -96,13 +141,16 @@ def _down(console: Console, flags: Flags, _arguments: list[str]) -> None:
         console.line(name)
 
 
-def _enter(lab: Lab, name: str, command: list[str]) -> None:
+def _enter(lab: Lab, name: str, command: list[str]) -> NoReturn:
     """Replace this program by a command inside a host. Never returns."""
     if name == OUTSIDE:
         line, environment = lab.outside(command), {**os.environ, "PATH": path_inside()}
     else:
         host = lab.running(name)
-        line = host.enter(command, f"--wdns={'/root' if host.is_whole else _directory()}")
+        if isinstance(host, VmHost):
+            line = host.enter(command, "-t" if os.isatty(0) and os.isatty(1) else "-T")
+        else:
+            line = host.enter(command, f"--wdns={'/root' if host.is_whole else _directory()}")
         environment = {"TERM": os.environ.get("TERM", "dumb"), **host.environment}
     sys.stdout.flush()
     os.execvpe(line[0], line, environment)  # noqa: S606 -- no shell is meant
@@ -177,8 +225,25 @@ def _start(console: Console, flags: Flags, arguments: list[str]) -> None:
         console.line(host)
 
 
+def _reboot(console: Console, flags: Flags, arguments: list[str]) -> None:
+    _need_root()
+    lab = _chosen(flags)
+    for host in arguments:
+        lab.running(host)
+    for host in arguments:
+        lab.reboot(host)
+        console.line(host)
+
+
 def _logs(_console: Console, flags: Flags, arguments: list[str]) -> None:
-    path = _chosen(flags).host(arguments[0]).log
+    lab = _chosen(flags)
+    host = lab.host(arguments[0])
+    if isinstance(host, VmHost):
+        _need_root()
+        journal = ["journalctl", "--unit=swarmd", "--no-pager", "--output=cat"]
+        journal += [f"--lines={flags.get('tail', 'all')}"]
+        _enter(lab, host.name, [*journal, "--follow"] if flags.is_on("follow") else journal)
+    path = host.log
     if not path.exists():
         raise CommandError(f"{arguments[0]} has no log: its daemon was never started")
     lines = flags.get("tail", "+1")
@@ -189,8 +254,18 @@ def _logs(_console: Console, flags: Flags, arguments: list[str]) -> None:
 UP = Spec(
     _up,
     (
-        Flag("managers", "uint", "Number of managers, m1 and so on (default 3)", parse=unsigned),
-        Flag("workers", "uint", "Number of workers, w1 and so on (default 2)", parse=unsigned),
+        Flag(
+            "managers",
+            "uint",
+            "Number of managers, m1 and so on (default 3, or 1 VM)",
+            parse=unsigned,
+        ),
+        Flag(
+            "workers",
+            "uint",
+            "Number of workers, w1 and so on (default 2, or 1 VM)",
+            parse=unsigned,
+        ),
         Flag("name", "string", f'Name of the lab (default "{DEFAULT_NAME}")'),
         Flag("image", "file", "Archive of an image for every host, besides web:1", many=True),
         Flag("root", "dir", "Tree of a Debian: hosts are bare machines made of it, with SSH"),
@@ -200,6 +275,8 @@ UP = Spec(
             "Package, or directory of them, for the mirror of such machines, besides ROOT.packages",
             many=True,
         ),
+        Flag("vm", "", "Hosts are qemu VMs with Debian's kernel and systemd"),
+        *_VM_FLAGS,
         Flag("no-form", "", "Start the daemons, but make no swarm of them"),
         Flag("quiet", "", "Print nothing", "q"),
     ),
@@ -223,6 +300,7 @@ KILL = Spec(
     most=None,
 )
 START = Spec(_start, (NAME,), "[OPTIONS] HOST [HOST...]", least=1, most=None)
+REBOOT = Spec(_reboot, (NAME,), "[OPTIONS] HOST [HOST...]", least=1, most=None)
 LOGS = Spec(
     _logs,
     (

@@ -1,0 +1,1 @@
+"""Labs whose hosts are qemu virtual machines with Debian's own kernel and systemd."""
