@@ -11,6 +11,7 @@ import ssl
 from functools import lru_cache
 
 from pki.identity import CertificateIdentity, Credentials, read_identity
+from proto import linux
 
 CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 _PROTOCOLS = ["http/1.1"]
@@ -18,7 +19,7 @@ _PROTOCOLS = ["http/1.1"]
 
 def load_identity(context: ssl.SSLContext, credentials: Credentials) -> None:
     """Let a TLS context authenticate itself with a node's certificate."""
-    descriptor = os.memfd_create("node-certificate", os.MFD_CLOEXEC)
+    descriptor = linux.memfd_create("node-certificate")
     try:
         with os.fdopen(os.dup(descriptor), "wb") as file:
             file.write(credentials.key_pem)

@@ -28,6 +28,7 @@ from pathlib import Path
 import msgspec
 
 from disk.files import sync_directory
+from proto import linux
 from worker.files import beneath, kernel
 from worker.files.tree import Cursor, remove
 
@@ -331,7 +332,7 @@ def _copy_range(source: int, target: int, start: int, end: int) -> None:
         count = min(end - start, _COPY_BYTES)
         if is_shared:
             try:
-                done = os.copy_file_range(source, target, count, start)
+                done = linux.copy_file_range(source, target, count, start)
             except OSError as error:
                 if error.errno not in _NOT_OFFERED:
                     raise

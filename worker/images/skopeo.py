@@ -24,7 +24,7 @@ from typing import TypeVar
 import msgspec
 import structlog
 
-from proto import references
+from proto import linux, references
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -449,7 +449,7 @@ async def _call(
         _StalledError: it moved no bytes for too long.
     """
     try:
-        with os.fdopen(os.memfd_create("skopeo-input", os.MFD_CLOEXEC), "w+b") as memory:
+        with os.fdopen(linux.memfd_create("skopeo-input"), "w+b") as memory:
             memory.write(given)
             memory.seek(0)
             process = await asyncio.create_subprocess_exec(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import socket
 import ssl
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import Any, Protocol, cast
 
 import msgspec
 
+from proto import linux
 from proto.errors import SettingsRefusedError
 from proto.logtargets import LogTarget
 
@@ -78,6 +78,8 @@ async def connect(target: LogTarget) -> LogConnection:
 
 def _tls(target: LogTarget) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=target.authorities or None)
+    # The default since Python 3.13. It rejects a CA made by `openssl req -x509`; Docker does not.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if target.is_unchecked:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -119,10 +121,10 @@ class _DatagramConnection:
 
     def _send_as_file(self, message: bytes) -> None:
         """Pass a message that is too long as a sealed file in memory, which journald reads."""
-        descriptor = os.memfd_create("log", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+        descriptor = linux.memfd_create("log", is_sealable=True)
         with open(descriptor, "wb", buffering=0) as file:  # noqa: PTH123 -- a descriptor
             file.write(message)
-            _seal(descriptor)
+            linux.seal(descriptor)
             socket.send_fds(self._socket, [b""], [descriptor])
 
     async def confirm(self, receipt: str) -> None:
@@ -130,13 +132,6 @@ class _DatagramConnection:
 
     def close(self) -> None:
         self._socket.close()
-
-
-def _seal(descriptor: int) -> None:
-    import fcntl  # noqa: PLC0415 -- few lines are that long
-
-    seals = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE | fcntl.F_SEAL_SEAL
-    fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, seals)
 
 
 class _StreamConnection:

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from proto import linux
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from proto.ids import ContainerID
 from worker.diskspace import FULL_ERRNOS
@@ -117,7 +118,7 @@ async def kill_command(pid: int | None, container_id: ContainerID) -> None:
         if descriptor is not None:
             try:
                 with contextlib.suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+                    linux.pidfd_send_signal(descriptor, signal.SIGKILL)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_KILLED_SECONDS_MAX):
                         await spawn.readable(descriptor)

@@ -9,10 +9,10 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import signal
 from collections.abc import Collection
 from pathlib import Path
 
+from proto import linux
 from proto.text import lines_of
 
 _STATE, _START = 0, 19  # of the fields after the command's name in /proc/PID/stat
@@ -122,7 +122,7 @@ def pidfd_of(pid: int) -> int | None:
     The PID may belong to a thread now, for which the kernel has another error.
     """
     try:
-        return os.pidfd_open(pid)
+        return linux.pidfd_open(pid)
     except OSError as error:
         if error.errno in _NO_PROCESS:
             return None
@@ -135,7 +135,7 @@ def send_signal(pid: int, started: int, number: int) -> bool:
     if descriptor is None:
         return False
     try:
-        signal.pidfd_send_signal(descriptor, number)
+        linux.pidfd_send_signal(descriptor, number)
     except ProcessLookupError:
         return False
     finally:

@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from proto import linux
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
 from worker.files import tree
@@ -207,7 +208,7 @@ def _end_opened(descriptor: int, pid: int, patience_seconds: float) -> None:
     if patience_seconds and poll.poll(patience_seconds * 1000):
         return
     with contextlib.suppress(ProcessLookupError):
-        signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+        linux.pidfd_send_signal(descriptor, signal.SIGKILL)
     for _ in range(_REAPS_MAX):
         # The first process of a container only ends after all others were killed and reaped.
         procfs.reap_orphans()

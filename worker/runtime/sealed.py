@@ -10,17 +10,16 @@ Source: CVE-2019-5736; crun `src/libcrun/cloned_binary.c`; memfd_create(2), fcnt
 
 from __future__ import annotations
 
-import fcntl
 import os
 from pathlib import Path
 
 import structlog
 
+from proto import linux
 from proto.errors import reason_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-_SEALS = fcntl.F_SEAL_SEAL | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE
 # crun has half a megabyte. A program of many would take more memory than it saves time.
 _BYTES_MAX = 4 << 20
 _COPY_BYTES = 1 << 20
@@ -63,14 +62,14 @@ class SealedProgram:
 
 def _copied(program: str) -> int:
     """Return the descriptor of a sealed copy."""
-    copy = os.memfd_create(Path(program).name, os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    copy = linux.memfd_create(Path(program).name, is_sealable=True)
     try:
         with Path(program).open("rb") as file:
             while data := file.read(_COPY_BYTES):
                 while data:
                     data = data[os.write(copy, data) :]
         os.fchmod(copy, 0o500)
-        fcntl.fcntl(copy, fcntl.F_ADD_SEALS, _SEALS)
+        linux.seal(copy)
     except OSError:
         os.close(copy)
         raise

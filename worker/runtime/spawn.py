@@ -18,6 +18,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from proto import linux
+
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 KILLED_SECONDS_MAX = 2.0
@@ -53,7 +55,7 @@ async def reap(process: subprocess.Popen[bytes]) -> int:
     code = process.poll()
     if code is not None:
         return code
-    descriptor = os.pidfd_open(process.pid)
+    descriptor = linux.pidfd_open(process.pid)
     try:
         await readable(descriptor)
     finally:
