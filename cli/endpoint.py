@@ -64,10 +64,9 @@ def connection_with(endpoint: DaemonAddress) -> Connection:
     if scheme == "unix":
         return Connection(partial(_connect_unix, address), "docker")
     if scheme == "ssh":
-        raise CommandError(
-            f"swarm does not connect through SSH to {host}: use tcp:// with a certificate, which a "
-            "manager issues with: swarm client create NAME"
-        )
+        from cli.sshstream import SshStream, ssh_command  # noqa: PLC0415 -- only for SSH
+
+        return Connection(partial(SshStream, ssh_command(host)), "docker")
     if scheme not in {"tcp", "http", "https"}:
         raise CommandError(f"unable to parse docker host `{host}`")
     if endpoint.has_tls:
@@ -150,6 +149,9 @@ def _tls_context(endpoint: DaemonAddress) -> ssl.SSLContext:
     try:
         has_roots = os.path.exists(roots)  # noqa: PTH110 -- as above
         context = ssl.create_default_context(cafile=roots if has_roots else None)
+        # The default since Python 3.13. It rejects a CA made by `openssl req -x509`, as Docker's
+        # manual does it.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if not endpoint.is_verified:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

@@ -154,6 +154,17 @@ class Connection:
         self._socket: socket.socket | TlsStream | None = None
         self._file: BufferedReader | None = None
 
+    def open(self) -> None:
+        """Connect, unless that was done; raises `OSError`."""
+        if self._socket is None:
+            self._socket = self._connect()
+            self._file = self._socket.makefile("rb")
+
+    def read_raw(self, bytes_max: int) -> bytes:
+        """Wait for data and return it unparsed; nothing at the end. Raises `OSError`."""
+        assert self._file is not None, "it is open"
+        return self._file.read1(bytes_max)
+
     def send(
         self,
         method: str,
@@ -177,9 +188,8 @@ class Connection:
         lines = [f"{method} {address} HTTP/1.1", *(f"{name}: {sent[name]}" for name in sent)]
         if " " in address or not all(line.isascii() and line.isprintable() for line in lines):
             raise HttpError(f"a request for {address!r} cannot be sent")
-        if self._socket is None:
-            self._socket = self._connect()
-            self._file = self._socket.makefile("rb")
+        self.open()
+        assert self._socket is not None
         head = "\r\n".join([*lines, "", ""]).encode()
         if body is None or isinstance(body, bytes):
             self._socket.sendall(head + (body or b""))

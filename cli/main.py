@@ -85,6 +85,12 @@ TABLES: dict[str, dict[str, Entry]] = {
         "events": Entry("commands.events", "EVENTS", "Get real time events from the server"),
         "info": Entry("commands.system", "INFO", "Display system-wide information"),
         "version": Entry("commands.system", "VERSION", "Show the version information"),
+        "system": Entry("", "system", "Commands that other programs call", hidden=True),
+    },
+    "system": {
+        "dial-stdio": Entry(
+            "commands.system", "DIAL_STDIO", "Relay standard input and output to the daemon"
+        ),
     },
     "node": {
         "demote": Entry(_NODE, "DEMOTE", "Demote one or more nodes from manager in the swarm"),

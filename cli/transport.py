@@ -225,6 +225,15 @@ class Engine:
         """Send a GET request whose answer another thread can cut off; errors as for `duplex`."""
         return self._opened("GET", path, query, None)
 
+    def dial(self) -> Connection:
+        """Open a connection on which the caller speaks HTTP itself; errors as for `call`."""
+        connection = connection_with(self.endpoint)
+        try:
+            connection.open()
+        except OSError as error:
+            raise self._unreachable(error) from error
+        return connection
+
     def _opened(self, method: str, path: str, query: Query, data: bytes | None) -> DuplexStream:
         connection = connection_with(self.endpoint)
         try:
@@ -289,6 +298,11 @@ class Engine:
     def _unreachable(self, error: Exception) -> CommandError:
         """Return the error for a daemon that cannot be reached, with the remedy."""
         path = self.host.removeprefix("unix://")
+        if self.host.startswith("ssh://") and isinstance(error, (ClosedError, ConnectionError)):
+            return CommandError(
+                f"Cannot connect to the swarm daemon at {self.host}. Check that ssh logs in there, "
+                "and that `swarm version` works for that user."
+            )
         if isinstance(error, PermissionError):
             return CommandError(
                 "permission denied while trying to connect to the swarm daemon socket at "

@@ -1,8 +1,10 @@
-"""The commands `swarm info` and `swarm version`."""
+"""The commands `swarm info`, `swarm version` and `swarm system dial-stdio`."""
 
 from __future__ import annotations
 
+import contextlib
 import os
+import socket
 import sys
 
 from cli.commands import common
@@ -10,7 +12,7 @@ from cli.errors import CommandError
 from cli.flags import Flag, Flags
 from cli.format_info import info_text, version_text
 from cli.program import Console, Spec
-from cli.transport import API_VERSION
+from cli.transport import API_VERSION, CHUNK_BYTES
 from proto.errors import SwarmError
 from proto.platform import architecture_of
 from proto.version import built_from, swarm_version
@@ -58,6 +60,32 @@ def _version(console: Console, flags: Flags, _arguments: list[str]) -> None:
         raise CommandError(failure.message)
 
 
+def _dial_stdio(console: Console, _flags: Flags, _arguments: list[str]) -> None:
+    """Relay between the standard streams and the daemon, until the daemon closes the connection."""
+    import threading  # noqa: PLC0415 -- only for this command
+
+    connection = console.engine.dial()
+
+    def send_input() -> None:
+        # The daemon may close early; the other direction then delivers its answer or the error.
+        with contextlib.suppress(OSError):
+            while data := os.read(sys.stdin.fileno(), CHUNK_BYTES):
+                connection.send_more(data)
+        with contextlib.suppress(OSError):
+            connection.shut(socket.SHUT_WR)
+
+    threading.Thread(target=send_input, daemon=True).start()
+    try:
+        while data := connection.read_raw(CHUNK_BYTES):
+            sys.stdout.buffer.write(data)
+            sys.stdout.buffer.flush()
+    except ConnectionResetError as error:
+        raise CommandError(f"the connection to the swarm daemon broke: {error}") from error
+    finally:
+        connection.close()
+
+
+DIAL_STDIO = Spec(_dial_stdio)
 _FORMAT = Flag("format", "string", common.FORMAT_HELP, "f")
 INFO = Spec(_info, (_FORMAT,), "[OPTIONS]")
 VERSION = Spec(_version, (_FORMAT,), "[OPTIONS]")

@@ -1,0 +1,75 @@
+"""Connects to the daemon at `ssh://[USER@]HOST[:PORT][/SOCKET]` through the program `ssh`.
+
+As with Docker's client, the remote command `system dial-stdio` relays the connection. The user's
+SSH configuration, agent and known hosts apply, and `ssh` prints its own errors.
+"""
+
+from __future__ import annotations
+
+import shlex
+import socket
+import subprocess
+from urllib.parse import unquote, urlsplit
+
+from cli.errors import CommandError
+from proto.marks import override
+
+# A host with both gives Swarm's daemon; one without Swarm is a source for `swarm adopt`.
+_REMOTE = (
+    'for name in swarm docker; do command -v $name >/dev/null && exec $name "$@"; done; '
+    'echo "swarm is not on the PATH of SSH sessions on $(uname -n)" >&2; exit 127'
+)
+
+
+def ssh_command(host: str) -> list[str]:
+    """Return the command line whose input and output lead to the daemon at an address.
+
+    Raises:
+        CommandError: the address is malformed.
+    """
+    form = "write ssh://[USER@]HOST[:PORT][/SOCKET]"
+    try:
+        url = urlsplit(host)
+        port = url.port
+    except ValueError:
+        raise CommandError(f"invalid SSH address: {form}") from None
+    if url.password is not None:
+        raise CommandError(f"an SSH address cannot contain a password: {form}, and use a key")
+    if not url.hostname or url.hostname.startswith("-") or url.query or url.fragment:
+        raise CommandError(f"invalid SSH address {host}: {form}")
+    remote = ["--host", f"unix://{unquote(url.path)}"] if url.path.strip("/") else []
+    return [
+        *("ssh", "-T", "-o", "ConnectTimeout=30"),
+        *(("-l", unquote(url.username)) if url.username else ()),
+        *(("-p", str(port)) if port is not None else ()),
+        *("--", url.hostname),
+        shlex.join(["sh", "-c", _REMOTE, "sh", *remote, "system", "dial-stdio"]),
+    ]
+
+
+class SshStream(socket.socket):
+    """A socket whose other end is the input and output of `ssh`, which exits when it is closed."""
+
+    def __init__(self, command: list[str]) -> None:
+        """Start the command.
+
+        Raises:
+            CommandError: `ssh` is not installed.
+        """
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            try:
+                self._process = subprocess.Popen(
+                    command, stdin=theirs.fileno(), stdout=theirs.fileno()
+                )
+            except FileNotFoundError:
+                raise CommandError(
+                    "an ssh:// address needs the program ssh (apt-get install openssh-client)"
+                ) from None
+            super().__init__(fileno=ours.detach())
+
+    @override
+    def close(self) -> None:
+        super().close()
+        self._process.kill()
+        self._process.wait()

@@ -1,0 +1,25 @@
+"""Addresses of the form `ssh://`."""
+
+import shlex
+
+import pytest
+
+from cli.errors import CommandError
+from cli.sshstream import ssh_command
+
+
+def test_parts_of_the_address_become_arguments():
+    """The socket's path is one word for the remote shell."""
+    *local, remote = ssh_command("ssh://me@[fd00::1]:2222/run/a%20b.sock")
+    assert local[-6:] == ["-l", "me", "-p", "2222", "--", "fd00::1"]
+    assert shlex.split(remote)[-4:] == ["--host", "unix:///run/a b.sock", "system", "dial-stdio"]
+
+
+@pytest.mark.parametrize(
+    "host", ["ssh://me@", "ssh://a:x", "ssh://-x", "ssh://me:word@a", "ssh://a?b"]
+)
+def test_malformed_address_is_rejected(host):
+    """A password is not repeated in the message."""
+    with pytest.raises(CommandError, match=r"write ssh://\[USER@\]HOST") as raised:
+        ssh_command(host)
+    assert ":word" not in raised.value.message
