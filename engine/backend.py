@@ -140,6 +140,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
         architecture: the kernel's name of the architecture (x86_64); `go_arch` is Go's (amd64).
         runtimes: the container runtimes' paths by name, such as `crun` and `/usr/bin/crun`.
         security_options: texts as the Engine writes them, `name=seccomp,profile=builtin`.
+        apparmor_profile: the default profile of containers; "" without AppArmor.
         labels: the engine's labels, as `key=value`.
         generic: the node's user-defined resources.
         registry_mirrors: URLs of registries that are asked before Docker Hub.
@@ -175,6 +176,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     init_binary: str = ""
     data_root: str = ""
     security_options: tuple[str, ...] = ()
+    apparmor_profile: str = ""
     labels: tuple[str, ...] = ()
     generic: tuple[GenericResource, ...] = ()
     registry_mirrors: tuple[str, ...] = ()

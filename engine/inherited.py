@@ -31,10 +31,15 @@ def take_inherited(path: Path) -> socket.socket | None:
     for descriptor in range(_FIRST, _FIRST + int(count)):
         os.set_inheritable(descriptor, False)
         opened = socket.socket(fileno=descriptor)
-        if opened.family == socket.AF_UNIX and opened.getsockname() == str(path):
+        if opened.family == socket.AF_UNIX and _is_same(opened.getsockname(), path):
             opened.setblocking(False)
             found = opened
         else:
             log.warning("inherited_socket_closed", address=opened.getsockname(), served=str(path))
             opened.close()
     return found
+
+
+def _is_same(address: str | bytes, path: Path) -> bool:
+    """Compare paths with links resolved, as /var/run leads to /run. An abstract name is bytes."""
+    return isinstance(address, str) and os.path.realpath(address) == os.path.realpath(path)

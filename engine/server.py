@@ -8,6 +8,7 @@ one step. A connection that sends no complete request in time is closed.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
 import socket
@@ -28,6 +29,7 @@ from proto.errors import InUseError, UnavailableError
 
 __all__ = [
     "HEAD_SECONDS_MAX",
+    "ApiSocket",
     "Listener",
     "TlsListener",
     "make_app",
@@ -41,8 +43,35 @@ BACKLOG = 128
 HEAD_SECONDS_MAX = 90.0
 KEEPALIVE_SECONDS_MAX = 75.0
 SHUTDOWN_SECONDS_MAX = 5.0
+_FLUSH_SECONDS_MAX = 1.0
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+
+class ApiSocket:
+    """The listening socket of the API; clients that connect wait until it is served.
+
+    If systemd has opened a socket at the path, it is taken over with its owner and mode.
+
+    Raises:
+        InUseError: a running daemon serves this path, or the file is not a socket.
+        UnavailableError: the socket cannot be created there.
+    """
+
+    def __init__(self, path: Path, gid: int | None = None) -> None:
+        """Listen at `path`, for root and the group `gid`."""
+        self.path = path
+        inherited = take_inherited(path)
+        self.is_inherited = inherited is not None
+        self.listening = inherited or _listen(path, gid)
+        self._inode = 0 if self.is_inherited else _inode_of(path)
+
+    def close(self) -> None:
+        """Stop listening, and remove the file unless it is systemd's or another daemon's."""
+        inode, self._inode = self._inode, 0
+        if inode and _inode_of(self.path) == inode:
+            self.path.unlink()
+        self.listening.close()
 
 
 class Listener:
@@ -78,7 +107,10 @@ class Listener:
         self._server.close()
         await self._runner.cleanup()
         self._guard.close()
-        await self._server.wait_closed()
+        # Since Python 3.12 this also waits for each client to read what is still buffered for it.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_FLUSH_SECONDS_MAX):
+                await self._server.wait_closed()
         log.info("api_closed", path=str(self.path))
 
 
@@ -88,6 +120,7 @@ async def serve_unix(
     gid: int | None = None,
     *,
     head_seconds_max: float = HEAD_SECONDS_MAX,
+    opened: ApiSocket | None = None,
 ) -> Listener:
     """Serve the application on a unix socket that root and one group may use.
 
@@ -98,6 +131,7 @@ async def serve_unix(
         path: the path of the socket; its directory is created if it is missing.
         gid: the group that may use the socket (`swarm`, if it exists); None means root's.
         head_seconds_max: how long a connection may be without a request.
+        opened: the socket at `path`, if the caller has opened it already.
 
     Raises:
         InUseError: a running daemon serves this path, or the file is not a socket.
@@ -106,8 +140,7 @@ async def serve_unix(
     guard = IdleGuard(head_seconds_max)
     uploads = app[UPLOADS]
     app.middlewares[:0] = [guard.middleware(), uploads.middleware()]
-    inherited = take_inherited(path)
-    listening = inherited or _listen(path, gid)
+    opened = opened or ApiSocket(path, gid)
     runner = web.AppRunner(
         app,
         access_log=None,
@@ -127,9 +160,10 @@ async def serve_unix(
         return uploads.watched(protocol)
 
     loop = asyncio.get_running_loop()
-    server = await loop.create_unix_server(guarded_protocol, sock=listening, backlog=BACKLOG)
+    # Not `create_unix_server`: since Python 3.13 it unlinks the file on close, even systemd's.
+    server = await loop.create_server(guarded_protocol, sock=opened.listening, backlog=BACKLOG)
     log.info("api_served", path=str(path))
-    return Listener(path, server, runner, guard, is_inherited=inherited is not None)
+    return Listener(path, server, runner, guard, is_inherited=opened.is_inherited)
 
 
 def _listen(path: Path, gid: int | None) -> socket.socket:
@@ -140,9 +174,9 @@ def _listen(path: Path, gid: int | None) -> socket.socket:
         raise UnavailableError(f"cannot create {path.parent}: {error.strerror}") from error
     _check_free(path)
     draft = path.with_name(f".{path.name}.{os.getpid()}")
-    draft.unlink(missing_ok=True)
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
+        draft.unlink(missing_ok=True)
         listening.bind(str(draft))
         draft.chmod(SOCKET_MODE)
         if gid is not None:
@@ -152,9 +186,12 @@ def _listen(path: Path, gid: int | None) -> socket.socket:
         draft.rename(path)
     except OSError as error:
         listening.close()
-        draft.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):  # The same cause, which is reported below.
+            draft.unlink()
         reason = error.strerror or str(error)  # The error for a too long path has no `strerror`.
-        raise UnavailableError(f"cannot serve the API on {path}: {reason}") from error
+        raise UnavailableError(
+            f"cannot serve the API on {path}: {reason}; choose another path with --host"
+        ) from error
     return listening
 
 

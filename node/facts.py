@@ -66,9 +66,12 @@ def facts_of(
         default_runtime=runtime.name,
         data_root=str(config.state_dir),
         security_options=(
+            *(("name=apparmor",) if runtime.apparmor_profile else ()),
             "name=seccomp,profile=builtin",
             *(("name=userns",) if config.userns_remap else ()),
+            *(("name=cgroupns",) if runtime.cgroup_version == "2" else ()),
         ),
+        apparmor_profile=runtime.apparmor_profile,
         logging_driver=(config.defaults.log.name if config.defaults.log else "") or "json-file",
         labels=tuple(f"{name}={value}" for name, value in machine.labels.items()),
         generic=machine.generic,

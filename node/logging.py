@@ -2,6 +2,8 @@
 
 If a line cannot be written, because the log's disk is full or its reader has gone, the line is
 dropped and the daemon goes on. The next line that can be written says how many are missing.
+
+In systemd's journal each line begins with its priority, so that `journalctl -p` can filter.
 """
 
 from __future__ import annotations
@@ -17,10 +19,13 @@ from typing import TextIO, cast
 import msgspec
 import structlog
 
+from node.install.report import is_journal
 from proto.clock import Clock, SystemClock
 from proto.text import printable_lines
 
 _PLAIN = {str, int, float, bool, NoneType}
+# Source: sd-daemon(3).
+_PRIORITIES = {"critical": "<2>", "error": "<3>", "warning": "<4>", "info": "<6>", "debug": "<7>"}
 _any_json = structlog.processors.JSONRenderer()
 
 
@@ -36,6 +41,11 @@ def as_json(logger: object, method: str, line: structlog.typing.EventDict) -> st
         if data.isascii():
             return data.decode()
     return _any_json(logger, method, line)
+
+
+def for_journal(logger: object, method: str, line: structlog.typing.EventDict) -> str:
+    """Return a line as JSON behind its priority, which the journal strips."""
+    return f"{_PRIORITIES[line['level']]}{as_json(logger, method, line)!s}"
 
 
 class Stamp:
@@ -72,8 +82,9 @@ def _printable(
 class LossyLog:
     """A file to which writing never fails; see the module."""
 
-    def __init__(self, descriptor: int) -> None:
-        """Write to an open file."""
+    def __init__(self, descriptor: int, *, has_priorities: bool = False) -> None:
+        """Write to an open file, which is the journal if lines have priorities."""
+        self._warning = _PRIORITIES["warning"].encode() if has_priorities else b""
         self._descriptor = descriptor
         self._dropped = 0
         self._is_torn = False
@@ -83,7 +94,7 @@ class LossyLog:
         try:
             if self._dropped:
                 missing = {"count": self._dropped, "event": "log_lines_dropped", "level": "warning"}
-                self._put(msgspec.json.encode(missing) + b"\n")
+                self._put(self._warning + msgspec.json.encode(missing) + b"\n")
                 self._dropped = 0
             self._put(text.encode(errors="backslashreplace"))
         except OSError:
@@ -105,9 +116,11 @@ class LossyLog:
 def configure_logging(*, is_debug: bool) -> None:
     """Configure structlog; called once, at the start."""
     is_terminal = sys.stderr.isatty()
-    renderer: structlog.typing.Processor = (
-        structlog.dev.ConsoleRenderer() if is_terminal else as_json
-    )
+    renderer: structlog.typing.Processor = as_json
+    if is_terminal:
+        renderer = structlog.dev.ConsoleRenderer()
+    elif is_journal():
+        renderer = for_journal
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
@@ -126,6 +139,6 @@ def configure_logging(*, is_debug: bool) -> None:
 
 def _lossy(file: TextIO) -> TextIO:
     try:
-        return cast("TextIO", LossyLog(file.fileno()))
+        return cast("TextIO", LossyLog(file.fileno(), has_priorities=is_journal()))
     except io.UnsupportedOperation:
         return file  # it is memory

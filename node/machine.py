@@ -73,6 +73,7 @@ class RuntimeFacts(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     path: str
     cgroup_version: str
+    apparmor_profile: str = ""
 
 
 def _machine_id() -> str:

@@ -24,10 +24,12 @@ from engine.figures import ApiFigures
 from engine.journal import Journal, keep_journal
 from engine.metrics import serve_metrics
 from engine.relaylistener import RelayListener
-from engine.server import serve_tls, serve_unix
+from engine.server import ApiSocket, serve_tls, serve_unix
 from engine.tls import TlsListener
 from node.config import DaemonConfig
 from node.configtext import default_text
+from node.install.report import fail
+from node.install.requirements import find_problems, link_problems
 from node.logging import configure_logging
 from node.machine import RuntimeFacts, read_machine
 from node.memory import give_back_for_ever, outlive_containers
@@ -35,7 +37,7 @@ from node.node import SwarmNode
 from node.options import CHECK, PRINT_CONFIG, make_parser, read_options, reloaded
 from node.statelevel import claim_state
 from overlay.firewall import HostFirewall
-from overlay.links import occupied_networks
+from overlay.links import has_link_kind, occupied_networks
 from overlay.macvlan import ParentLinks
 from overlay.networks import OverlayNetworks
 from overlay.node import BridgeNetwork
@@ -50,9 +52,10 @@ from worker.images.skopeo import REGISTRIES_VARIABLE
 from worker.images.store import ImageStore
 from worker.networking import Networking
 from worker.nodemade import NodeMadeNetworks
-from worker.runtime import cgroups
+from worker.runtime import cgroups, dockersocket
 from worker.runtime.oci import OciRuntime
 from worker.runtime.probe import CANDIDATES, probe
+from worker.runtime.remounting import remount_socket
 from worker.runtime.userns import check_kernel
 from worker.standalone.containers import StandaloneContainers
 from worker.standalone.networks import StandaloneNetworks
@@ -75,19 +78,17 @@ def main(arguments: Sequence[str] | None = None) -> None:
         if CHECK in given:
             registries_of(config)
     except InvalidError as error:
-        print(f"swarmd: {error.message}; see swarmd --help", file=sys.stderr)  # noqa: T201 -- for whoever started it
-        sys.exit(2)
+        fail(f"{error.message}; see swarmd --help", 2)
     if CHECK in given:
         ignored = ", ".join(config.ignored_keys)
-        print(f"keys without effect: {ignored}" if ignored else "the configuration is valid")  # noqa: T201 -- the same
+        print(f"keys without effect: {ignored}" if ignored else "the configuration is valid")  # noqa: T201 -- asked for
         return
     configure_logging(is_debug=config.is_debug)
     tell_ignored(config)
     try:
         asyncio.run(run(config, lambda: read_options(given)))
     except SwarmError as error:
-        print(f"swarmd: {error.message}", file=sys.stderr)  # noqa: T201 -- for whoever started it
-        sys.exit(1)
+        fail(error.message)
 
 
 async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> None:
@@ -97,6 +98,7 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
     """
     if os.geteuid() != 0:
         raise RuntimeFailedError("only root can run containers; start swarmd as root")
+    check_machine(config)
     config.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     # It holds containers' files and environment, and an existing directory may be open to others.
     config.state_dir.chmod(0o700)
@@ -110,6 +112,28 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
         loop.add_signal_handler(number, ended.set)
     # Until the node is composed, SIGHUP changes nothing, and must not end the process.
     loop.add_signal_handler(signal.SIGHUP, lambda: None)
+    # Before any container starts, since it may mount the socket.
+    api = ApiSocket(config.socket, gid_of(config.group))
+    try:
+        dockersocket.claim(config.socket)
+        await asyncio.to_thread(remount_socket, config.containers_dir, config.socket)
+        await serve(config, read_again, api, ended)
+    finally:
+        api.close()
+    state_lock.close()
+    run_lock.close()
+    log.info("daemon_stopped")
+    end_within(END_SECONDS_MAX)
+
+
+async def serve(
+    config: DaemonConfig,
+    read_again: Callable[[], DaemonConfig],
+    api: ApiSocket,
+    ended: asyncio.Event,
+) -> None:
+    """Compose and start the node, and serve its API until `ended` is set."""
+    loop = asyncio.get_running_loop()
     node = await compose(config, SystemClock())
     firewall = HostFirewall(config.instance)
     journal, figures = Journal(node, SystemClock()), ApiFigures()
@@ -128,7 +152,7 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
     try:
         app = make_manager_app()
         app.cleanup_ctx.append(keep_journal)
-        listener = await serve_unix(app, config.socket, gid_of(config.group))
+        listener = await serve_unix(app, config.socket, opened=api)
         if not outlive_containers():
             log.info("daemon_not_spared", reason="it may not lower its oom_score_adj")
         log.info("daemon_started", socket=str(config.socket), version=node.version)
@@ -143,10 +167,21 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
             await metrics.close()
     finally:
         await node.close()
-    state_lock.close()
-    run_lock.close()
-    log.info("daemon_stopped")
-    end_within(END_SECONDS_MAX)
+
+
+def check_machine(config: DaemonConfig) -> None:
+    """Warn of each thing that the machine lacks.
+
+    Raises:
+        RuntimeFailedError: no container could run; the message has a line for each reason.
+    """
+    problems = find_problems(CANDIDATES if config.runtime == "auto" else (config.runtime,))
+    problems += link_problems(has_link_kind)
+    for problem in problems:
+        if not problem.is_fatal:
+            log.warning("requirement_missing", reason=problem.what, remedy=problem.remedy)
+    if fatal := [problem.text for problem in problems if problem.is_fatal]:
+        raise RuntimeFailedError("\n".join(fatal))
 
 
 def tell_ignored(config: DaemonConfig) -> None:
@@ -233,6 +268,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         has_user_ranges=bool(config.userns_remap),
         defaults=config.defaults,
         clock=clock,
+        api_socket=config.socket,
     )
     own_networks = standalone_networks(config, clock)
     node_made = NodeMadeNetworks(config.worker_dir / "places.json", own_networks.all)
@@ -251,6 +287,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             name=binaries.name,
             path=binaries.runtime,
             cgroup_version=str(cgroups.detect().version),
+            apparmor_profile=runtime.apparmor_profile,
         ),
         network=Networking(
             BridgeNetwork(namespaces, config.pool, instance=config.instance),

@@ -36,6 +36,7 @@ def container_to_json(
     cgroup_version: str = "1",
     runtime: str = "",
     has_ipv6: bool = False,
+    apparmor_profile: str = "",
 ) -> Json:
     """Convert a container to JSON.
 
@@ -47,6 +48,7 @@ def container_to_json(
         cgroup_version: the node's; with version 2, containers have a cgroup namespace.
         runtime: the name of the node's.
         has_ipv6: see `ports_of`.
+        apparmor_profile: the node's default profile; "" if it has no AppArmor.
     """
     spec = container.spec or _spec_of(container, config or ContainerConfig(id=container.id))
     settings = to_json(spec)
@@ -75,7 +77,7 @@ def container_to_json(
         "Platform": "linux",
         "MountLabel": "",
         "ProcessLabel": "",
-        "AppArmorProfile": "",
+        "AppArmorProfile": _apparmor_of(config, apparmor_profile),
         "ExecIDs": None,
         "HostConfig": {
             **host,
@@ -105,6 +107,15 @@ def container_to_json(
             "Networks": dict(networks),
         },
     }
+
+
+def _apparmor_of(config: ContainerConfig | None, default: str) -> str:
+    """Return the profile that confines a container; "" without AppArmor or before its start."""
+    if config is None or not default:
+        return ""
+    if config.apparmor != "default":
+        return config.apparmor
+    return "unconfined" if config.is_privileged else default
 
 
 def _driver_data(config: ContainerConfig | None, directory: str) -> Json | None:
@@ -147,6 +158,8 @@ def _spec_of(container: ContainerSummary, config: ContainerConfig) -> Standalone
             capability_add=config.capability_add,
             capability_drop=config.capability_drop,
             init=config.init,
+            privileged=config.is_privileged,
+            cgroupns_mode=config.cgroup_namespace,
             memory=config.limits.memory_bytes,
             memory_swap=config.limits.swap_bytes or 0,
             memory_reservation=config.limits.memory_reservation_bytes,

@@ -176,6 +176,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
         cgroup_version=facts.cgroup_version,
         runtime=facts.default_runtime,
         has_ipv6=facts.has_ipv6,
+        apparmor_profile=facts.apparmor_profile,
     )
     answer["ExecIDs"] = request.app[COMMANDS].running_in(container.id) or None
     for mount in answer["Mounts"]:

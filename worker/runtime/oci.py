@@ -46,7 +46,9 @@ from worker.runtime import (
     cgroups,
     conmon,
     devices,
+    dockersocket,
     execution,
+    helpers,
     interactive,
     joining,
     memoryfiles,
@@ -169,6 +171,7 @@ class OciRuntime:
         has_user_ranges: bool = False,
         defaults: ContainerDefaults = ContainerDefaults(),  # noqa: B008 -- frozen
         clock: Clock | None = None,
+        api_socket: Path | None = None,
     ) -> None:
         """Take over the containers below `root`.
 
@@ -181,6 +184,7 @@ class OciRuntime:
             has_user_ranges: whether each container gets a range of user IDs for its own.
             defaults: the limits and name servers of containers without their own.
             clock: the clock; by default that of the machine.
+            api_socket: what a mount of Docker's socket gets on a host without dockerd.
         """
         for directory in (root, run / binaries.name, run / "exec"):
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -196,6 +200,9 @@ class OciRuntime:
             self._layout, pids_default=pids_default, apparmor_profile=apparmor.load_default()
         )
         self._facts = msgspec.structs.replace(self._facts, defaults=defaults)
+        self.apparmor_profile = self._facts.apparmor_profile
+        self._api_socket = api_socket
+        self._moving: asyncio.Future[None] | None = None
         self.missing_limits = missing_limits(self._facts)
         self.processors = _processors()
         self._boot_id = procfs.boot_id()
@@ -240,6 +247,20 @@ class OciRuntime:
         """Let the kernel get ready for the runtime's move to a cgroup while we prepare it."""
         if self._expected is None or self._expected.done():
             self._expected = jobthread.begin(partial(cgroups.expect_moves, self._layout))
+
+    def _with_api_socket(self, config: ContainerConfig) -> ContainerConfig:
+        if self._api_socket is None:
+            return config
+        try:
+            mounts = dockersocket.redirected(config.mounts, self._api_socket)
+        except OSError as error:
+            raise _sentence(error, config.id) from error
+        return msgspec.structs.replace(config, mounts=mounts)
+
+    def _move_helpers_soon(self) -> None:
+        """Move the new monitor out of the daemon's systemd unit, without delaying the start."""
+        if helpers.is_run_by_systemd():
+            self._moving = jobthread.begin(_move_helpers)
 
     def _directory(self, container_id: ContainerID) -> ContainerDirectory:
         return ContainerDirectory(self._root / container_id, self._state / container_id)
@@ -295,6 +316,7 @@ class OciRuntime:
         if not config.argv:
             raise RuntimeFailedError("no command specified")
         refuse_missing(config.log.target)
+        config = self._with_api_socket(config)
         directory = self._directory(config.id)
         if directory.path.exists() or directory.state_directory.exists():
             state = directory.state(config.id, directory.config(), self._boot_id).state
@@ -339,6 +361,7 @@ class OciRuntime:
             await self._undo(config)
             raise
         preparation.learn()
+        self._move_helpers_soon()
         self._keep_log(config, directory)
         self._send_log(config, directory)
         log.debug("container_created", container_id=config.id, pid=pid)
@@ -742,6 +765,7 @@ class OciRuntime:
         Raises:
             RuntimeFailedError: the disk has reported an error.
         """
+        config = self._with_api_socket(config)
         directory = self._directory(config.id)
         former = directory.config()
         wanted = config if former is None else msgspec.structs.replace(former, mounts=config.mounts)
@@ -758,6 +782,7 @@ class OciRuntime:
             InvalidError: a source is missing.
             RuntimeFailedError: a volume cannot be filled.
         """
+        config = self._with_api_socket(config)
 
         def work() -> None:
             try:
@@ -908,9 +933,18 @@ class OciRuntime:
         await self._log_servers.close()
         if self._expected is not None:
             await self._expected
+        if self._moving is not None:
+            await self._moving
         self._monitor.close()
         await self._threads.close()
         self._program.close()
+
+
+def _move_helpers() -> None:
+    try:
+        helpers.move_out()
+    except OSError as error:
+        log.warning("helpers_not_moved", cgroup=helpers.CGROUP, error=reason_of(error))
 
 
 def _take_back_null() -> None:

@@ -255,7 +255,7 @@ def _mapped(
     try:
         # File systems in memory were made for the container's own IDs.
         if not _has_own_ids(mount.source, directory.parent):
-            _map_if_possible(clone, namespace, is_recursive=is_recursive)
+            map_if_possible(clone, namespace, is_recursive=is_recursive)
         target = shown / _MAPPED / str(number)
         syscalls.place_mount(clone, str(target))
     finally:
@@ -272,7 +272,8 @@ def _has_own_ids(source: str, containers: Path) -> bool:
     return len(inside) > 1 and inside[1] in {memoryfiles.DIRECTORY, joining.DIRECTORY}
 
 
-def _map_if_possible(clone: int, namespace: int, *, is_recursive: bool) -> None:
+def map_if_possible(clone: int, namespace: int, *, is_recursive: bool) -> None:
+    """Map the IDs of a mount without a place, unless its file system cannot do that."""
     # With a mount below that cannot do it, the kernel changes none.
     for below in (True, False) if is_recursive else (False,):
         try:

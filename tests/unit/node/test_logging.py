@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import json
 import os
+import subprocess
+import sys
 from datetime import UTC, datetime
 
 import pytest
@@ -95,3 +97,22 @@ def test_a_line_has_its_time_to_the_microsecond() -> None:
     for clock.at in (1_800_000_000.25, 1_800_000_000.5, 1_800_000_061.000125):
         text = stamp(None, "info", {})["timestamp"]
         assert datetime.fromisoformat(text) == datetime.fromtimestamp(clock.at, UTC)
+
+
+def test_lines_for_the_journal_have_priorities(tmp_path) -> None:
+    """Only if standard error is the stream that systemd names."""
+    program = (
+        "import structlog; from node.logging import configure_logging; "
+        "configure_logging(is_debug=False); log = structlog.get_logger(); "
+        "log.info('a'); log.warning('b'); log.exception('c')"
+    )
+    for is_journal, starts in ((True, ["<6>", "<4>", "<3>"]), (False, ['{"e'] * 3)):
+        with (tmp_path / "log").open("w+") as file:
+            found = os.fstat(file.fileno())
+            stream = f"{found.st_dev}:{found.st_ino}" if is_journal else "1:1"
+            environment = os.environ | {"JOURNAL_STREAM": stream}
+            subprocess.run(
+                [sys.executable, "-c", program], stderr=file, env=environment, check=True
+            )
+            file.seek(0)
+            assert [line[:3] for line in file] == starts

@@ -1,0 +1,1 @@
+"""Installs a node, and checks that it can start."""
