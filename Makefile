@@ -1,6 +1,6 @@
 # The newcomer's two commands: `make demo` and `make test`. Both do all their set-up.
 .PHONY: setup demo test check fmt sim bench torture floods traffic engine cycles mutants gen clean unit integration application deb machines
-.PHONY: migration docs
+.PHONY: migration docs vm-test pythons traefik
 
 PY := .venv/bin/python
 # The docker client that `setup` may have put there, behind one that the machine has.
@@ -91,6 +91,20 @@ deb: setup
 # It fetches bare Debian systems and Ansible once, into `dist`.
 machines: setup
 	$(PY) -m pytest -rsfEP tests/machines
+
+# A Debian 12 VM and a Debian 13 VM under software emulation: installation, upgrade, firewalls, reboots.
+# It tests the package of the last commit. K selects tests as pytest's -k does: K=reboot.
+vm-test: setup
+	@tools/need qemu-system-x86 qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
+	$(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
+
+# Installations by pipx on conda-forge's Python 3.11 to 3.14, and with the lowest dependency versions. Needs micromamba.
+pythons: setup
+	$(PY) -m pytest -rs tests/machines/test_pythons.py
+
+# Traefik from conda-forge finds services through /var/run/docker.sock. Needs micromamba.
+traefik: setup
+	$(PY) -m pytest -rs tests/machines/test_traefik.py
 
 # The documentation as a static site, in dist/site.
 docs: setup

@@ -234,6 +234,7 @@ TABLES: dict[str, dict[str, Entry]] = {
         "logs": Entry(_LAB, "LOGS", "Show the log of a host's daemon"),
         "kill": Entry(_LAB, "KILL", "Cut the power of hosts, or end their daemons"),
         "start": Entry(_LAB, "START", "Start hosts or daemons that were ended"),
+        "reboot": Entry(_LAB, "REBOOT", "Shut hosts down cleanly and boot them again"),
         "cut": Entry(_LAB, "CUT", "Drop all traffic between a host and others (default all)"),
         "heal": Entry(_LAB, "HEAL", "Undo cuts (default all)"),
         "down": Entry(_LAB, "DOWN", "Remove a lab and all its files"),

@@ -62,7 +62,7 @@ if umount /sys/fs/cgroup/unified 2>/dev/null; then
 fi
 """
 # This script runs inside the new namespaces. It also makes the Engine API's socket available at its
-# usual path. Mounts are shared within the host, as systemd makes them on a real machine: what a
+# usual paths. Mounts are shared within the host, as systemd makes them on a real machine: what a
 # container unmounts there may reach the node. The machine's own mounts were cut off before.
 _SETUP = f"""
 set -e
@@ -71,6 +71,7 @@ hostname "$1"
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir /run/swarm
 ln -s "$2" /run/swarm/docker.sock
+ln -s "$2" /run/docker.sock
 if [ -n "$3" ]; then mount --bind "$3" /etc/hosts; fi
 mount --make-rshared /
 ip link set lo up

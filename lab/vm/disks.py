@@ -88,9 +88,7 @@ shift
 cp --remove-destination /etc/resolv.conf /etc/hosts root/etc/
 chroot root apt-get update -q --error-on=any
 chroot root apt-get install -qy --download-only /run/swarm.deb
-for name in "$@"; do
-    chroot root apt-get install -qy --download-only --no-install-recommends -- "$name"
-done
+for name in "$@"; do chroot root apt-get install -qy --download-only -- "$name"; done
 """
 _INSTALL = rf"""
 cp "$1" root/run/swarm.deb
@@ -147,7 +145,10 @@ class Release:
         return sorted((self.directory / "packages").glob("*.deb"))
 
     def disk(self, package: Path | None) -> Path:
-        """Return a raw disk image with Swarm's package installed, or without it for None."""
+        """Return a raw disk image with Swarm's package installed, or without it for None.
+
+        `download` must have been called for the package.
+        """
         name = "bare" if package is None else f"swarm-{_file_digest(package)}"
         disk, unfinished = self.directory / f"{name}.img", self.directory / "unfinished.img"
         if disk.exists():
@@ -158,7 +159,6 @@ class Release:
             command = ["mke2fs", "-q", "-t", "ext4", "-d", str(root), str(unfinished), _DISK_SIZE]
             build_step(f"create the disk image for {self.suite}", command)
         else:
-            self.download(package)
             self._say(f"Installing {package.name} in the disk image")
             self._in_overlay(f"install {package.name}", _INSTALL, str(package), str(unfinished))
             # Labs that use an older disk have their own link to it.

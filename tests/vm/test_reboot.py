@@ -1,0 +1,81 @@
+"""With ufw enabled, published ports work, and a reboot stops containers in good order."""
+
+import uuid
+
+import pytest
+
+from tests.vm.cluster import HOSTS, eventually, on_both
+
+STUBBORN_GRACE_SECONDS = 20
+SYSTEMD_TIMEOUT_SECONDS = 90
+UFW = """
+ufw allow 22,2377,2378/tcp
+ufw allow 4789:4791/udp
+ufw --force enable
+"""
+
+
+@pytest.fixture(scope="module")
+def ufw(deployed):
+    """Enable ufw on both hosts, with only SSH and the cluster's ports allowed."""
+    deployed.wait_for_stack()
+    on_both(lambda host: deployed.install(host, "ufw"))
+    tasks = deployed.running_tasks()
+    on_both(lambda host: deployed.sh(host, UFW))
+    yield tasks
+    on_both(lambda host: deployed.sh(host, "ufw disable"))
+
+
+def test_ufw_leaves_published_ports_open(ufw, cluster):
+    """No task is replaced, tasks reach each other, and the doctor has no complaint."""
+    for host in HOSTS:
+        assert "deny (incoming)" in cluster.sh(host, "ufw status verbose")
+        eventually(lambda host=host: cluster.peers_seen(host), len(HOSTS))
+        eventually(lambda host=host: cluster.complaints(host), [], seconds=60)
+    assert cluster.running_tasks() == ufw
+
+
+@pytest.fixture(scope="module")
+def rebooted(ufw, deployed):  # noqa: ARG001 -- the firewall has to be on
+    """Reboot the worker, then the manager; return the IDs of the boots that ended."""
+    boots = on_both(lambda host: deployed.sh(host, "cat /proc/sys/kernel/random/boot_id").strip())
+    for host in ("w1", "m1"):
+        deployed.lab("reboot", host)
+        deployed.wait_for_stack()
+    return boots
+
+
+def record(cluster, host, name):
+    """Return the lines of a file that a container wrote to its volume."""
+    volume = cluster.get(host, "/volumes/app_records")["Mountpoint"]
+    return cluster.sh(host, f"cat {volume}/{name}").splitlines()
+
+
+@pytest.mark.usefixtures("rebooted")
+def test_stack_is_back_after_a_reboot_with_ufw(cluster, host):
+    """The firewall is on again, and no unit has failed."""
+    assert "Status: active" in cluster.sh(host, "ufw status")
+    assert cluster.sh(host, "systemctl --failed --no-legend") == ""
+    eventually(lambda: cluster.peers_seen(host), len(HOSTS))
+
+
+def test_reboot_sends_the_stop_signal_while_network_and_volumes_work(rebooted, cluster, host):
+    """The container gets its own signal, and no SIGTERM from systemd."""
+    assert record(cluster, host, f"graceful-{rebooted[host]}") == ["USR1", "network", "dns"]
+
+
+def test_reboot_waits_for_the_grace_period_only(rebooted, cluster, host):
+    """Swarm kills a container that ignores SIGTERM, so systemd does not have to wait for it."""
+    lines = record(cluster, host, f"stubborn-{rebooted[host]}")
+    signalled, last_alive = (float(line.split()[0]) for line in (lines[0], lines[-1]))
+    assert STUBBORN_GRACE_SECONDS / 2 < last_alive - signalled < SYSTEMD_TIMEOUT_SECONDS / 2
+    journal = cluster.journal(host, f"--boot={uuid.UUID(rebooted[host]).hex} _PID=1")
+    stopped = {
+        entry["UNIT"]: int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6
+        for entry in journal
+        if (entry.get("JOB_TYPE"), entry.get("JOB_RESULT")) == ("stop", "done")
+    }
+    assert last_alive < stopped["swarm-shutdown.service"] <= stopped["swarmd.service"]
+    assert last_alive < stopped["network.target"]
+    for trouble in ("timed out", "Killing process", "Failed with result", "Failed unmounting"):
+        assert [entry["MESSAGE"] for entry in journal if trouble in entry["MESSAGE"]] == []
