@@ -287,3 +287,20 @@ async def test_a_prune_tells_what_it_removes(served: Served, tmp_path: Any) -> N
         assert answer.headers["content-type"] == "application/jsonl"
         lines = [msgspec.json.decode(line) for line in answer.body.splitlines()]
         assert lines == [{"status": "Deleted", "id": "x" * 64}, {"aux": report}]
+
+
+@pytest.mark.parametrize(
+    ("settings", "of_node", "shown"),
+    [
+        ({}, "swarm-default", "swarm-default"),
+        ({"is_privileged": True}, "swarm-default", "unconfined"),
+        ({"apparmor": "mine"}, "swarm-default", "mine"),
+        ({}, "", ""),
+    ],
+)
+def test_inspect_shows_the_apparmor_profile(settings: dict, of_node: str, shown: str) -> None:
+    """It is empty on a node without AppArmor."""
+    one = container("a")
+    config = ContainerConfig(id=one.id, argv=("x",), **settings)
+    described = container_to_json(one, config, {}, "/containers/a", apparmor_profile=of_node)
+    assert described["AppArmorProfile"] == shown

@@ -108,3 +108,15 @@ async def test_a_long_answer_is_not_cut(served: Served) -> None:
     async with asyncio.timeout(5):
         await reader.readuntil(b"\r\n\r\n")
     writer.close()
+
+
+async def test_inherited_socket_outlives_the_daemon(
+    serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Clients wait there for the next daemon. Python 3.13 unlinks unix servers by default."""
+    with socket.socket(socket.AF_UNIX) as of_systemd, socket.socket(socket.AF_UNIX) as client:
+        of_systemd.bind(str(tmp_path / "docker.sock"))
+        of_systemd.listen()
+        monkeypatch.setattr("engine.server.take_inherited", lambda _: of_systemd.dup())
+        await (await serve()).close()
+        assert client.connect_ex(str(tmp_path / "docker.sock")) == 0

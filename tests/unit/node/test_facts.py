@@ -1,7 +1,8 @@
 """What the node says of itself."""
 
-from node.facts import engine_id_of
-from node.machine import Machine, describe
+from node.config import DaemonConfig
+from node.facts import engine_id_of, facts_of
+from node.machine import Machine, RuntimeFacts, describe, read_machine
 
 
 def test_a_daemon_has_an_id_of_its_own():
@@ -29,3 +30,26 @@ def test_managers_know_the_drivers_of_a_node():
     assert ("Log", "json-file") in plugins
     assert ("Volume", "local") in plugins
     assert plugins == tuple(sorted(plugins))
+
+
+def test_info_lists_apparmor_and_cgroupns():
+    """In dockerd's order, and only where containers get them."""
+
+    def options(**runtime):
+        return facts_of(
+            read_machine(),
+            DaemonConfig(),
+            identity=None,
+            state="inactive",
+            error="",
+            view=None,
+            remotes=(),
+            runtime=RuntimeFacts(name="crun", path="", **runtime),
+            counts=(0, 0, 0),
+            images=0,
+        ).security_options
+
+    seccomp = "name=seccomp,profile=builtin"
+    assert options(cgroup_version="1") == (seccomp,)
+    modern = options(cgroup_version="2", apparmor_profile="swarm-default")
+    assert modern == ("name=apparmor", seccomp, "name=cgroupns")

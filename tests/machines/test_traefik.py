@@ -1,0 +1,68 @@
+"""Traefik from conda-forge routes to services that it finds through Docker's socket."""
+
+import tarfile
+
+import pytest
+
+from tests.machines.environments import conda_program, manager_of
+from tests.machines.whole import PAGE, eventually
+from worker.runtime.dockersocket import installed_dockerd
+
+pytestmark = pytest.mark.integration
+# The provider's options, the mount and the labels are those of Traefik's guide for Docker Swarm.
+STACK = """
+services:
+  traefik:
+    image: traefik:3
+    command:
+      - --entrypoints.web.address=:80
+      - --providers.swarm.endpoint=unix:///var/run/docker.sock
+      - --providers.swarm.watch=true
+      - --providers.swarm.exposedbydefault=false
+      - --providers.swarm.network=edge_proxy
+    ports: [{target: 80, published: 80, mode: host}]
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]
+    networks: [proxy]
+    deploy:
+      placement: {constraints: [node.role == manager]}
+  site:
+    image: web:1
+    command: httpd -f -h /www
+    stop_grace_period: 0s
+    networks: [proxy]
+    deploy:
+      replicas: 2
+      labels:
+        - traefik.enable=true
+        - traefik.http.routers.site.rule=Host(`first.test`)
+        - traefik.http.services.site.loadbalancer.server.port=80
+networks:
+  proxy: {driver: overlay, attachable: true}
+"""
+
+
+def test_traefik_follows_updates_across_daemon_restarts():
+    """After each restart the site gets new tasks and a new name, which the same Traefik finds."""
+    with manager_of() as host:
+        if not installed_dockerd():
+            host.sh("rm -f /run/docker.sock")  # The lab's own link.
+        with tarfile.open(host.root / "traefik.tar", "w") as image:
+            image.add(conda_program("traefik").resolve(), "traefik")
+        entrypoint = "--change 'ENTRYPOINT [\"/traefik\"]'"
+        host.sh(f"swarm image import {entrypoint} {host.root}/traefik.tar traefik:3")
+        (host.root / "stack.yml").write_text(STACK)
+        host.sh(f"swarm stack deploy --wait --resolve-image never -c {host.root}/stack.yml edge")
+
+        def serves(name):
+            return all(host.page(80, "-H", f"Host: {name}.test") == PAGE for _ in range(4))
+
+        eventually(lambda: serves("first"), "Traefik has found the site")
+        proxy = host.sh("swarm service ps -q edge_traefik")
+        for signal in ("term", "kill"):
+            host.kill_daemon(signal.upper())
+            host.start_daemon()
+            rule = f"'traefik.http.routers.site.rule=Host(`{signal}.test`)'"
+            host.sh(f"swarm service update --force --label-add {rule} edge_site")
+            eventually(lambda name=signal: serves(name), "Traefik has found the new tasks")
+            assert not serves("first")
+        assert host.sh("swarm service ps -q edge_traefik") == proxy

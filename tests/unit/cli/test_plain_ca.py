@@ -1,0 +1,48 @@
+"""A CA as `openssl req -x509` makes it, without key usage, is accepted on every Python."""
+
+import socket
+import ssl
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from cli.endpoint import DaemonAddress, _tls_context
+from proto.logtargets import LogTarget
+from worker.logservers.connections import _tls
+
+MAKE = """
+key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+openssl req -x509 $key -keyout ca.key -out ca.pem -subj /CN=ca
+openssl req $key -keyout server.key -out server.csr -subj /CN=server
+echo subjectAltName=DNS:server >names
+openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -extfile names -out server.pem
+"""
+CLIENTS = {
+    "swarm": lambda folder: _tls_context(DaemonAddress("tcp://server", str(folder), has_tls=True)),
+    "log driver": lambda folder: _tls(
+        LogTarget(driver="syslog", transport="tcp+tls", address="", authorities=f"{folder}/ca.pem")
+    ),
+}
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+def test_handshake_succeeds_where_python_is_strict(client, tmp_path, monkeypatch):
+    """Before Python 3.13, its default is imitated."""
+    make_default = ssl.create_default_context
+
+    def make_strict(**options):
+        context = make_default(**options)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", make_strict)
+    subprocess.run(["sh", "-ec", MAKE], cwd=tmp_path, capture_output=True, check=True)
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
+    near, far = socket.socketpair()
+    with near, far, ThreadPoolExecutor(1) as thread:
+        accepted = thread.submit(server.wrap_socket, far, server_side=True)
+        connection = CLIENTS[client](tmp_path).wrap_socket(near, server_hostname="server")
+        with connection, accepted.result():
+            assert connection.getpeercert()["subjectAltName"] == (("DNS", "server"),)
