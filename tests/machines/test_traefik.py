@@ -1,6 +1,7 @@
 """Traefik from conda-forge routes to services that it finds through Docker's socket."""
 
 import tarfile
+from pathlib import Path
 
 import pytest
 
@@ -48,6 +49,9 @@ def test_traefik_follows_updates_across_daemon_restarts():
             host.sh("rm -f /run/docker.sock")  # The lab's own link.
         with tarfile.open(host.root / "traefik.tar", "w") as image:
             image.add(conda_program("traefik").resolve(), "traefik")
+            # It uses no library, but is position-independent and so needs the loader.
+            for loader in Path("/").glob("lib*/ld-linux*.so*"):
+                image.add(loader.resolve(), str(loader))
         entrypoint = "--change 'ENTRYPOINT [\"/traefik\"]'"
         host.sh(f"swarm image import {entrypoint} {host.root}/traefik.tar traefik:3")
         (host.root / "stack.yml").write_text(STACK)

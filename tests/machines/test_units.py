@@ -10,6 +10,15 @@ from tests.packages import ROOT
 
 pytestmark = pytest.mark.integration
 SLEEPER = "pgrep -f '^sleep 12345'"
+# Asks through the file that the task has mounted.
+PING = f"curl -sm 60 --unix-socket /proc/$({SLEEPER})/root/api.sock http://x/_ping"
+CLIENT_PACKAGE = r"""
+mkdir -p /root/client/DEBIAN /root/client/usr/bin; cd /root/client
+printf 'Package: client\nVersion: 1\nArchitecture: all\n' >DEBIAN/control
+printf '#!/bin/sh\necho real\n' >usr/bin/docker; chmod 755 usr/bin/docker
+dpkg-deb -b . ../client.deb
+"""
+SHUTDOWN_UNIT = "systemctl show swarm-shutdown -p ActiveState -p InvocationID"
 BACKUP = "systemctl start swarm-backup || { journalctl -u swarm-backup; false; }"
 
 
@@ -19,9 +28,11 @@ def lab(tmp_path_factory):
     size = ("--managers", 1, "--workers", 0, "--packages", package_of("bookworm"))
     with whole_lab("units", tmp_path_factory.mktemp("units"), *size) as made:
         made.give_systemd("m1")
-        made.on("m1", f"{APT} install swarm-orchestrator; systemctl is-active swarmd")
+        made.on("m1", f"{APT} install swarm-orchestrator curl; systemctl is-active swarmd")
         made.on("m1", "swarm init; swarm image load -i /root/images/web.tar")
-        made.on("m1", "timeout 120 swarm service create --name web web:1 sleep 12345")
+        made.on("m1", "swarm network create back")
+        options = "--network back --mount type=bind,src=/var/run/docker.sock,dst=/api.sock"
+        made.on("m1", f"timeout 120 swarm service create --name web {options} web:1 sleep 12345")
         yield made
 
 
@@ -36,10 +47,12 @@ def test_the_analyzer_agrees_with_the_documents(lab):
 
 def test_containers_outlive_whatever_happens_to_the_daemon(lab):
     """It is reloaded, killed, stopped and woken by a client, and upgraded; a timer goes on."""
-    process = lab.on("m1", SLEEPER)
+    process, shutdown_unit = lab.on("m1", SLEEPER), lab.on("m1", SHUTDOWN_UNIT)
+    assert "ActiveState=active" in shutdown_unit
     lab.on("m1", "systemctl reload swarmd; systemctl kill --kill-who=main -s KILL swarmd")
     assert "web" in lab.on("m1", "swarm service ls")
     assert "web" in lab.on("m1", "systemctl stop swarmd; swarm service ls")
+    assert lab.on("m1", PING) == "OK"
     successor_of(package_of("bookworm"), lab.lab.host("m1").run / "next")
     assert lab.on("m1", "systemctl is-active swarm-backup.timer", fails=True) == "inactive\n"
     lab.on("m1", "systemctl enable --now swarm-backup.timer")
@@ -49,6 +62,44 @@ def test_containers_outlive_whatever_happens_to_the_daemon(lab):
     assert "next" in lab.on("m1", "swarm version --format '{{json .Server}}'")
     assert lab.on("m1", SLEEPER) == process
     assert "NOTIFY_SOCKET" not in lab.on("m1", "swarm exec web env")
+    assert lab.on("m1", PING) == "OK"
+    assert lab.on("m1", SHUTDOWN_UNIT) == shutdown_unit
+    lab.on("m1", "systemctl restart swarm-shutdown")
+    assert lab.on("m1", SLEEPER) == process
+    journal = lab.on("m1", "journalctl -u swarmd")
+    assert "left-over" not in journal
+    assert "remains running" not in journal
+
+
+def test_only_the_daemon_is_in_its_unit(lab):
+    """The monitor and the resolver of a new task leave it."""
+    lab.on("m1", "timeout 120 swarm service update --force web")
+    in_unit = "grep -l swarmd.service /proc/[0-9]*/cgroup | cut -d/ -f3"
+    daemon = lab.on("m1", "systemctl show swarmd -p MainPID --value")
+    eventually(lambda: lab.on("m1", in_unit) == daemon, "the helpers have left")
+
+
+def test_journal_has_priorities(lab):
+    """A wrong configuration file is an error, and a start is not."""
+    lab.on("m1", "echo 'nonsense = 1' >/etc/swarm/swarmd.toml; systemctl reload swarmd")
+    errors = "journalctl -u swarmd -p err -o cat"
+    eventually(lambda: "configuration_not_reloaded" in lab.on("m1", errors), "it is logged")
+    lab.on("m1", "swarmd --print-config >/etc/swarm/swarmd.toml")
+    assert "daemon_started" not in lab.on("m1", errors)
+
+
+def test_clients_reach_a_node_without_docker(lab):
+    """By Docker's socket path and through SSH, until a package brings the real `docker`."""
+    assert lab.on("m1", "curl -s --unix-socket /var/run/docker.sock http://x/_ping") == "OK"
+    for client in ("docker", "swarm"):
+        remote = (client, "-H", "ssh://root@m1")
+        assert "web" in lab.outside(*remote, "service", "ls")
+    assert lab.outside(*remote, "exec", "-i", "web", "cat", input="echoed") == "echoed"
+    assert "client is not installed" in lab.on("m1", "docker ps", fails=True)
+    lab.on("m1", CLIENT_PACKAGE)
+    assert lab.on("m1", "dpkg -i /root/client.deb >/dev/null; docker") == "real\n"
+    lab.on("m1", "dpkg -r client")
+    assert "web" in lab.outside("docker", "-H", "ssh://root@m1", "service", "ls")
 
 
 def test_the_hardening_leaves_a_privileged_container_its_rights(lab):
