@@ -2,13 +2,15 @@
 
 By default a user may have 128 inotify descriptors on the whole machine, and a client that follows a
 service reads as many logs as the service has tasks. So all readers share one descriptor, with one
-watch for each directory. It is only open while there are readers.
+watch for each directory. It is only open while there are readers. If the kernel has no instance or
+watch left, a reader is woken by a timer instead.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import struct
 from collections.abc import Iterator
@@ -20,6 +22,8 @@ _EVENTS = syscalls.IN_MODIFY | syscalls.IN_CREATE | syscalls.IN_MOVED_TO
 _HEADER = struct.Struct("iIII")  # wd, mask, cookie, length of the name that follows
 _OVERFLOW_WATCH = -1
 _READ_BYTES = 1 << 16
+_EXHAUSTED = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.ENOMEM})
+POLL_SECONDS = 0.25
 
 
 class Watches:
@@ -40,9 +44,18 @@ class Watches:
         """Set `changed` whenever a file in the directory is written, created or renamed.
 
         Raises:
-            OSError: the directory does not exist, or the machine's limit of watches is reached.
+            OSError: the directory does not exist.
         """
-        watch = self._add(directory)
+        try:
+            watch = self._add(directory)
+        except OSError as error:
+            if error.errno not in _EXHAUSTED:
+                raise
+            watch = None
+        if watch is None:
+            with _polling(changed):
+                yield
+            return
         self._readers.setdefault(watch, []).append(changed)
         try:
             yield
@@ -92,6 +105,23 @@ class Watches:
             else:
                 # The kind of the event does not matter.
                 _set(self._readers.get(watch, ()))
+
+
+@contextlib.contextmanager
+def _polling(changed: asyncio.Event) -> Iterator[None]:
+    loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
+
+    def wake() -> None:
+        nonlocal timer
+        changed.set()
+        timer = loop.call_later(POLL_SECONDS, wake)
+
+    timer = loop.call_later(POLL_SECONDS, wake)
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def _set(events: list[asyncio.Event] | tuple[()]) -> None:

@@ -2,11 +2,13 @@
 
 import asyncio
 import contextlib
+import errno
 import os
 from pathlib import Path
 
 import pytest
 
+from worker.runtime import syscalls
 from worker.runtime.watching import Watches
 
 
@@ -67,4 +69,22 @@ async def test_a_directory_that_is_missing_leaves_nothing_open(tmp_path: Path):
     watches = Watches()
     with pytest.raises(FileNotFoundError), watches.watching(tmp_path / "none", asyncio.Event()):
         pass
+    assert not watches.is_open
+
+
+@pytest.mark.parametrize(
+    ("call", "number"), [("inotify_open", errno.EMFILE), ("inotify_add", errno.ENOSPC)]
+)
+async def test_readers_are_woken_when_inotify_is_exhausted(tmp_path, monkeypatch, call, number):
+    """A timer takes the place of the watch, again and again."""
+
+    def exhausted(*_arguments):
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(syscalls, call, exhausted)
+    watches, changed = Watches(), asyncio.Event()
+    with watches.watching(tmp_path, changed):
+        for _ in range(2):
+            changed.clear()
+            await asyncio.wait_for(changed.wait(), 30)
     assert not watches.is_open
