@@ -16,6 +16,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from proto import linux
 from proto.ids import ContainerID
 from resolver import requests
 
@@ -47,7 +48,7 @@ class Running:
         self._channel = channel
         self.pid = pid
         # The process has not answered yet, so it still runs and the number is still its own.
-        self.pidfd = os.pidfd_open(pid)
+        self.pidfd = linux.pidfd_open(pid)
         channel.settimeout(_REPLY_SECONDS_MAX)
 
     def request(self, *request: Any, passed: tuple[socket.socket, ...] = ()) -> bytes:
@@ -79,12 +80,12 @@ class Running:
     def end(self) -> None:
         """Ask the process to end. It answers the queries that it already has."""
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self.pidfd, signal.SIGTERM)
+            linux.pidfd_send_signal(self.pidfd, signal.SIGTERM)
 
     def kill(self) -> None:
         """End the process at once, and wait until it has ended."""
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
+            linux.pidfd_send_signal(self.pidfd, signal.SIGKILL)
         # Not select(), which takes no descriptor from 1024 on.
         ended = select.poll()
         ended.register(self.pidfd, select.POLLIN)
