@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import posixpath
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from node.limits import OPEN_FILES, OPEN_FILES_MIN
 from pki.renewal import LIFE_MAX
 from proto.checks import Check, Grade, or_else_ok, some_of
 from worker.runtime.api import ContainerConfig
@@ -58,8 +59,13 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         missing_modules: those of `KERNEL_MODULES` that the kernel lacks.
         tracked_share: how full the kernel's table of connections is, from 0 to 1.
         closed_ports: addresses of managers that take no connection from it, with the reasons.
+        mesh_problem: why the kernel cannot have the routing mesh, and the remedy.
+        docker_socket_owner: the other program that serves /var/run/docker.sock; "" if none does.
         nftables_error: why its rules cannot be read.
         dropping_chains: chains of other programs that drop containers' packets, with the remedy.
+        blocked_ports: this manager's TCP ports that a firewall of the host closes, by firewall.
+        low_limits: sysctls that are too low, each with its value and the one needed.
+        open_files_max: the daemon's limit of open files.
         certificate_age: the share of its certificate's life that has passed; None without one.
         is_certificate_early: whether it is not valid yet by the node's clock.
         strays: control groups and directories that belong to no container.
@@ -78,9 +84,14 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     has_apparmor: bool = True
     tracked_share: float = 0.0
     closed_ports: Mapping[str, str] = {}
+    mesh_problem: tuple[str, str] | None = None
+    docker_socket_owner: str = ""
     nftables_error: str = ""
     is_forwarding: bool = True
     dropping_chains: Mapping[str, str] = {}
+    blocked_ports: Mapping[str, tuple[int, ...]] = {}
+    low_limits: Mapping[str, tuple[int, int]] = {}
+    open_files_max: int = OPEN_FILES
     certificate_age: float | None = None
     is_certificate_early: bool = False
     strays: tuple[str, ...] = ()
@@ -101,9 +112,9 @@ def checks_of(node: NodeReadings) -> list[Check]:
         *or_else_ok("clock", _clock(node), "A time service sets the clock."),
         *or_else_ok("disk", _disks(node), "There is room for state, images and logs."),
         *or_else_ok("cgroups", _cgroups(node), "Processors, memory and processes can be limited."),
-        *or_else_ok("kernel", _kernel(node), "It has what containers and networks need."),
+        *or_else_ok("kernel", (*_kernel(node), *_limits(node)), "Its features and limits suffice."),
         *or_else_ok("ports", _ports(node), "No manager's port is closed to the node."),
-        *or_else_ok("firewall", _firewall(node), "No policy in nftables drops forwarded packets."),
+        *or_else_ok("firewall", _firewall(node), "No firewall blocks the traffic of Swarm."),
         *_certificate(node),
         *or_else_ok("leftovers", _leftovers(node), "Removed containers have left nothing."),
         *or_else_ok("security", (*_daemon(node), *_containers(node)), "The node is hardened."),
@@ -113,6 +124,15 @@ def checks_of(node: NodeReadings) -> list[Check]:
 def _state(node: NodeReadings) -> Iterator[Check]:
     if node.is_locked:
         yield Check("node", "failure", "This manager is locked.", "Run swarm unlock on it.")
+    if node.docker_socket_owner:
+        yield Check(
+            "node",
+            "advice",
+            f"/var/run/docker.sock and mounts of it belong to {node.docker_socket_owner}, not to "
+            "Swarm.",
+            f"Mount {node.socket} in stacks that need Swarm's API, and set "
+            f"DOCKER_HOST=unix://{node.socket}.",
+        )
     for trouble in node.troubles:
         remedy = "The log says more: journalctl -u swarmd, or /var/log/swarmd.log without systemd."
         yield Check("node", "failure", f"swarmd reports: {trouble.rstrip('.')}.", remedy)
@@ -150,6 +170,8 @@ def _kernel(node: NodeReadings) -> Iterator[Check]:
     for name in node.missing_modules:
         what = f"The kernel lacks {name}, which is needed for {KERNEL_MODULES[name]}."
         yield Check("kernel", "failure", what, f"Run modprobe {name}, or boot another kernel.")
+    if node.mesh_problem is not None:
+        yield Check("kernel", "failure", *node.mesh_problem)
     if not node.has_wireguard:
         remedy = "Install wireguard-tools, and wireguard-go if the kernel lacks WireGuard."
         yield Check("kernel", "advice", "The node cannot have encrypted networks.", remedy)
@@ -162,13 +184,49 @@ def _kernel(node: NodeReadings) -> Iterator[Check]:
         )
 
 
+def _limits(node: NodeReadings) -> Iterator[Check]:
+    for name, (value, wanted) in sorted(node.low_limits.items()):
+        yield Check(
+            "kernel",
+            "warning",
+            f"{name} is {value}, which is too low for a node with many containers.",
+            f"Put {name} = {wanted} into /etc/sysctl.d/90-swarm.conf, and run sysctl --system.",
+        )
+    if node.open_files_max < OPEN_FILES_MIN:
+        yield Check(
+            "kernel",
+            "warning",
+            f"swarmd may open only {node.open_files_max} files.",
+            f"Set LimitNOFILE={OPEN_FILES} with systemctl edit swarmd, and restart it.",
+        )
+
+
+def _opening_remedy(firewall: str, ports: Sequence[int]) -> str:
+    """Say how to open TCP ports so that they stay open after a reboot."""
+    listed = ",".join(map(str, ports))
+    if firewall == "ufw":
+        return f"Run ufw allow proto tcp from NODES_SUBNET to any port {listed}."
+    if firewall == "firewalld":
+        options = " ".join(f"--add-port={port}/tcp" for port in ports)
+        return f"Run firewall-cmd --permanent {options}, then firewall-cmd --reload."
+    if firewall == "iptables":
+        return (
+            f"Run iptables -I INPUT -p tcp -m multiport --dports {listed} -j ACCEPT (ip6tables "
+            "for IPv6), then netfilter-persistent save."
+        )
+    return (
+        f"Add tcp dport {{ {listed} }} accept to that chain in /etc/nftables.conf, and reload it."
+    )
+
+
 def _ports(node: NodeReadings) -> Iterator[Check]:
     for address, reason in sorted(node.closed_ports.items()):
         yield Check(
             "ports",
             "failure",
             f"The manager at {address} takes no connection: {reason}.",
-            "Start or unlock swarmd there, or open this TCP port in the firewalls on the way.",
+            "Start or unlock swarmd there, or open this TCP port in the firewalls on the way; "
+            "swarm doctor on that manager prints the command for its own firewall.",
         )
 
 
@@ -186,6 +244,12 @@ def _firewall(node: NodeReadings) -> Iterator[Check]:
     for chain, remedy in sorted(node.dropping_chains.items()):
         what = f"The chain {chain} drops forwarded packets, also those of containers."
         yield Check("firewall", "warning", what, f"Let it {remedy}.")
+    for firewall, ports in sorted(node.blocked_ports.items()):
+        what = (
+            f"The firewall ({firewall}) blocks TCP port {' and '.join(map(str, ports))}, so other "
+            "nodes cannot connect to this manager."
+        )
+        yield Check("firewall", "warning", what, _opening_remedy(firewall, ports))
 
 
 def _certificate(node: NodeReadings) -> Iterator[Check]:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import ctypes
 import os
+import resource
 import shutil
 import socket
 from collections.abc import Callable, Sequence
@@ -17,17 +17,20 @@ from engine.backend import NodeInfo
 from node.checks import KERNEL_MODULES, DiskRoom, NodeReadings, checks_of
 from node.config import DaemonConfig
 from node.copies import CONNECT_SECONDS_MAX
+from node.identity import read_identity
+from node.install.requirements import mesh_problem
+from node.limits import low_limits
 from overlay import rules
-from overlay.instance import FORWARDING_LINKS, is_node_link
+from overlay.hostfirewall.host import Obstacles, obstacles
+from overlay.instance import is_node_link
 from overlay.links import has_link_kind
-from overlay.nft import open_nft
 from pki.clocks import BACKDATE_SECONDS
 from pki.credentials import NodeCredentials
 from proto.address import split_port
 from proto.checks import Check
 from proto.errors import SwarmError
 from proto.text import system_reason
-from worker.runtime import apparmor, cgroups
+from worker.runtime import apparmor, cgroups, dockersocket
 from worker.runtime.directory import stored_configs
 from worker.summary import ContainerSummary
 
@@ -87,9 +90,10 @@ async def check_node(
 def _read(config: DaemonConfig, containers: Sequence[ContainerSummary]) -> NodeReadings:
     running = {one.id for one in containers if one.pid}
     try:
-        chains, nftables_error = _dropping_chains(), ""
+        blocked, nftables_error = _obstacles(config), ""
     except SwarmError as error:
-        chains, nftables_error = {}, error.message
+        blocked, nftables_error = Obstacles(), error.message
+    mesh = None if nftables_error else mesh_problem()
     tracked_max = _setting("net/netfilter/nf_conntrack_max")
     clock_state = ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
     return NodeReadings(
@@ -101,10 +105,15 @@ def _read(config: DaemonConfig, containers: Sequence[ContainerSummary]) -> NodeR
         and (bool(shutil.which("wireguard-go")) or has_link_kind("wireguard")),
         has_apparmor=apparmor.is_enabled() and bool(shutil.which(apparmor.PARSER)),
         tracked_share=tracked_max and _setting("net/netfilter/nf_conntrack_count") / tracked_max,
+        mesh_problem=None if mesh is None else (_sentence(mesh.what), _sentence(mesh.remedy)),
+        docker_socket_owner=dockersocket.other_owner(config.socket),
         nftables_error=nftables_error,
         # The daemon switches it on with the first container that has a network.
         is_forwarding=bool(_setting("net/ipv4/ip_forward")) or not _has_bridge(),
-        dropping_chains=chains,
+        dropping_chains={chain: rules.forward_remedy(chain) for chain in blocked.forwarding},
+        blocked_ports=blocked.ports,
+        low_limits=low_limits(),
+        open_files_max=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         stopped=sum(one.state == "exited" and not one.task_id for one in containers),
         modes={
             str(path): path.stat().st_mode
@@ -118,6 +127,10 @@ def _read(config: DaemonConfig, containers: Sequence[ContainerSummary]) -> NodeR
         opens_ports_to_containers=config.opens_ports_to_containers,
         running=tuple(one for one in stored_configs(config.containers_dir) if one.id in running),
     )
+
+
+def _sentence(text: str) -> str:
+    return f"{text[:1].upper()}{text[1:].rstrip('.')}."
 
 
 def _has_bridge() -> bool:
@@ -146,15 +159,18 @@ def _room(path: Path) -> DiskRoom:
     )
 
 
-def _dropping_chains() -> dict[str, str]:
-    """Return the chains that drop forwarded packets, unless their table names the node's links."""
-    found = {}
-    with contextlib.closing(open_nft()) as nft:
-        for chain in rules.forward_obstacles(nft.list_json("list chains")):
-            table = nft.list_json(f"list table {chain.rpartition(' ')[0]}")
-            if not all(f'"{link}' in table for link in FORWARDING_LINKS):
-                found[chain] = rules.forward_remedy(chain)
-    return found
+def _obstacles(config: DaemonConfig) -> Obstacles:
+    """Read what the host's firewalls block of this daemon's bridges and its manager's ports."""
+    own = config.instance
+    links = {name for _, name in socket.if_nameindex()}
+    bridges = [one for one in (own, own.of_bridge(), own.of_networks()) if one.bridge in links]
+    identity = read_identity(config.identity_file)
+    if identity is None or identity.role != "manager":
+        return obstacles(bridges, ())
+    port = split_port(identity.listen_addr, "address")[1]
+    is_ipv6 = ":" in split_port(identity.advertise_addr, "address")[0]
+    # The node port is the next one.
+    return obstacles(bridges, (port, port + 1), "ip6" if is_ipv6 else "ip")
 
 
 async def _why_closed(address: str) -> str:

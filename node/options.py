@@ -33,6 +33,8 @@ JSON_FILE = CONFIG_FILE.with_suffix(".json")
 """Read instead if it is there; both are refused, since one would be ignored."""
 CHECK, PRINT_CONFIG = "--check", "--print-config"
 """Options with which the program only prints something; they have no place in a file."""
+INSTALL_UNITS = "--install-units"
+"""Declared for `--help` only: `node.start` handles it before the parser runs."""
 TICK_SECONDS_MIN, TICK_SECONDS_MAX = 0.01, 10.0
 # Fields of `DaemonConfig` that a running daemon takes over; all others are fixed by its start.
 RELOADABLE = ("is_debug", "default_advertise_addr", "opens_ports_to_containers", "ignored_keys")
@@ -40,6 +42,7 @@ RELOADABLE = ("is_debug", "default_advertise_addr", "opens_ports_to_containers",
 _OPTION_OF = {
     "socket": "host",
     "pool": "bip",
+    "instance": "instance or host-firewall",
     "pids_default": "default-pids-limit",
     "raft_tick_seconds": "raft-tick",
     "has_lease_reads": "lease-reads",
@@ -125,7 +128,10 @@ def parse_options(arguments: Sequence[str]) -> DaemonConfig:
     for name, value in (("--state-dir", options.state_dir), ("--run-dir", options.run_dir)):
         if not value.is_absolute():
             parser.error(f"{name} {value}: must be an absolute path")
-    instance = _instance(options.state_dir, options.instance)
+    instance = msgspec.structs.replace(
+        _instance(options.state_dir, options.instance),
+        opens_firewalls=options.host_firewall == "auto",
+    )
     cgroup_parent = options.cgroup_parent or f"/{instance.table}"
     if not cgroup_parent.startswith("/"):
         parser.error(f"--cgroup-parent {options.cgroup_parent}: must begin with /")
@@ -188,6 +194,12 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     )
     add(CHECK, action="store_true", help="only check the options and the configuration file")
     add(PRINT_CONFIG, action="store_true", help="only print a file of all options and defaults")
+    add(
+        INSTALL_UNITS,
+        action="store_true",
+        help="only write systemd's unit files, the group and the configuration file, for an "
+        "installation by pipx",
+    )
     add("--state-dir", type=Path, default=default.state_dir, help="state that outlives a reboot")
     add("--run-dir", type=Path, default=default.run_dir, help="sockets and runtime state")
     add("-H", "--host", default="", help="where to serve the API: unix:///path")
@@ -205,6 +217,13 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         default="",
         metavar="PATH",
         help="parent of containers' control groups (default: /swarm, or /swarm-NAME)",
+    )
+    add(
+        "--host-firewall",
+        choices=("auto", "off"),
+        default="auto",
+        help="auto: let containers' traffic through ufw, firewalld, iptables and nftables; off: "
+        "add no rules to them (default: %(default)s)",
     )
     add("--bip", default="", metavar="CIDR", help="subnet of the bridge gwbr")
     add(

@@ -39,13 +39,9 @@ def kernel_settings(instance: Instance) -> tuple[tuple[str, str], ...]:
     return (
         # Containers reach the outside, and the outside published ports.
         ("net/ipv4/ip_forward", "1"),
-        # A container cannot send with an address that is not behind the bridge.
+        # A container cannot send with an address that is not behind the bridge. A host with
+        # `all.rp_filter` 2 overrides this, so chain `raw` checks the same.
         (f"net/ipv4/conf/{bridge}/rp_filter", "1"),
         # 127.0.0.1 of the node reaches published ports; chain `raw` keeps everybody else out of it.
         (f"net/ipv4/conf/{bridge}/route_localnet", "1"),
-        # With it, bridged frames pass the NAT chains before the bridge has routed them, and a
-        # published port reached from another container is translated into a frame that isolation
-        # drops.
-        ("net/bridge/bridge-nf-call-iptables", "0"),
-        ("net/bridge/bridge-nf-call-ip6tables", "0"),
     )

@@ -20,7 +20,7 @@ from overlay.instance import described, directory_of
 from overlay.ipam import choose_pool
 from overlay.names import Owner, parse_link_alias
 from overlay.observed import Observed
-from overlay.rtnetlink import Link
+from overlay.rtnetlink import FILTERED_GROUP, LINK_GROUP, Link
 from proto.errors import ConflictError
 from proto.ids import ContainerID
 
@@ -105,6 +105,17 @@ class Plan(msgspec.Struct, frozen=True):
 
     operations: tuple[Operation, ...]
     adopted: dict[ContainerID, Owner]
+
+
+def describe(operation: Operation) -> str:
+    """Describe an operation in one short line, for the log."""
+    return "ChangeRules()" if isinstance(operation, ChangeRules) else repr(operation)
+
+
+def wrongly_isolated(observed: Observed, *, is_filtered: bool) -> list[ContainerID]:
+    """List the containers whose ports are isolated in the other way; see `isolation_rules`."""
+    wrong = LINK_GROUP if is_filtered else FILTERED_GROUP
+    return sorted(owner.container_id for link, owner in _finished(observed) if link.group == wrong)
 
 
 def decide_gateway(

@@ -44,12 +44,16 @@ class Instance(msgspec.Struct, frozen=True):
         directory: where the daemon keeps its state, for other daemons to name; "" for the default.
         is_open: whether the containers on its bridge may reach each other there.
         is_wanted: whether they are on it for its own sake; see `overlay.api.Attachment`.
+        has_peers: whether its networks reach other nodes; those of stand-alone containers do not.
+        opens_firewalls: whether it adds rules for its traffic to the host's firewalls.
     """
 
     suffix: str = ""
     directory: str = ""
     is_open: bool = False
     is_wanted: bool = False
+    has_peers: bool = True
+    opens_firewalls: bool = True
 
     def __post_init__(self) -> None:
         """Refuse a suffix that no link could have.
@@ -69,11 +73,16 @@ class Instance(msgspec.Struct, frozen=True):
         It is as if another daemon had made it.
         """
         suffix = derived_suffix(f"{self.suffix} bridge")
-        return Instance(suffix, self.directory, is_open=is_open, is_wanted=True)
+        return msgspec.structs.replace(
+            self, suffix=suffix, is_open=is_open, is_wanted=True, has_peers=False
+        )
 
     def of_networks(self) -> Instance:
         """Return the names for the networks that users create for stand-alone containers."""
-        return Instance(derived_suffix(f"{self.suffix} networks"), self.directory)
+        suffix = derived_suffix(f"{self.suffix} networks")
+        return Instance(
+            suffix, self.directory, has_peers=False, opens_firewalls=self.opens_firewalls
+        )
 
     def _named(self, name: str) -> str:
         return f"{name}-{self.suffix}" if self.suffix else name
@@ -159,6 +168,11 @@ def derived_suffix(state_dir: str) -> str:
 def is_node_link(name: str) -> bool:
     """Tell whether a link is a daemon's bridge or mesh link, and so no way to the node."""
     return _LINK.fullmatch(name) is not None
+
+
+def is_own_table(name: str) -> bool:
+    """Tell whether an nftables table belongs to any Swarm daemon."""
+    return _TABLE.fullmatch(name) is not None
 
 
 def others_of(own: Instance, tables: Iterable[str]) -> tuple[Instance, ...]:

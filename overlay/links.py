@@ -51,6 +51,7 @@ class Wiring(msgspec.Struct, frozen=True, kw_only=True):
     namespace: Path
     gateway: ipaddress.IPv4Address
     bridge_index: int
+    is_filtered: bool = False
 
 
 def observe(instance: Instance, run: Path, table: TableState) -> Observed:
@@ -380,7 +381,21 @@ def _finish(host: NetlinkSocket, name: str, wiring: Wiring) -> None:
         names.link_alias(wiring.instance, wiring.owner),
         not wiring.instance.is_open,
     )
-    host.request(rt.finish_port(name, alias, is_isolated=is_isolated))
+    host.request(
+        rt.finish_port(name, alias, is_isolated=is_isolated, is_filtered=wiring.is_filtered)
+    )
+
+
+def change_isolation(wiring: Wiring) -> None:
+    """Switch a container's port between the kernel's isolation and `isolation_rules`."""
+    with NetlinkSocket() as host:
+        _finish(host, names.link_name(wiring.owner.container_id), wiring)
+
+
+def has_bridge_netfilter() -> bool:
+    """Tell whether bridged packets pass the IP hooks in this network namespace."""
+    paths = (_SYSCTL / f"net/bridge/bridge-nf-call-{family}tables" for family in ("ip", "ip6"))
+    return any(path.exists() and path.read_text().strip() != "0" for path in paths)
 
 
 def rules_generation(netfilter: NetlinkSocket) -> int:

@@ -135,7 +135,11 @@ class Mesh:
         with NetlinkSocket() as route:
             (body,) = route.request(rt.get_link(way.device))
             index = rt.parse_link(body).index
-            _ensure_way_back(self._instance, route, index, _any_node(self._port))
+            if _ensure_way_back(self._instance, route, index, _any_node(self._port)):
+                log.warning("mesh_routing_rule_repaired", table=self._instance.routes)
+                self.repairs += 1
+        # A firewall or `sysctl --system` may have changed rp_filter since the link was created.
+        accept_detours(way.device)
 
     def inspect(self, state: NetworkState) -> tuple[Way | None, list[KernelDifference]]:
         """Compare the mesh with the kernel; return the tunnels of its link, if it has one."""
@@ -302,12 +306,25 @@ def _any_node(port: int) -> ipaddress.IPv4Interface:
 
 def _ensure_way_back(
     instance: Instance, route: NetlinkSocket, index: int, node: ipaddress.IPv4Interface
-) -> None:
-    """Have marked answers leave by the link, whatever they are addressed to."""
+) -> bool:
+    """Route marked replies to the link, whatever their address; tell whether a rule was missing."""
+    was_missing = False
     for version in _VERSIONS if has_ipv6() else _VERSIONS[:1]:
         gateway = node.ip if version == _VERSIONS[0] else names.ipv6_of(node).ip
         route.request(rt.add_default_route(gateway, index, instance.routes))
         rule = rt.add_mark_rule(*_mark_rule(instance), version)
-        for error in route.attempt([rule]):
-            if error.errno != errno.EEXIST:
-                raise error
+        if _is_added(route, rule):
+            was_missing = True
+            # Earlier versions added the rule without a protocol. The kernel deletes the oldest
+            # match: that one if it exists, else the new one, which is then added again.
+            route.request(rt.delete_mark_rule(*_mark_rule(instance), version))
+            _is_added(route, rule)
+    return was_missing
+
+
+def _is_added(route: NetlinkSocket, rule: rt.Message) -> bool:
+    """Add a rule; return False if it exists."""
+    errors = route.attempt([rule])
+    if errors and errors[0].errno != errno.EEXIST:
+        raise errors[0]
+    return not errors

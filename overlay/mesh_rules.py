@@ -298,12 +298,26 @@ def _chains(instance: Instance, family: str) -> dict[str, tuple[str, tuple[str, 
     not_taken = f"ct state new {port} @{_PUBLISHED} {to_the_node}"
     is_elsewhere = f"{port} @{_LIMITED} {lookup} . {family} daddr != @{_OPEN}"
     refuse = (f"{is_elsewhere} meta l4proto tcp reject with tcp reset", f"{is_elsewhere} reject")
+    mark_reply = f'iifname "{bridge}" ct direction reply ct mark {is_marked} meta mark set ct mark'
+    # IPv6 has no rp_filter, so firewalls such as firewalld look the reverse path up themselves,
+    # with the packet's mark. While they do, a packet from the mesh has the mark that leads back
+    # there, and a reply does not have it yet.
+    is_ipv6 = family == "ip6"
+    mark_arrival = f'iifname "{link}" meta mark set {instance.mark:#x}'
+    routing = (
+        "type filter hook prerouting priority 200",
+        (f'iifname "{link}" meta mark set 0', mark_reply),
+    )
     return {
+        **({"routing": routing} if is_ipv6 else {}),
         # No hook of its own: each one costs every packet, and this concerns first ones only.
         _LIMITS: ("", refuse),
         "raw": (
             "type filter hook prerouting priority -300",
-            (f'iifname "{link}" ct original zone set ether saddr map @zones',),
+            (
+                f'iifname "{link}" ct original zone set ether saddr map @zones',
+                *([mark_arrival] if is_ipv6 else []),
+            ),
         ),
         "marks": (
             "type filter hook prerouting priority -150",
@@ -311,7 +325,7 @@ def _chains(instance: Instance, family: str) -> dict[str, tuple[str, tuple[str, 
                 f'iifname "{link}" ct state new ct mark set ether saddr map @marks',
                 f"{is_masqueraded} ct mark set {_MASQUERADE}",
                 f'iifname != "{link}" ct state new jump {_LIMITS}',
-                f'iifname "{bridge}" ct direction reply ct mark {is_marked} meta mark set ct mark',
+                *([] if is_ipv6 else [mark_reply]),
             ),
         ),
         "refusals": (

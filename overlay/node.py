@@ -22,10 +22,11 @@ import structlog
 from typing_extensions import override
 
 from disk.concurrency import ConcurrencyLimit
-from overlay import diff, ipv6_rules, links, names, rules
+from overlay import diff, ipv6_rules, isolation_rules, links, names, rules
 from overlay.api import Attachment, NodeNetwork, PortKey, PublishedPort
 from overlay.conntrack import NETLINK_NETFILTER
 from overlay.desired import Desired
+from overlay.hostfirewall.host import FirewallOpenings
 from overlay.instance import Instance
 from overlay.ipam import AddressPool
 from overlay.localhost import LocalhostRelay
@@ -51,6 +52,8 @@ DEFAULT_RUN = Path("/run/swarm/netns")
 ATTACHES_AT_ONCE_MAX = max(2, os.cpu_count() or 1)
 # Changes by other programs are noticed and repaired within this time.
 CHECK_SECONDS = 3.0
+# How long a start waits for the host's firewalls; a reload of firewalld may take longer.
+FIREWALL_SECONDS_MAX = 5.0
 
 T = TypeVar("T")
 
@@ -99,6 +102,11 @@ class BridgeNetwork(NodeNetwork):
         # Of the rules in the node's namespace, when `_table` was what they are.
         self._generation = -1
         self._upkeep: asyncio.Task[None] | None = None
+        self._openings = FirewallOpenings(instance)
+        self._opening: asyncio.Task[None] | None = None
+        # Whether `isolation_rules` keeps the bridge's ports apart, and why it cannot.
+        self._is_filtered = False
+        self._filter_error = ""
         self._localhost = LocalhostRelay()
         # What was told for IPv6 last (see `ipv6_rules.changes`); "" when nobody knows what holds.
         self._ports6: tuple[str, dict[rules.Key, PublishedPort]] = "", {}
@@ -169,6 +177,10 @@ class BridgeNetwork(NodeNetwork):
         self._wanted = self._table.ports
         await self._localhost.serve(rules.relayed(self._wanted))
         self._upkeep = asyncio.create_task(self._check_for_ever())
+        opened = asyncio.Event()
+        self._opening = asyncio.create_task(self._keep_firewalls_open(opened))
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(opened.wait(), FIREWALL_SECONDS_MAX)
         log.info(
             "node_network_started",
             pool=str(gateway.network),
@@ -300,10 +312,7 @@ class BridgeNetwork(NodeNetwork):
     @override
     async def close(self) -> None:
         """Close sockets. Links, namespaces and rules stay: containers keep their network."""
-        if self._upkeep is not None:
-            self._upkeep.cancel()
-            await asyncio.gather(self._upkeep, return_exceptions=True)
-            self._upkeep = None
+        await self._stop_checks()
         await self._localhost.close()
         if self._nft is not None:
             # It waits for a command that is running, and the event loop must not.
@@ -323,11 +332,59 @@ class BridgeNetwork(NodeNetwork):
         Raises:
             RuntimeFailedError: the kernel refused.
         """
+        await self._stop_checks()
         if self._nft is None:
             self._nft = open_nft()
         await self._kernel("remove the node's network", self._destroy)
         await self.close()
         log.info("node_network_destroyed")
+
+    async def _stop_checks(self) -> None:
+        tasks = [task for task in (self._upkeep, self._opening) if task is not None]
+        self._upkeep = self._opening = None
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _keep_firewalls_open(self, opened: asyncio.Event) -> None:
+        """Keep our rules in the host's firewalls; apart from `publish`, since these can be slow."""
+        if not self._instance.opens_firewalls:
+            await uncancelled(in_new_thread(self._openings.remove))
+            opened.set()
+            return
+        while True:
+            await uncancelled(in_new_thread(self._openings.ensure))
+            opened.set()
+            await asyncio.sleep(CHECK_SECONDS)
+
+    def _choose_isolation(self, *, have_rules_changed: bool) -> None:
+        """Decide how the bridge's ports are isolated, and set the rules if that needs them."""
+        assert self._nft is not None
+        if self._instance.is_open or not links.has_bridge_netfilter():
+            self._is_filtered = False
+            return
+        if (self._is_filtered and not have_rules_changed) or self._has_isolation_rules():
+            self._is_filtered = True
+            return
+        try:
+            self._nft.run(isolation_rules.table_text(self._instance))
+        except NftError as error:
+            if error.message != self._filter_error:
+                log.warning(
+                    "own_published_ports_not_reachable_from_containers",
+                    reason=error.message,
+                    remedy="use a kernel with CONFIG_NF_TABLES_BRIDGE",
+                )
+            self._is_filtered, self._filter_error = False, error.message
+        else:
+            self._is_filtered = True
+
+    def _has_isolation_rules(self) -> bool:
+        assert self._nft is not None
+        table = self._instance.table
+        if not rules.has_table(self._instance, self._nft.list_json("list tables bridge")):
+            return False
+        return isolation_rules.is_complete(self._nft.list_json(f"list table bridge {table}"))
 
     def _start(
         self, live: frozenset[ContainerID], avoided: tuple[ipaddress.IPv4Network, ...]
@@ -343,12 +400,14 @@ class BridgeNetwork(NodeNetwork):
         plan = diff.plan(desired, observed)
         _warn(observed, gateway, self._requested_pool, plan)
         for operation in plan.operations:
-            log.debug("node_network_changed", operation=repr(operation))
+            log.debug("node_network_changed", operation=diff.describe(operation))
             links.carry_out(operation, self._instance, self._run, self._nft)
         self._bridge_index = links.bridge_index(self._instance)
+        self._choose_isolation(have_rules_changed=True)
         self._ensure_ipv6(gateway, self._table.ports)
-        for chain in rules.forward_obstacles(self._nft.list_json("list chains")):
-            log.warning("forward_chain_drops", chain=chain, remedy=rules.forward_remedy(chain))
+        if not self._instance.opens_firewalls:
+            for chain in rules.forward_obstacles(self._nft.list_json("list chains")):
+                log.warning("forward_chain_drops", chain=chain, remedy=rules.forward_remedy(chain))
         self._table = _read_table(self._instance, self._nft)
         return plan, gateway
 
@@ -434,14 +493,20 @@ class BridgeNetwork(NodeNetwork):
             try:
                 async with self._publish_lock:
                     repair = functools.partial(self._repair, frozenset(self._attached))
-                    lost = await self._kernel("repair the node's network", repair)
+                    lost, switched = await self._kernel("repair the node's network", repair)
+                for container_id in switched:
+                    await self._rewire(container_id, "isolate", links.change_isolation)
                 for container_id in lost:
                     await self._reconnect(container_id)
             except SwarmError as error:
                 log.warning("node_network_not_repaired", reason=reason_of(error))
 
-    def _repair(self, live: frozenset[ContainerID]) -> list[ContainerID]:
-        """Restore the bridge, its ports and all rules; return containers without their links."""
+    def _repair(self, live: frozenset[ContainerID]) -> tuple[list[ContainerID], list[ContainerID]]:
+        """Restore the bridge, its ports and all rules.
+
+        Returns:
+            The containers without their links, and those whose ports need the other isolation.
+        """
         assert self._nft is not None
         gateway = self.gateway
         assert gateway is not None
@@ -449,10 +514,11 @@ class BridgeNetwork(NodeNetwork):
             generation = links.rules_generation(netfilter)
         if self._generation != generation:
             self._table = _read_table(self._instance, self._nft)
+        self._choose_isolation(have_rules_changed=self._generation != generation)
         observed = links.observe(self._instance, self._run, self._table)
         plan = diff.repair(Desired(gateway=gateway, live=live), observed)
         for operation in plan.operations:
-            log.warning("node_network_repaired", operation=repr(operation))
+            log.warning("node_network_repaired", operation=diff.describe(operation))
             self._repairs += 1
             links.carry_out(operation, self._instance, self._run, self._nft)
         if plan.operations:
@@ -465,22 +531,28 @@ class BridgeNetwork(NodeNetwork):
             self._ensure_ipv6(gateway, self._wanted)
         # What was repaired just now is read once more by the next check.
         self._generation = generation
-        return sorted(live - plan.adopted.keys())
+        switched = diff.wrongly_isolated(observed, is_filtered=self._is_filtered)
+        return sorted(live - plan.adopted.keys()), switched
 
     async def _reconnect(self, container_id: ContainerID) -> None:
         """Make the deleted link of a container again, unless the container goes meanwhile."""
+        if await self._rewire(container_id, "reconnect", links.reconnect):
+            log.warning("container_reconnected", container_id=container_id)
+            self._repairs += 1
+
+    async def _rewire(
+        self, container_id: ContainerID, verb: str, change: Callable[[links.Wiring], None]
+    ) -> bool:
+        """Change the link of a container; return False if it is not attached any more."""
         async with self._locks.hold(container_id):
             known = self._attached.get(container_id)
             if known is None or self._pool is None:
-                return
+                return False
             interface = ipaddress.IPv4Interface((known.address, known.prefix_length))
             mac = names.uncommon_mac(interface.ip, known.mac)
             wiring = self._wiring(names.Owner(container_id, interface, mac), self._pool)
-            await self._kernel(
-                f"reconnect container {container_id[:12]}", lambda: links.reconnect(wiring)
-            )
-        log.warning("container_reconnected", container_id=container_id)
-        self._repairs += 1
+            await self._kernel(f"{verb} container {container_id[:12]}", lambda: change(wiring))
+        return True
 
     def _wiring(self, owner: names.Owner, pool: AddressPool) -> links.Wiring:
         return links.Wiring(
@@ -489,6 +561,7 @@ class BridgeNetwork(NodeNetwork):
             namespace=self._run / owner.container_id,
             gateway=pool.gateway,
             bridge_index=self._bridge_index,
+            is_filtered=self._is_filtered,
         )
 
     def _destroy(self) -> None:
@@ -505,6 +578,10 @@ class BridgeNetwork(NodeNetwork):
         gone += [diff.RemoveNamespace(name) for name in sorted(observed.namespaces)]
         for operation in gone:
             links.carry_out(operation, self._instance, self._run, self._nft)
+        if rules.has_table(self._instance, self._nft.list_json("list tables bridge")):
+            self._nft.run(isolation_rules.delete_text(self._instance))
+        self._is_filtered = False
+        self._openings.remove()
         with contextlib.suppress(FileNotFoundError):
             self._run.rmdir()
 

@@ -44,7 +44,7 @@ _BR_MCAST_SNOOPING = 23
 _MACVLAN_MODE, _IPVLAN_MODE, _VLAN_ID = 1, 1, 1
 MACVLAN_MODES = {"bridge": 4, "private": 1, "vepa": 2, "passthru": 8}
 IPVLAN_MODES = {"l2": 0, "l3": 1, "l3s": 2}
-_BRPORT_ISOLATED = 33
+_BRPORT_HAIRPIN, _BRPORT_ISOLATED = 4, 33
 _INET6_ADDR_GEN_MODE, _ADDR_GEN_MODE_NONE = 8, 1
 _EXT_MASK_SKIP_STATS = 1 << 3
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST = 1, 2, 4
@@ -53,7 +53,7 @@ _RT_TABLE_UNSPEC, _RT_TABLE_MAIN, _RTPROT_STATIC, _RTN_UNICAST = 0, 254, 4, 1
 _RT_SCOPE_LINK = 253
 _RTN_LOCAL = 2
 # linux/fib_rules.h, whose header is as long as a route's.
-_FRA_SRC = 2
+_FRA_SRC, _FRA_PROTOCOL, _RTPROT_KERNEL = 2, 21, 2
 _FRA_PRIORITY, _FRA_FWMARK, _FRA_TABLE, _FRA_FWMASK, _FR_ACT_TO_TABLE = 6, 10, 15, 16, 1
 
 # Marks a link as ours from the moment it exists: the alias can only be set afterwards. "sw".
@@ -61,6 +61,8 @@ LINK_GROUP = 0x73770001
 # Where links wait to be deleted together: the kernel waits some 20 ms once for the whole group,
 # against 20 ms for each link by itself, and holds the lock meanwhile that every attach needs.
 DELETED_GROUP = 0x73770002
+# Bridge ports that `isolation_rules` keeps apart, in place of the kernel's port isolation.
+FILTERED_GROUP = 0x73770003
 LOOPBACK_INDEX = 1
 
 _ATTRIBUTE = struct.Struct("=HH")
@@ -240,15 +242,26 @@ def enslave(name: str, bridge_index: int, *, has_ipv6: bool) -> Message:
     return Message(RTM_NEWLINK, 0, body)
 
 
-def finish_port(name: str, alias: str, *, is_isolated: bool = True) -> Message:
-    """Isolate the named bridge port from other such ports or not, write its alias, bring it up."""
+def finish_port(
+    name: str, alias: str, *, is_isolated: bool = True, is_filtered: bool = False
+) -> Message:
+    """Isolate the named bridge port from other such ports or not, write its alias, bring it up.
+
+    With `is_filtered`, `isolation_rules` isolates it instead of the kernel's flag.
+    """
+    flags = (
+        attribute(_BRPORT_ISOLATED, bytes([is_isolated and not is_filtered])),
+        # A container may be the backend of the published port that it connects to.
+        attribute(_BRPORT_HAIRPIN, bytes([is_filtered])),
+    )
     body = (
         _ifinfo(up=True)
         + attribute(_IFLA_IFNAME, _text(name))
+        + attribute(_IFLA_GROUP, _u32(FILTERED_GROUP if is_filtered else LINK_GROUP))
         + nested(
             _IFLA_LINKINFO,
             attribute(_INFO_SLAVE_KIND, _text("bridge")),
-            nested(_INFO_SLAVE_DATA, attribute(_BRPORT_ISOLATED, bytes([is_isolated]))),
+            nested(_INFO_SLAVE_DATA, *flags),
         )
         + attribute(_IFLA_IFALIAS, alias.encode())
     )
@@ -458,7 +471,11 @@ def add_mark_rule(mark: int, mask: int, table: int, version: int) -> Message:
         table: number of the routing table.
         version: of IP.
     """
-    return Message(RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, _mark_rule(mark, mask, table, version))
+    # systemd-networkd deletes all rules that it does not know, except those of this protocol.
+    # Source: systemd, src/network/networkd-routing-policy-rule.c.
+    protocol = attribute(_FRA_PROTOCOL, bytes([_RTPROT_KERNEL]))
+    body = _mark_rule(mark, mask, table, version) + protocol
+    return Message(RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, body)
 
 
 def add_source_rule(address: IPAddress, table: int) -> Message:
@@ -476,7 +493,7 @@ def add_source_rule(address: IPAddress, table: int) -> Message:
 
 
 def delete_mark_rule(mark: int, mask: int, table: int, version: int) -> Message:
-    """Take such a rule away."""
+    """Delete the oldest such rule, whatever its protocol is."""
     return Message(RTM_DELRULE, 0, _mark_rule(mark, mask, table, version))
 
 

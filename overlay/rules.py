@@ -95,6 +95,8 @@ def base(instance: Instance, pool: ipaddress.IPv4Network) -> Base:
             # The bridge routes 127.0.0.0/8 (route_localnet): nobody may come in with it.
             'iifname != "lo" ip daddr 127.0.0.0/8 drop',
             f'iifname "{bridge}" ip saddr 127.0.0.0/8 drop',
+            # Strict reverse path filtering, whatever the host's rp_filter settings are.
+            f'iifname "{bridge}" ip saddr != {pool} fib saddr . iif oif missing drop',
         ],
         "prerouting": [lookup],
         "output": [lookup],
@@ -345,7 +347,7 @@ def forward_obstacles(listing: str) -> tuple[str, ...]:
         chain = item.get("chain")
         if chain is None or chain.get("hook") != "forward":
             continue
-        if chain["family"] not in {"ip", "inet"}:
+        if chain["family"] not in {"ip", "ip6", "inet"}:
             continue
         if chain.get("policy") == "drop" or chain["table"] == "firewalld":
             found.append(f"{chain['family']} {chain['table']} {chain['name']}")
@@ -355,13 +357,22 @@ def forward_obstacles(listing: str) -> tuple[str, ...]:
 def forward_remedy(chain: str) -> str:
     """Say what one of the `forward_obstacles` has to do; a rule in another chain would not help."""
     ways = [(link, way) for link in FORWARDING_LINKS for way in "io"]
-    if chain.split()[1] == "firewalld":
-        steps = [f"firewall-cmd --zone=trusted --add-interface={one}+" for one in FORWARDING_LINKS]
-    elif chain == "ip filter FORWARD":
-        steps = [f"iptables -I FORWARD -{way} {link}+ -j ACCEPT" for link, way in ways]
+    family, table, name = chain.split()
+    if table == "firewalld":
+        add = "firewall-cmd --permanent --zone=trusted --add-interface"
+        steps = [*(f"{add}={link}+" for link in FORWARDING_LINKS), "firewall-cmd --reload"]
+        how = f"run {'; '.join(steps)}"
+    elif family != "inet" and table in {"filter", "legacy"} and name == "FORWARD":
+        steps = [f"-A FORWARD -{way} {link}+ -j ACCEPT" for link, way in ways]
+        file = "rules.v6" if family == "ip6" else "rules.v4"
+        how = (
+            f"add {'; '.join(steps)} to /etc/iptables/{file}, or with ufw run "
+            "ufw route allow in on LINK and ufw route allow out on LINK for each of them"
+        )
     else:
-        steps = [f"nft insert rule {chain} {way}ifname '{link}*' accept" for link, way in ways]
-    return f"accept packets from and to the links of swarmd, for example: {'; '.join(steps)}"
+        steps = [f'{way}ifname "{link}*" accept' for link, way in ways]
+        how = f"add {'; '.join(steps)} to the chain in /etc/nftables.conf, and reload it"
+    return f"accept packets from and to the links of swarmd: {how}"
 
 
 def _chain(key: Key) -> str:

@@ -53,14 +53,12 @@ def test_faults_of_a_worker_are_found(cluster, eventually):
     (worker.state / "containers" / ("ab" * 32)).mkdir()
     eventually(lambda: doctor(cluster, "m1")[1] >= {("security", "w1"), ("leftovers", "w1")})
     worker.exec("nft", RULES)
+    # The daemon opens the forward chain by itself, but not the way to the managers' ports.
+    eventually(lambda: "gwbr-" in worker.exec("nft", "list table inet other").stdout)
     code, found = doctor(cluster, "w1")
     assert code == 2
-    assert found >= {("firewall", ""), ("ports", "")}
-    # The routing mesh needs more than the bridge.
-    worker.exec("nft", 'add rule inet other passing iifname "gwbr*" accept')
-    said = cluster.swarm("w1", "doctor", check=False).stdout
-    worker.exec("sh", "-ec", said.partition("for example: ")[2].partition(".\n")[0])
-    assert ("firewall", "") not in doctor(cluster, "w1")[1]
+    assert ("ports", "") in found
+    eventually(lambda: ("firewall", "") not in doctor(cluster, "w1")[1])
 
 
 def test_without_a_quorum_the_node_is_checked_all_the_same(cluster):

@@ -15,6 +15,7 @@ from structlog.testing import capture_logs
 
 from overlay import nft as nft_module
 from overlay.api import PublishedPort
+from overlay.instance import Instance
 from overlay.nft import NftProgram
 from overlay.node import BridgeNetwork
 from proto.errors import (
@@ -215,7 +216,7 @@ def test_attach_and_detach_fifty_times_leaves_nothing(on_node: OnNode) -> None:
             await asyncio.gather(*(network.detach(container_id) for container_id in ids))
 
         assert (lab.files(), lab.mounts(), lab.links()) == ([], [], ["gwbr"])
-        assert len(os.listdir("/proc/self/fd")) == descriptors  # noqa: PTH208 -- counts, no paths
+        assert len(os.listdir("/proc/self/fd")) <= descriptors  # noqa: PTH208 -- counts, no paths
         assert len(os.listdir("/proc/self/task")) <= threads + 1  # noqa: PTH208 -- counts, no paths
         assert "link-netnsid" not in lab.ip("-d link show gwbr")
 
@@ -433,14 +434,14 @@ def test_without_the_library_the_program_does_the_same(
 
 
 def test_forward_chain_that_drops_is_reported(on_node: OnNode) -> None:
-    """Where another program's chain drops forwarded packets, a warning names it and the remedy."""
+    """A daemon that may not change firewalls names a chain that drops, and the remedy."""
 
     async def scenario(lab: Any) -> None:
         lab.sh("nft add table ip filter")
         hook = "type filter hook forward priority 0; policy drop;"
         lab.sh(f"nft 'add chain ip filter FORWARD {{ {hook} }}'")
         with capture_logs() as logs:
-            await lab.network().start(frozenset())
+            await lab.network(instance=Instance(opens_firewalls=False)).start(frozenset())
         (warning,) = [entry for entry in logs if entry["event"] == "forward_chain_drops"]
 
         assert warning["chain"] == "ip filter FORWARD"

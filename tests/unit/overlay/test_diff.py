@@ -134,8 +134,8 @@ def test_former_address_of_the_bridge_goes_before_the_new_one_comes() -> None:
 
 
 def test_settings_the_kernel_lacks_are_not_written() -> None:
-    """No br_netfilter, no IPv6: nothing to do about them, except below the bridge's own name."""
-    lacking = {path: value for path, value in kernel_settings(OWN) if "bridge/" not in path}
+    """Only settings below the bridge's own name are written before they exist."""
+    lacking = {path: value for path, value in kernel_settings(OWN) if "/gwbr/" in path}
     observed = msgspec.structs.replace(in_order(), settings=lacking)
 
     assert plan(observed).operations == ()

@@ -87,7 +87,7 @@ def test_former_marker_goes_with_the_change() -> None:
 
 
 def test_obstacles_are_forward_chains_of_others_that_drop() -> None:
-    """Ours, accepting ones, other hooks and other families are none."""
+    """Ours, accepting ones, and those of other hooks are none."""
     chains = [
         {"family": "ip", "table": "filter", "name": "FORWARD", "hook": "forward", "policy": "drop"},
         {
@@ -114,6 +114,7 @@ def test_obstacles_are_forward_chains_of_others_that_drop() -> None:
     assert rules.forward_obstacles(listing) == (
         "inet firewalld filter_FORWARD",
         "ip filter FORWARD",
+        "ip6 b f",
     )
 
 

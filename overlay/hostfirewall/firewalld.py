@@ -1,0 +1,56 @@
+"""Swarm's zone and policy in firewalld's permanent configuration. Pure.
+
+firewalld accepts connections with a translated destination by itself, which covers published ports.
+The zone lets containers out, as dockerd's zone does. The policy opens the data-path ports, on which
+`underlay_rules` admits only the cluster's nodes. Source: firewalld.zone(5), firewalld.policy(5).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from overlay.hostfirewall.chains import Openings
+from overlay.instance import Instance
+
+_HEADER = '<?xml version="1.0" encoding="utf-8"?>\n'
+
+
+def zone_file(instance: Instance) -> str:
+    """Return the zone's path below /etc/firewalld. A zone's name has at most 17 characters."""
+    return f"zones/{instance.table}.xml".replace("swarm", "swarmd", 1)
+
+
+def policy_file(instance: Instance) -> str:
+    """Return the policy's path. Its name has at most 18 characters, and is not that of a zone."""
+    return f"policies/{instance.table}.xml".replace("swarm", "swarmd-in", 1)
+
+
+def files(openings: Openings, other_zones: Iterable[str]) -> dict[str, str]:
+    """Return the files that firewalld needs, by path.
+
+    Args:
+        openings: what to accept.
+        other_zones: the text of all other zones. A link can be in one zone only, so the bridge
+            stays where an administrator has put it.
+    """
+    instance = openings.instance
+    bound = re.compile(rf"<interface\s+name=[\"']{instance.bridge}[\"']")
+    is_bound = any(bound.search(text) for text in other_zones)
+    interface = "" if is_bound else f'  <interface name="{instance.bridge}"/>\n'
+    found = {
+        zone_file(instance): (
+            f'{_HEADER}<zone target="ACCEPT">\n'
+            "  <description>Containers of Swarm. swarmd writes this file.</description>\n"
+            f"{interface}  <forward/>\n</zone>\n"
+        )
+    }
+    if openings.udp_ports is not None:
+        first, last = openings.udp_ports
+        found[policy_file(instance)] = (
+            f'{_HEADER}<policy target="CONTINUE">\n'
+            "  <description>Overlay networks of Swarm. swarmd writes this file.</description>\n"
+            '  <ingress-zone name="ANY"/>\n  <egress-zone name="HOST"/>\n'
+            f'  <port port="{first}-{last}" protocol="udp"/>\n</policy>\n'
+        )
+    return found

@@ -1,0 +1,283 @@
+"""Finds the host's firewalls, and keeps Swarm's rules in them.
+
+Everything here blocks, and runs in a thread in the node's network namespace. A firewall that cannot
+be changed is logged and tried again later; it never stops the node or the other firewalls.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import socket
+import subprocess
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from overlay import underlay_rules
+from overlay.conntrack import NETLINK_NETFILTER
+from overlay.hostfirewall import firewalld, iptables, nftables
+from overlay.hostfirewall.chains import BaseChain, Openings, names_link
+from overlay.instance import Instance
+from overlay.links import rules_generation
+from overlay.netlink import NetlinkSocket
+from overlay.nft import Nft, closing_soon, open_nft
+from proto.errors import RuntimeFailedError, SwarmError, reason_of
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+FIREWALLD_DIR = Path("/etc/firewalld")
+PROGRAM_SECONDS_MAX = 120
+RETRY_ROUNDS = 10
+"""After a failure, how many calls of `ensure` pass before the next attempt at the latest."""
+_PROGRAMS = {"ip": "iptables", "ip6": "ip6tables"}
+_FAILURES = (SwarmError, OSError, ValueError)
+
+
+class Obstacles(msgspec.Struct, frozen=True):
+    """What the host's firewalls block.
+
+    Attributes:
+        forwarding: chains that drop forwarded packets and have no rule for the bridge, as
+            "FAMILY TABLE CHAIN"; the table of iptables-legacy is called "legacy".
+        ports: TCP ports that no other machine can connect to, by firewall: "ufw", "firewalld",
+            "iptables", or an nftables chain.
+    """
+
+    forwarding: tuple[str, ...] = ()
+    ports: dict[str, tuple[int, ...]] = {}
+
+
+class _Found(msgspec.Struct, frozen=True):
+    """The firewalls of the network namespace.
+
+    Attributes:
+        listing: the JSON of `list chains`.
+        tables: the filter tables of iptables, by program, such as ip6tables-nft.
+        heads: the base chains that were written with nft.
+        of_firewalld: the base chains of firewalld.
+    """
+
+    listing: str
+    tables: dict[str, iptables.FilterTable]
+    heads: list[nftables.ChainHead]
+    of_firewalld: list[nftables.ChainHead]
+
+
+class FirewallOpenings:
+    """The rules of one NAT bridge in other programs' firewalls. One call may run at a time."""
+
+    def __init__(self, instance: Instance) -> None:
+        """Begin without having looked at any firewall."""
+        self._instance = instance
+        self._seen: tuple[int, tuple[str, ...], dict[str, iptables.FilterTable]] | None = None
+        self._failures: dict[str, str] = {}
+        self._rounds = 0
+        self._is_reload_due = False
+
+    def ensure(self) -> None:
+        """Add the rules that are missing; cheap while no firewall has changed."""
+        self._rounds += 1
+        is_retry = bool(self._failures) and self._rounds % RETRY_ROUNDS == 0
+        with self._reporting("nftables"):
+            with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+                generation = rules_generation(netfilter)
+            links = tuple(name for _, name in socket.if_nameindex() if name.startswith("br-"))
+            # iptables-legacy has no generation number, so it is read every time.
+            legacy = _legacy_tables()
+            if (generation, links, legacy) == self._seen and not is_retry:
+                return
+            with closing_soon(open_nft()) as nft:
+                self._open(nft, _find(nft, legacy), links, is_retry=is_retry)
+            self._seen = generation, links, legacy
+
+    def remove(self) -> None:
+        """Remove the rules from all firewalls."""
+        self._seen = None
+        with self._reporting("nftables"), closing_soon(open_nft()) as nft:
+            found = _find(nft, _legacy_tables())
+            for program, table in found.tables.items():
+                removal = partial(iptables.removal, table, self._instance)
+                self._change(program, removal, partial(_restore, program))
+            for head in found.heads:
+                with self._reporting(head.path):
+                    chain = nftables.read_chain(head, nft.list_json)
+                    nft.run(nftables.removal(head, chain, self._instance))
+            if found.of_firewalld:
+                with self._reporting("firewalld"):
+                    self._remove_from_firewalld()
+
+    def _open(self, nft: Nft, found: _Found, links: tuple[str, ...], *, is_retry: bool) -> None:
+        port = underlay_rules.port_of(self._instance, found.listing)
+        openings = Openings(self._instance, port if self._instance.has_peers else None, links)
+
+        def changes_of(head: nftables.ChainHead) -> str:
+            return nftables.changes(head, nftables.read_chain(head, nft.list_json), openings)
+
+        for program, table in found.tables.items():
+            changes = partial(iptables.changes, table, openings)
+            self._change(program, changes, partial(_restore, program))
+        for head in found.heads:
+            self._change(head.path, partial(changes_of, head), nft.run)
+        if found.of_firewalld and (is_retry or "firewalld" not in self._failures):
+            with self._reporting("firewalld"):
+                self._configure_firewalld(openings)
+
+    def _change(self, firewall: str, plan: Callable[[], str], run: Callable[[str], None]) -> None:
+        with self._reporting(firewall):
+            if text := plan():
+                run(text)
+                log.info("host_firewall_changed", firewall=firewall, bridge=self._instance.bridge)
+
+    def _configure_firewalld(self, openings: Openings) -> None:
+        own = FIREWALLD_DIR / firewalld.zone_file(self._instance)
+        others = [path.read_text() for path in own.parent.glob("*.xml") if path != own]
+        for name, text in firewalld.files(openings, others).items():
+            path = FIREWALLD_DIR / name
+            if not path.exists() or path.read_text() != text:
+                # firewalld watches the directory, and must not read half a file.
+                path.parent.mkdir(exist_ok=True)
+                path.with_suffix(".new").write_text(text)
+                path.with_suffix(".new").replace(path)
+                self._is_reload_due = True
+        if self._is_reload_due:
+            _run(["firewall-cmd", "--reload"])
+            self._is_reload_due = False
+            log.info("host_firewall_changed", firewall="firewalld", bridge=self._instance.bridge)
+
+    def _remove_from_firewalld(self) -> None:
+        names = firewalld.zone_file(self._instance), firewalld.policy_file(self._instance)
+        paths = [path for name in names if (path := FIREWALLD_DIR / name).exists()]
+        for path in paths:
+            path.unlink()
+        if paths:
+            _run(["firewall-cmd", "--reload"])
+
+    @contextlib.contextmanager
+    def _reporting(self, firewall: str) -> Iterator[None]:
+        """Log a failure with a firewall once, and remember it for a retry."""
+        try:
+            yield
+        except _FAILURES as error:
+            reason = reason_of(error)
+            if self._failures.get(firewall) != reason:
+                log.warning(
+                    "host_firewall_not_changed",
+                    firewall=firewall,
+                    reason=reason,
+                    remedy="run swarm doctor to see what it blocks",
+                )
+            self._failures[firewall] = reason
+        else:
+            self._failures.pop(firewall, None)
+
+
+def obstacles(
+    bridges: Sequence[Instance], tcp_ports: Sequence[int], family: str = "ip"
+) -> Obstacles:
+    """Read what the firewalls block, and change nothing.
+
+    Args:
+        bridges: the bridges that need forwarding.
+        tcp_ports: ports that other nodes have to reach.
+        family: by which they connect, "ip" or "ip6".
+
+    Raises:
+        RuntimeFailedError: a firewall cannot be read.
+    """
+    # The text of each chain that drops forwarded packets, with that of the chains it jumps to.
+    dropping: dict[str, str] = {}
+    inputs: list[tuple[str, BaseChain]] = []
+    with contextlib.closing(open_nft()) as nft:
+        found = _find(nft, _legacy_tables())
+        for program, table in found.tables.items():
+            its_family = "ip6" if program.startswith("ip6") else "ip"
+            if table.chain("forward").drops_by_default:
+                kind = "legacy" if program.endswith("legacy") else "filter"
+                dropping[f"{its_family} {kind} FORWARD"] = table.text_from("FORWARD")
+            if its_family == family:
+                is_ufw = any(name.startswith("ufw") for name in table.policies)
+                inputs.append(("ufw" if is_ufw else "iptables", table.chain("input")))
+        for head in (*found.heads, *found.of_firewalld):
+            chain = nftables.read_chain(head, nft.list_json)
+            if head.hook == "input" and head.family in {family, "inet"}:
+                inputs.append(("firewalld" if head.is_of_firewalld else head.path, chain))
+            if head.hook == "forward" and chain.drops_by_default:
+                commands = (f"list chain {head.family} {head.table} {name}" for name in chain.rules)
+                dropping[head.path] = "".join(map(nft.list_json, commands))
+    blocked = {name: tuple(filter(chain.blocks_tcp, tcp_ports)) for name, chain in inputs}
+    return Obstacles(
+        tuple(
+            name
+            for name, text in dropping.items()
+            if not all(names_link(text, one.bridge) for one in bridges)
+        ),
+        {name: ports for name, ports in blocked.items() if ports},
+    )
+
+
+def _find(nft: Nft, legacy: dict[str, iptables.FilterTable]) -> _Found:
+    listing = nft.list_json("list chains")
+    heads = nftables.foreign_heads(listing)
+    tables = dict(legacy)
+    native = [head for head in heads if not head.is_of_iptables and not head.is_of_firewalld]
+    for family, name in _PROGRAMS.items():
+        builtin = [
+            h for h in heads if h.is_of_iptables and (h.family, h.table) == (family, "filter")
+        ]
+        table = _nft_table(f"{name}-nft") if builtin else None
+        if table is None:
+            native += builtin
+        else:
+            tables[f"{name}-nft"] = table
+    return _Found(listing, tables, native, [head for head in heads if head.table == "firewalld"])
+
+
+def _nft_table(program: str) -> iptables.FilterTable | None:
+    """Read the filter table; None if iptables is missing or the table is not of its making."""
+    if shutil.which(f"{program}-save") is None:
+        return None
+    try:
+        table = iptables.parse(_run([f"{program}-save", "-t", "filter"]))
+    except RuntimeFailedError as error:
+        if "incompatible" not in error.message and "Parsing nftables" not in error.message:
+            raise
+        return None
+    # Some versions report an incompatible table in a comment, and succeed.
+    return table if table.policies else None
+
+
+def _legacy_tables() -> dict[str, iptables.FilterTable]:
+    """Read the filter tables of iptables-legacy that exist; asking for one would create it."""
+    found = {}
+    for family, name in _PROGRAMS.items():
+        names = Path(f"/proc/thread-self/net/{family}_tables_names")
+        program = f"{name}-legacy"
+        if names.exists() and "filter" in names.read_text().split() and shutil.which(program):
+            found[program] = iptables.parse(_run([f"{program}-save", "-t", "filter"]))
+    return found
+
+
+def _restore(program: str, text: str) -> None:
+    _run([f"{program}-restore", "--noflush", "--wait", "10"], text)
+
+
+def _run(command: list[str], text: str = "") -> str:
+    try:
+        done = subprocess.run(
+            command,
+            input=text,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+            timeout=PROGRAM_SECONDS_MAX,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise RuntimeFailedError(f"cannot run {command[0]}: {reason_of(error)}") from error
+    if done.returncode != 0:
+        raise RuntimeFailedError(f"{command[0]} failed: {' '.join(done.stderr.split())}")
+    return done.stdout
