@@ -12,8 +12,8 @@ markdown_extensions: [pymdownx.highlight, pymdownx.superfences, {toc: {permalink
 hooks: [tools/reference.py]
 nav:
   - index.md
-  - Begin: [tutorial.md, install.md, ansible.md, migration.md, lab.md]
+  - Begin: [tutorial.md, install.md, hosts.md, ansible.md, migration.md, lab.md]
   - Use: [features.md, services.md, defaults.md]
-  - Operate: [operations.md, daemon.md, upgrade.md, security.md]
+  - Operate: [operations.md, failures.md, daemon.md, upgrade.md, security.md]
   - Understand: [architecture.md, figures.md, scale.md]
   - Reference: [commands.md, options.md, labels.md, api.md]

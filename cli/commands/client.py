@@ -140,7 +140,7 @@ def _advice(name: str, host: str, context: str, folder: str) -> str:
 
 def _address(console: Console) -> str:
     """Return the address at which other machines reach the manager that was asked."""
-    if not console.engine.host.startswith("unix:"):
+    if not console.engine.host.startswith(("unix:", "ssh:")):
         return console.engine.host
     swarm = console.engine.get("/info")["Swarm"]
     for manager in swarm["RemoteManagers"] or ():
