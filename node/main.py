@@ -30,6 +30,7 @@ from node.config import DaemonConfig
 from node.configtext import default_text
 from node.install.report import fail
 from node.install.requirements import find_problems, link_problems
+from node.limits import raise_limits
 from node.logging import configure_logging
 from node.machine import RuntimeFacts, read_machine
 from node.memory import give_back_for_ever, outlive_containers
@@ -99,6 +100,7 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
     if os.geteuid() != 0:
         raise RuntimeFailedError("only root can run containers; start swarmd as root")
     check_machine(config)
+    raise_limits()
     config.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     # It holds containers' files and environment, and an existing directory may be open to others.
     config.state_dir.chmod(0o700)

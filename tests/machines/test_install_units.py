@@ -29,7 +29,8 @@ def test_units_give_a_running_node(home, tmp_path):
     with whole_lab("pipx", tmp_path, "--managers", 1, "--workers", 0) as lab:
         lab.give_systemd("m1")
         lab.on("m1", f"{APT} install {NEEDED}")
-        run("cp", "-a", "--parents", home, f"/proc/{lab.lab.host('m1').init_pid}/root/")
+        run("tar", "-Pcf", lab.lab.host("m1").run / "pipx.tar", home)
+        lab.on("m1", "tar -Pxf /run/swarm/pipx.tar")
 
         assert "another user can change" in lab.on("m1", f"chown 7 {home}; {install}", fails=True)
         lab.on("m1", f"chown 0 {home}; touch /etc/systemd/system/swarmd.socket")

@@ -97,7 +97,7 @@ def test_clients_reach_a_node_without_docker(lab):
     assert lab.outside(*remote, "exec", "-i", "web", "cat", input="echoed") == "echoed"
     assert "client is not installed" in lab.on("m1", "docker ps", fails=True)
     lab.on("m1", CLIENT_PACKAGE)
-    assert lab.on("m1", "dpkg -i /root/client.deb >/dev/null; docker") == "real\n"
+    assert lab.on("m1", "dpkg -i /root/client.deb >/dev/null 2>&1; docker") == "real\n"
     lab.on("m1", "dpkg -r client")
     assert "web" in lab.outside("docker", "-H", "ssh://root@m1", "service", "ls")
 
