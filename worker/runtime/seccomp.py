@@ -5,7 +5,7 @@ lacks. They are evaluated here for one container on one machine. The default pro
 containers-common, `/usr/share/containers/seccomp.json`, which has Docker's format. It is made for
 containers in user namespaces, and allows them to create further ones, by which they could reach
 much more of the kernel's code. So `narrowed` removes everything that Docker's own profile does not
-allow.
+allow. It also adds what Docker allows and older versions of containers-common do not.
 
 Source: moby `profiles/seccomp`, containers/common `pkg/seccomp`, runtime-spec `config-linux.md`.
 """
@@ -41,7 +41,18 @@ _NATIVE = {
 _FOR_ADMINISTRATORS = (
     *("fsconfig", "fsmount", "fsopen", "fspick", "mount", "mount_setattr", "move_mount"),
     *("open_tree", "setns", "umount", "umount2", "unshare"),
+    *("lsm_get_self_attr", "lsm_list_modules", "lsm_set_self_attr", "quotactl_fd"),
 )
+# Runtimes skip names that their libseccomp does not know; those calls return ENOSYS.
+_FOR_EVERYBODY = (
+    *("cachestat", "fchmodat2", "futex_requeue", "futex_wait", "futex_waitv", "futex_wake"),
+    *("getxattrat", "io_pgetevents", "io_pgetevents_time64", "listmount", "listxattrat"),
+    *("map_shadow_stack", "mseal", "removexattrat", "riscv_hwprobe", "setxattrat", "statmount"),
+    *("uretprobe", "vmsplice"),
+)
+_FOR_ARCHITECTURE = {"ppc64le": ("swapcontext",), "riscv64": ("riscv_flush_icache",)}
+# Each of these is allowed with its own capability, and with CAP_SYS_ADMIN.
+_FOR_EITHER = {"bpf": "CAP_BPF", "perf_event_open": "CAP_PERFMON"}
 _CLONE_NAMESPACE_FLAGS = 0x7E020000
 _S390 = ("s390", "s390x")
 _FOR_NOBODY = ("add_key", "keyctl", "pivot_root", "request_key")
@@ -126,12 +137,21 @@ def narrowed(profile: bytes, *, is_confined: bool = False) -> bytes:
     if not is_confined:
         moved.add("socketcall")
     moved.update(name for names in _FOR_CAPABILITY.values() for name in names)
+    # The rules below decide on these alone, also where the profile refuses them.
+    replaced = {*_OBSOLETE, *_FOR_EVERYBODY, *_FOR_EITHER, *_FOR_ADMINISTRATORS}
+    replaced.update(name for names in _FOR_ARCHITECTURE.values() for name in names)
     rules = [
-        _without(rule, moved) if _is_plain(rule) else _without(rule, _OBSOLETE)
+        _without(rule, moved | replaced if _is_plain(rule) else replaced)
         for rule in parsed.syscalls
         if "socket" not in rule.names
     ]
     rules += [
+        _Rule(_ALLOW, _FOR_EVERYBODY),
+        *(
+            _Rule(_ALLOW, names, includes=_Condition(arches=(architecture,)))
+            for architecture, names in _FOR_ARCHITECTURE.items()
+        ),
+        *(rule for name, own in _FOR_EITHER.items() for rule in _with_either(name, own)),
         _Rule(_REFUSE, _FOR_NOBODY, errnoRet=errno.EPERM),
         *_only_with("CAP_SYS_ADMIN", _FOR_ADMINISTRATORS),
         *(
@@ -167,6 +187,14 @@ def _only_with(capability: str, names: tuple[str, ...]) -> tuple[_Rule, _Rule]:
     return (
         _Rule(_ALLOW, names, includes=condition),
         _Rule(_REFUSE, names, excludes=condition, errnoRet=errno.EPERM),
+    )
+
+
+def _with_either(name: str, capability: str) -> tuple[_Rule, ...]:
+    either = (capability, "CAP_SYS_ADMIN")
+    return (
+        *(_Rule(_ALLOW, (name,), includes=_Condition(caps=(one,))) for one in either),
+        _Rule(_REFUSE, (name,), excludes=_Condition(caps=either), errnoRet=errno.EPERM),
     )
 
 

@@ -218,12 +218,28 @@ def test_socketcall_is_no_way_round() -> None:
 
 @pytest.mark.parametrize(
     ("name", "capability"),
-    [("pidfd_getfd", "CAP_SYS_PTRACE"), ("syslog", "CAP_SYSLOG"), ("syslog", "CAP_SYS_ADMIN")],
+    [
+        ("pidfd_getfd", "CAP_SYS_PTRACE"),
+        ("syslog", "CAP_SYSLOG"),
+        ("syslog", "CAP_SYS_ADMIN"),
+        ("bpf", "CAP_BPF"),
+        ("bpf", "CAP_SYS_ADMIN"),
+        ("perf_event_open", "CAP_PERFMON"),
+        ("quotactl_fd", "CAP_SYS_ADMIN"),
+    ],
 )
 def test_calls_that_need_a_capability(name: str, capability: str) -> None:
     """As with Docker."""
     assert not is_allowed(default_filter(*capabilities.DEFAULT), name)
-    assert is_allowed(default_filter(capability), name)
+    assert actions(default_filter(capability), name) == [("SCMP_ACT_ALLOW", None, None)]
+
+
+@pytest.mark.parametrize("name", ["vmsplice", "io_pgetevents", "fchmodat2", "futex_waitv", "mseal"])
+def test_calls_that_docker_allows_to_everybody(name: str) -> None:
+    """No rule refuses them as well; calls that no rule names look unimplemented."""
+    document = default_filter()
+    assert actions(document, name) == [("SCMP_ACT_ALLOW", None, None)]
+    assert document["defaultErrnoRet"] == 38
 
 
 def test_calls_of_old_are_nobody_s() -> None:
