@@ -146,12 +146,14 @@ def _mount(wanted: VolumeFilesystem, volume: Volume) -> None:
         if wanted.server:
             # The kernel does not look up names.
             found = socket.getaddrinfo(wanted.server, None, type=socket.SOCK_STREAM)
-            data.append(f"addr={found[0][4][0]}")
+            # IPv4 is preferred, as by Docker.
+            best = min(found, key=lambda one: one[0] != socket.AF_INET)
+            data.append(f"addr={best[4][0]}")
         syscalls.mount(wanted.device, volume.mountpoint, wanted.kind, wanted.flags, ",".join(data))
     except (socket.gaierror, UnicodeError) as error:
         raise RuntimeFailedError(
             f"error while mounting volume '{volume.name}': this node finds no address of the "
-            f"server {quoted(wanted.server)}; correct addr in the options of the volume"
+            f"server {quoted(wanted.server)}; correct addr or device in the options of the volume"
         ) from error
     except OSError as error:
         raise RuntimeFailedError(

@@ -8,6 +8,7 @@ Source: moby volume/local/local_unix.go (facts, not code); mount(2) for the numb
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 import msgspec
@@ -17,6 +18,8 @@ from proto.text import quoted
 
 _KNOWN = frozenset({"type", "o", "device"})
 _BINDS = frozenset({"bind", "rbind"})
+_SHARES = frozenset({"cifs", "smb3"})
+_SHARE = re.compile(r"[/\\]{2}([^/\\]+)")
 _FLAGS = {
     "ro": 0x1,
     "nosuid": 0x2,
@@ -35,7 +38,8 @@ _DEFAULTS = frozenset({"defaults", "rw", "suid", "dev", "exec", "async", "atime"
 class VolumeFilesystem(msgspec.Struct, frozen=True):
     """A file system to mount for a volume.
 
-    `server` is the host in the option `addr`, which the kernel only takes as an IP address.
+    `server` is the host in the option `addr`, or in the device of a CIFS share. The kernel only
+    takes it as an IP address.
     """
 
     kind: str
@@ -80,7 +84,21 @@ def filesystem_of(name: str, options: Mapping[str, str]) -> VolumeFilesystem | N
             server = value
         elif word not in _DEFAULTS:
             data.append(word)
+    server = server or _host_of_share(name, kind, device, data)
     return VolumeFilesystem(kind, device, flags, tuple(data), server)
+
+
+def _host_of_share(name: str, kind: str, device: str, data: list[str]) -> str:
+    """Return the host of a CIFS device `//HOST/SHARE`; "" if none has to be looked up."""
+    match = _SHARE.match(device)
+    if kind not in _SHARES or match is None or any(word.startswith("ip=") for word in data):
+        return ""
+    host = match[1]
+    if host.count(":") == 1 or "]:" in host:
+        raise InvalidError(
+            f"volume {name}: port not allowed in CIFS device URL, include 'port' in 'o='"
+        )
+    return host.strip("[]")
 
 
 def _words(options: Mapping[str, str]) -> frozenset[str]:

@@ -1,37 +1,44 @@
 """Speaks Docker's volume-plugin protocol with programs of the node. All functions block.
 
-A plugin listens on a socket that is named after it, `/run/docker/plugins/NAME.sock`, or on one that
-a file `/etc/docker/plugins/NAME.spec` names. It gets requests with JSON, and an answer's `Err` has
-its errors. A plugin that does not answer in time only delays whoever needs the volume.
+A plugin listens on a socket that is named after it, `/run/docker/plugins/NAME.sock`, or at the
+address in a file `/etc/docker/plugins/NAME.spec` or `NAME.json`. It gets requests with JSON, and an
+answer's `Err` has its errors. A plugin that does not answer in time only delays whoever needs the
+volume.
 
 Source: Docker's documentation, "Docker Plugin API" and "Docker volume plugins".
 """
 
 from __future__ import annotations
 
+import contextlib
 import http.client
+import itertools
 import re
 import socket
+import ssl
+import threading
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TypeVar
+from urllib.parse import urlsplit
 
 import msgspec
 from typing_extensions import override
 
-from proto.clock import SystemClock
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, reason_of
 from proto.text import quoted
 
 SOCKETS = Path("/run/docker/plugins")
 SPECS = (Path("/etc/docker/plugins"), Path("/usr/lib/docker/plugins"))
-ANSWER_SECONDS_MAX = 30.0
+ANSWER_SECONDS_MAX = 120.0
+"""As long as Docker waits for Create and Mount; a cloud may need that to attach a disk."""
 LIST_SECONDS_MAX = 2.0
 """How long a list of volumes waits for a plugin."""
 _ANSWER_BYTES_MAX = 4 << 20
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
-_SCHEME = "unix://"
-_CLOCK = SystemClock()
+_SPEC_SUFFIXES = (".spec", ".json")
+
+T = TypeVar("T")
 
 
 class PluginVolume(msgspec.Struct, rename="pascal"):
@@ -42,41 +49,100 @@ class PluginVolume(msgspec.Struct, rename="pascal"):
 
 
 class _PluginAnswer(msgspec.Struct, rename="pascal"):
-    err: str = ""
+    err: str | None = ""
     implements: tuple[str, ...] | None = None
     mountpoint: str = ""
     volume: PluginVolume | None = None
     volumes: tuple[PluginVolume, ...] | None = None
 
 
-class _PluginSocket(socket.socket):
-    """A connection whose whole answer has to arrive in time, however many pieces it has."""
+class _PluginTls(msgspec.Struct):
+    ca_file: str = msgspec.field(name="CAFile", default="")
+    cert_file: str = msgspec.field(name="CertFile", default="")
+    key_file: str = msgspec.field(name="KeyFile", default="")
+    is_unverified: bool = msgspec.field(name="InsecureSkipVerify", default=False)
 
-    def __init__(self, seconds_max: float) -> None:
-        super().__init__(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.settimeout(seconds_max)
-        self._until = _CLOCK.monotonic() + seconds_max
 
-    @override
-    def recv_into(self, *arguments: Any, **options: Any) -> int:
-        left = self._until - _CLOCK.monotonic()
-        if left <= 0:
-            raise TimeoutError
-        self.settimeout(left)
-        return super().recv_into(*arguments, **options)
+class _PluginAddress(msgspec.Struct):
+    """Where a plugin listens; the content of a `.json` file."""
+
+    url: str = msgspec.field(name="Addr")
+    tls: _PluginTls | None = msgspec.field(name="TLSConfig", default=None)
+
+
+_KEYS = {
+    key.lower(): key
+    for kind in (PluginVolume, _PluginAnswer, _PluginTls, _PluginAddress)
+    for key in kind.__struct_encode_fields__
+}
+
+
+def _decoded(text: bytes, kind: type[T]) -> T:
+    """Decode JSON as Go does: the case of keys does not matter, and null is like no key."""
+
+    def normalized(value: object) -> object:
+        if isinstance(value, dict):
+            items = ((key, one) for key, one in value.items() if one is not None)
+            return {_KEYS.get(key.lower(), key): normalized(one) for key, one in items}
+        return [normalized(one) for one in value] if isinstance(value, list) else value
+
+    return msgspec.convert(normalized(msgspec.json.decode(text)), kind)
 
 
 class _PluginConnection(http.client.HTTPConnection):
-    """HTTP over a socket of the node."""
+    """HTTP to a plugin. The whole response has to arrive in time, however many pieces it has."""
 
-    def __init__(self, path: Path, seconds_max: float) -> None:
-        super().__init__("plugin", timeout=seconds_max)
-        self._path, self._seconds_max = path, seconds_max
+    def __init__(self, address: _PluginAddress, seconds_max: float) -> None:
+        self._url, self._tls = urlsplit(address.url), address.tls or _PluginTls()
+        host = "plugin" if self._url.scheme == "unix" else self._url.netloc
+        super().__init__(host, timeout=seconds_max)
+        self._timer = threading.Timer(seconds_max, self._interrupt)
+        self._timer.daemon = True
+        # http.client forgets its socket when a response ends with the connection.
+        self._opened: socket.socket | None = None
+        self.is_late = False
 
     @override
     def connect(self) -> None:
-        self.sock = _PluginSocket(self._seconds_max)
-        self.sock.connect(str(self._path))
+        self._timer.start()
+        scheme = self._url.scheme
+        if scheme == "unix":
+            self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+            self.sock.settimeout(self.timeout)
+            self.sock.connect(self._url.netloc + self._url.path)
+        else:
+            port = self._url.port or (443 if scheme == "https" else 80)
+            self.sock = socket.create_connection((self.host, port), self.timeout)
+        if scheme == "https":
+            self.sock = _tls_context(self._tls).wrap_socket(self.sock, server_hostname=self.host)
+        self._opened = self.sock
+        if self.is_late:
+            raise TimeoutError
+
+    def finish(self) -> None:
+        """Close the connection, and stop its timer."""
+        self._timer.cancel()
+        self.close()
+
+    def _interrupt(self) -> None:
+        self.is_late = True
+        if self._opened is not None:
+            with contextlib.suppress(OSError):  # It was closed meanwhile.
+                socket.socket.shutdown(self._opened, socket.SHUT_RDWR)
+
+
+def _tls_context(tls: _PluginTls) -> ssl.SSLContext:
+    """Verify the plugin by its `CAFile`, else by the system's CAs, unless the file says not to."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if tls.is_unverified:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    elif tls.ca_file:
+        context.load_verify_locations(tls.ca_file)
+    else:
+        context.load_default_certs()
+    if tls.cert_file:
+        context.load_cert_chain(tls.cert_file, tls.key_file or None)
+    return context
 
 
 class VolumePlugin:
@@ -133,50 +199,77 @@ class VolumePlugin:
         return self._call(f"VolumeDriver.{method}", {"Name": volume, **fields})
 
     def _call(self, method: str, body: Mapping[str, object]) -> _PluginAnswer:
-        connection = _PluginConnection(self._socket(), self._seconds_max)
+        connection = _PluginConnection(self._address(), self._seconds_max)
         try:
             headers = {"Accept": "application/vnd.docker.plugins.v1.2+json"}
             connection.request("POST", f"/{method}", msgspec.json.encode(body), headers)
-            response = connection.getresponse()
-            text = response.read(_ANSWER_BYTES_MAX)
-        except TimeoutError:
-            raise RuntimeFailedError(
-                f"volume driver {self.name} did not answer within {self._seconds_max:g} s "
-                f"({method}): see whether the plugin works"
-            ) from None
+            with connection.getresponse() as response:
+                text = response.read(_ANSWER_BYTES_MAX)
         except (OSError, http.client.HTTPException) as error:
+            if connection.is_late or isinstance(error, TimeoutError):
+                raise self._too_late(method) from None
             raise RuntimeFailedError(
                 f"volume driver {self.name} does not answer ({method}): {reason_of(error)}; start "
                 "the plugin"
             ) from error
         finally:
-            connection.close()
+            connection.finish()
+        if connection.is_late:
+            raise self._too_late(method)
         try:
-            answer = (
-                msgspec.json.decode(text, type=_PluginAnswer) if text.strip() else _PluginAnswer()
-            )
-        except (msgspec.DecodeError, UnicodeDecodeError):
+            answer = _decoded(text, _PluginAnswer) if text.strip() else _PluginAnswer()
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             answer = _PluginAnswer(err=text[:200].decode(errors="replace").strip())
         if answer.err or response.status != http.client.OK:
             said = answer.err or f"status {response.status}"
             raise RefusedByPluginError(f"VolumeDriver.{method.rpartition('.')[2]}: {said}")
         return answer
 
-    def _socket(self) -> Path:
+    def _too_late(self, method: str) -> RuntimeFailedError:
+        return RuntimeFailedError(
+            f"volume driver {self.name} did not answer within {self._seconds_max:g} s "
+            f"({method}): see whether the plugin works"
+        )
+
+    def _address(self) -> _PluginAddress:
         if _NAME.fullmatch(self.name):
-            for path in (SOCKETS / f"{self.name}.sock", SOCKETS / self.name / f"{self.name}.sock"):
+            for path in _places(SOCKETS, self.name, ".sock"):
                 if path.is_socket():
-                    return path
-            for directory in SPECS:
-                spec = directory / f"{self.name}.spec"
-                if spec.is_file() and (text := spec.read_text().strip()).startswith(_SCHEME):
-                    return Path(text.removeprefix(_SCHEME))
+                    return _PluginAddress(f"unix://{path}")
+            for directory, suffix in itertools.product(SPECS, _SPEC_SUFFIXES):
+                for path in _places(directory, self.name, suffix):
+                    if path.is_file():
+                        return _read_spec(path)
         raise NotFoundError(
             "plugin",
             self.name,
             f"plugin {quoted(self.name)} not found: this node has the volume driver local, and "
-            f"those whose sockets are in {SOCKETS}",
+            f"those whose sockets are in {SOCKETS}, or that a .spec or .json file in "
+            f"{SPECS[0]} names",
         )
+
+
+def _places(directory: Path, name: str, suffix: str) -> tuple[Path, Path]:
+    return directory / f"{name}{suffix}", directory / name / f"{name}{suffix}"
+
+
+def _read_spec(path: Path) -> _PluginAddress:
+    try:
+        text = path.read_bytes()
+        is_json = path.suffix == ".json"
+        address = (
+            _decoded(text, _PluginAddress) if is_json else _PluginAddress(text.decode().strip())
+        )
+        url = urlsplit(address.url)
+        is_remote = url.scheme in {"tcp", "http", "https"} and url.hostname and url.port != 0
+    except (OSError, ValueError, msgspec.DecodeError) as error:
+        raise RuntimeFailedError(f"cannot read plugin file {path}: {reason_of(error)}") from error
+    if url.scheme != "unix" and not is_remote:
+        raise RuntimeFailedError(
+            f"plugin file {path} has no valid address: write unix:///PATH, tcp://HOST:PORT or "
+            "https://HOST:PORT"
+        )
+    return address
 
 
 class RefusedByPluginError(RuntimeFailedError):
@@ -184,14 +277,17 @@ class RefusedByPluginError(RuntimeFailedError):
 
 
 def plugin_names() -> tuple[str, ...]:
-    """Return the names of the plugins whose sockets are there, sorted."""
-    if not SOCKETS.is_dir():
-        return ()
-    found = (path for path in SOCKETS.rglob("*.sock") if path.is_socket())
-    return tuple(sorted({path.stem for path in found}))
+    """Return the names of the plugins that have a socket or a file in `SPECS`, sorted."""
+    sockets = (path for path in SOCKETS.rglob("*.sock") if path.is_socket())
+    specs = (
+        path
+        for directory, suffix in itertools.product(SPECS, _SPEC_SUFFIXES)
+        for path in (*directory.glob(f"*{suffix}"), *directory.glob(f"*/*{suffix}"))
+        if path in _places(directory, path.stem, suffix)
+    )
+    return tuple(sorted({path.stem for path in (*sockets, *specs)}))
 
 
 def installed_plugins() -> tuple[str, ...]:
-    """Return the names of all plugins, also of those that only a file in `SPECS` names, sorted."""
-    specs = {path.stem for directory in SPECS for path in directory.glob("*.spec")}
-    return tuple(sorted(specs.union(plugin_names())))
+    """Return the names of all plugins; the same as `plugin_names`."""
+    return plugin_names()

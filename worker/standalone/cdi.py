@@ -54,7 +54,9 @@ class DeviceEdits(msgspec.Struct, frozen=True, rename="camel"):
     device_nodes: tuple[_DeviceNode, ...] = ()
     mounts: tuple[_CdiMount, ...] = ()
     hooks: tuple[_CdiHook, ...] = ()
-    additional_gids: tuple[int, ...] = msgspec.field(name="additionalGIDs", default=())
+    additional_gids: tuple[int, ...] = ()
+    # Go reads keys without regard to case, so files have this spelling too.
+    other_gids: tuple[int, ...] = msgspec.field(name="additionalGIDs", default=())
 
 
 class _Device(msgspec.Struct, frozen=True, rename="camel"):
@@ -129,10 +131,12 @@ def _read(path: str, text: bytes) -> _File:
 def with_devices(config: ContainerConfig, edits: Iterable[DeviceEdits]) -> ContainerConfig:
     """Return the configuration of a container with what its devices change."""
     for one in edits:
+        # As in Docker, a device never adds root's group.
+        gids = (*one.additional_gids, *one.other_gids)
         config = msgspec.structs.replace(
             config,
             env=(*config.env, *one.env),
-            groups=(*config.groups, *map(str, one.additional_gids)),
+            groups=(*config.groups, *(str(gid) for gid in gids if gid)),
             devices=(*config.devices, *map(_device, one.device_nodes)),
             mounts=(*config.mounts, *map(_mount, one.mounts)),
             hooks=(*config.hooks, *map(_hook, one.hooks)),

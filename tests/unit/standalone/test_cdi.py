@@ -39,6 +39,7 @@ devices:
     deviceNodes:
     - path: /dev/other
       permissions: rw
+    additionalGids: [0, 44]
 """
 
 
@@ -48,7 +49,7 @@ def test_what_devices_change():
     edits = edits_of(files, ("vendor.com/net=one", "vendor.com/net=two"))
     made = with_devices(ContainerConfig(id=ContainerID("c"), env=("A=1",)), edits)
     assert made.env == ("A=1", "VENDOR=1")
-    assert made.groups == ("7",)
+    assert made.groups == ("7", "44")
     assert made.devices == (
         DeviceMapping("/dev/null", "/dev/v1", "rwm"),
         DeviceMapping("/dev/other", "/dev/other", "rw"),

@@ -1,8 +1,12 @@
 """Volumes of plugins, and of file systems that are mounted while containers use them."""
 
 import contextlib
+import json
 import re
 import socket
+import socketserver
+import ssl
+import subprocess
 import threading
 import time
 
@@ -203,3 +207,74 @@ def test_options_that_cannot_be(options, sentence):
     """Each sentence says what is missing, or what to write."""
     with pytest.raises(InvalidError, match=re.escape(sentence)):
         filesystem_of("v", options)
+
+
+@contextlib.contextmanager
+def tcp_plugin(context=None):
+    """Serve the plugin on loopback, and yield its port."""
+    with socketserver.TCPServer(("127.0.0.1", 0), Handler) as server:
+        if context is not None:
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+@pytest.fixture
+def specs(plugin, tmp_path, monkeypatch):
+    """The directory of spec files. Answers have null and lower-case keys, as Go allows."""
+    directory = plugin.parent.with_name("specs")
+    (directory / "far").mkdir(parents=True)
+    monkeypatch.setattr(volumeplugins, "SPECS", (directory,))
+    answer = {"Err": None, "volumes": [{"name": tmp_path.name, "Mountpoint": None}]}
+    monkeypatch.setattr(Handler, "_answer", lambda *_: answer)
+    return directory
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("far.spec", "tcp://127.0.0.1:PORT\n"),
+        ("far/far.json", '{"Name": "far", "Addr": "http://127.0.0.1:PORT", "TLSConfig": null}'),
+    ],
+)
+def test_a_plugin_that_a_file_names(specs, tmp_path, file, text):
+    """It is listed, and reached by TCP."""
+    with tcp_plugin() as port:
+        (specs / file).write_text(text.replace("PORT", str(port)))
+        assert plugin_names() == ("disks", "far")
+        assert [one.name for one in VolumePlugin("far").volumes()] == [tmp_path.name]
+
+
+def test_a_plugin_with_tls_is_verified(specs, tmp_path):
+    """It works with its CA, and not without."""
+    key, certificate = tmp_path / "key.pem", tmp_path / "cert.pem"
+    command = (
+        "openssl req -x509 -newkey ed25519 -nodes -subj /CN=far -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run([*command.split(), "-keyout", key, "-out", certificate], check=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    with tcp_plugin(context) as port:
+        spec = {"Addr": f"https://127.0.0.1:{port}"}
+        (specs / "far.json").write_text(json.dumps(spec))
+        with pytest.raises(RuntimeFailedError, match="certificate"):
+            VolumePlugin("far").volumes()
+        spec["TLSConfig"] = {"CAFile": str(certificate)}
+        (specs / "far.json").write_text(json.dumps(spec))
+        assert len(VolumePlugin("far").volumes()) == 1
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [("far.spec", "/a/path"), ("far.spec", "tcp://127.0.0.1:x"), ("far.json", "{")],
+)
+def test_a_malformed_plugin_file_is_named(specs, file, text):
+    """The error is not "plugin not found"."""
+    (specs / file).write_text(text)
+    with pytest.raises(RuntimeFailedError, match=f"plugin file .*{file}"):
+        VolumePlugin("far").volumes()
