@@ -119,6 +119,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "standalone"
 
     @property
+    def plain_names_file(self) -> Path:
+        """The empty file that exists while the daemon has an older version's link names."""
+        return self.run_dir / "plain-names"
+
+    @property
     def pid_file(self) -> Path:
         """The daemon's process ID; locked while it runs."""
         return self.run_dir / "swarmd.pid"

@@ -9,6 +9,7 @@ daemon takes over.
 from __future__ import annotations
 
 import argparse
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
@@ -70,6 +71,15 @@ def read_options(arguments: Sequence[str]) -> DaemonConfig:
     Raises:
         InvalidError: an option is unknown or malformed, or the file cannot be read.
     """
+    config = _read_options(arguments)
+    is_derived = config.instance.suffix == derived_suffix(str(config.state_dir))
+    # See `node.formernames`. Not `Path.exists`, which raises for a user who may not look there.
+    if is_derived and os.path.exists(config.plain_names_file):  # noqa: PTH110
+        return _read_options([*arguments, "--instance="])
+    return config
+
+
+def _read_options(arguments: Sequence[str]) -> DaemonConfig:
     first = _RaisingParser(prog="swarmd", add_help=False, allow_abbrev=False)
     first.add_argument("--config-file", type=Path)
     given = first.parse_known_args(arguments)[0].config_file
