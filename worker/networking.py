@@ -38,6 +38,7 @@ from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork
 from proto.waiting import Changes
 from resolver.api import Asker, Resolver
 from worker.nodemade import NodeMadeNetworks
+from worker.runtime import hostdns
 from worker.tracing import listeners, trace
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -315,14 +316,15 @@ class Networking(ContainerNetworks):
         if guest is not None:
             self._guests.add(container_id)
         attachment = guest or await self._bridge.attach(container_id, namespace)
-        if not places:
+        if not places and (names.servers or self._nameservers or not hostdns.needs_forwarder()):
             return attachment
         if self._overlays is None or self._resolver is None or not self._is_started:
             raise UnavailableError(
                 "this node's networks of the swarm are not started yet: try again"
             )
         self._joined.add(container_id)
-        await self._overlays.join(attachment, places)
+        if places:
+            await self._overlays.join(attachment, places)
         known = self._overlays.state.networks
         networks = tuple(place.network_id for place in places)
         await self._resolver.attach(
@@ -330,7 +332,8 @@ class Networking(ContainerNetworks):
                 container_id=container_id,
                 netns_path=attachment.netns_path,
                 networks=networks,
-                is_internal=not attachment.is_wanted
+                is_internal=bool(places)
+                and not attachment.is_wanted
                 and all(known[one].is_internal for one in networks if one in known),
                 servers=names.servers or self._nameservers,
                 search_domains=names.search_domains,

@@ -12,6 +12,7 @@ from resolver.rules import ADDRESS
 from worker.defaults import ContainerDefaults
 from worker.runtime.api import ContainerConfig
 
+_RESOLVED_STUB = "127.0.0.53"
 _HOSTS = (
     "127.0.0.1\tlocalhost",
     "::1\tlocalhost ip6-localhost ip6-loopback",
@@ -49,15 +50,15 @@ def resolv_conf(
     What `defaults` has counts in place of the host's.
 
     The host's name servers on loopback addresses are omitted, as the container cannot reach them,
-    unless it is in the host's network. With this program's own resolver, names without a dot are
+    unless it is in the host's network. If there are no others, it asks this program's resolver,
+    which forwards to them. On a network with service discovery, names without a dot are
     looked up first without the search domains.
     """
     servers, search, options = resolvconf.parse(host_text)
+    if config.netns_path and servers:
+        servers = [server for server in servers if not is_loopback(server)] or [ADDRESS]
     lines = [
-        f"nameserver {server}"
-        for server in config.nameservers
-        or defaults.nameservers
-        or [server for server in servers if not config.netns_path or not is_loopback(server)]
+        f"nameserver {server}" for server in config.nameservers or defaults.nameservers or servers
     ]
     search = list(config.search_domains or defaults.search_domains) or search
     # "." asks for an empty search list, as `docker run --dns-search .` does.
@@ -69,6 +70,13 @@ def resolv_conf(
     if options:
         lines.append("options " + " ".join(options))
     return "".join(f"{line}\n" for line in lines)
+
+
+def upstream_text(host_text: str, resolved_text: str) -> str:
+    """Choose between the host's resolv.conf and that with systemd-resolved's upstream servers."""
+    is_stub = has_only_loopback(host_text) and _RESOLVED_STUB in resolvconf.parse(host_text)[0]
+    has_upstream = not all(map(is_loopback, resolvconf.parse(resolved_text)[0]))
+    return resolved_text if is_stub and has_upstream else host_text
 
 
 def has_only_loopback(host_text: str) -> bool:

@@ -17,6 +17,7 @@ from worker.files.owners import owner_on_node
 from worker.runtime import (
     binds,
     devices,
+    hostdns,
     joining,
     memoryfiles,
     network_files,
@@ -34,9 +35,7 @@ from worker.runtime.hostfacts import HostFacts
 from worker.runtime.users import ProcessUser
 
 _HOST_HOSTS = Path("/etc/hosts")
-_HOST_RESOLV_CONF = Path("/etc/resolv.conf")
-# The file with the name servers that systemd-resolved uses behind its local address.
-_STUB_RESOLV_CONF = Path("/run/systemd/resolve/resolv.conf")
+_HOST_RESOLV_CONF = hostdns.HOST_FILE
 
 
 class Preparation:
@@ -238,8 +237,7 @@ def identify(config: ContainerConfig, root_fd: int) -> ProcessUser:
 
 def host_resolv_conf() -> str:
     """Read the machine's resolv.conf; with systemd-resolved, the one with the real servers."""
-    text = _text(_HOST_RESOLV_CONF)
-    return _text(_STUB_RESOLV_CONF) if network_files.has_only_loopback(text) else text
+    return hostdns.resolv_conf()
 
 
 def _text(path: Path) -> str:

@@ -43,6 +43,7 @@ from proto.ids import ContainerID, NetworkID
 from proto.networks import NetworkPlace, NetworkUpdate
 from proto.objects import AttachedContainer, Network, NetworkSpec, NodePort, SubnetConfig
 from worker.networking import ContainerNetworks, NameSettings
+from worker.runtime import hostdns
 from worker.standalone.addressing import (
     BRIDGE_NAME,
     HERE,
@@ -412,13 +413,20 @@ class StandaloneNetworks:
             self._places = {one.id: one.places for one in records.values() if one.places}
             on_others = {one.id for one in records.values() if one.places or one.attachments}
             is_needed = has_others or on_others - on_bridge | self._places.keys()
-            if is_needed and not self._has_others:
+            if (is_needed or self._forwarded(records)) and not self._has_others:
                 await self._start_others(records)
             self._keep_bridged(self._adopted, records)
             self._adopted = {}
 
+    @staticmethod
+    def _forwarded(live: Mapping[ContainerID, Record]) -> set[ContainerID]:
+        """Return the containers on `bridge` that use the resolver to reach the host's DNS."""
+        found = {one.id for one in live.values() if one.is_on_bridge and not one.attachments}
+        return found if found and hostdns.needs_forwarder() else set()
+
     async def _start_others(self, live: Mapping[ContainerID, Record]) -> None:
-        guests = {one: place for one, place in self._adopted.items() if one in self._places}
+        known = self._places.keys() | self._forwarded(live)
+        guests = {one: place for one, place in self._adopted.items() if one in known}
         abroad = {one.id for one in live.values() if one.attachments}
         own = frozenset((self._places.keys() | abroad) - self._on_bridge)
         attached = await self._others.start(own, HERE, guests, self._subnets())
@@ -567,13 +575,15 @@ class StandaloneNetworks:
         is_abroad = cluster is not None and cluster.has(container_id)
         # One that is on networks of the cluster only has its way out by the others' bridge.
         needs_others = bool(places) or (is_abroad and not is_on_bridge)
+        # The others' resolver forwards its queries to a name server on the host's loopback.
+        needs_forwarder = is_on_bridge and not is_abroad and hostdns.needs_forwarder()
         async with self._lock:
             if is_on_bridge and self._bridge.gateway is None:
                 nobody: frozenset[ContainerID] = frozenset()
                 await self._step(
                     "was being made", lambda: self._bridge.start(nobody, self._subnets())
                 )
-            if needs_others and not self._has_others:
+            if (needs_others or needs_forwarder) and not self._has_others:
                 await self._start_others({})
             await self._tell()
         is_moving = is_on_bridge != (container_id in self._on_bridge)
@@ -593,7 +603,7 @@ class StandaloneNetworks:
                 f"container {container_id[:12]}",
             )
         attachment = guest
-        if needs_others:
+        if needs_others or needs_forwarder:
             self._on_others.add(container_id)
             bridge = asked.gateway_priority if is_on_bridge else None
             way_out = preferred_way_out(places, self._networks, bridge)
