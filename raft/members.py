@@ -112,9 +112,7 @@ class Members(Shipping):
     def status(self) -> list[MemberStatus]:
         """Return the state of each member."""
         core = self._core
-        horizon = (
-            self._clock.monotonic() - self._settings.election_ticks * self._settings.tick_seconds
-        )
+        horizon = self._clock.monotonic() - core.timeout.base * self._settings.tick_seconds
         return [
             MemberStatus(
                 member_id=member.id,
@@ -139,7 +137,7 @@ class Members(Shipping):
         """
         core = self._core
         now = self._clock.monotonic()
-        election_seconds = self._settings.election_ticks * self._settings.tick_seconds
+        election_seconds = self.election_seconds
         if core.role is Role.LEADER:
             since = now - election_seconds
         elif self._leaderless_since is None or now < self._leaderless_since + self._answer_seconds:

@@ -18,6 +18,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         tick_seconds: the length of one tick of the core.
         election_ticks: see `raft.core.CoreConfig`.
+        extra_ticks_max: see `raft.core.CoreConfig`. The default makes a ceiling of 10 s, which is
+            Docker Swarm's fixed time-out.
         heartbeat_ticks: see `raft.core.CoreConfig`.
         has_lease_reads: see `raft.core.CoreConfig`. It is unsafe on machines that can be paused
             from outside.
@@ -34,6 +36,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     tick_seconds: float = 0.1
     election_ticks: int = 10
+    extra_ticks_max: int = 90
     heartbeat_ticks: int = 1
     has_lease_reads: bool = False
     in_flight_bytes_max: int = 64 << 20

@@ -69,6 +69,8 @@ class MemberState(ABC):
     # Since when no leader is known although this member asks for votes, or had to step down.
     _leaderless_since: float | None = None
     has_forgotten = False
+    # The election time-out that an operator has set.
+    _election_ticks = 0
 
     def __init__(
         self,
@@ -93,6 +95,7 @@ class MemberState(ABC):
         self._config = CoreConfig(
             id=me.id,
             election_ticks=settings.election_ticks,
+            extra_ticks_max=settings.extra_ticks_max,
             heartbeat_ticks=settings.heartbeat_ticks,
             has_lease_reads=settings.has_lease_reads,
         )
@@ -159,8 +162,24 @@ class MemberState(ABC):
             snapshot=stored.snapshot,
             entries=stored.entries,
         )
+        core.set_election_ticks(self._election_ticks)
         self._tick_at = self._clock.monotonic() + self._settings.tick_seconds
         return core
+
+    def set_election_ticks(self, ticks: int) -> None:
+        """Set the election time-out of a quiet group; that of the settings is the minimum."""
+        self._election_ticks = ticks
+        self._core.set_election_ticks(ticks)
+
+    @property
+    def election_seconds(self) -> float:
+        """The present election time-out, with what observed delays add to it."""
+        return self._core.timeout.ticks * self._settings.tick_seconds
+
+    @property
+    def delay_seconds(self) -> float:
+        """The largest recent delay among the members; 0 in a quiet group."""
+        return 0.0 if self._is_alone else self._core.timeout.delay * self._settings.tick_seconds
 
     @abstractmethod
     def _pump(self) -> None:
@@ -192,11 +211,11 @@ class MemberState(ABC):
         due = int((now - self._tick_at) / seconds) + 1
         self._tick_at += due * seconds
         core = self._core
-        # A leader must learn how much time has passed, because its lease may have ended. A follower
-        # passes one tick only: messages of its leader may still wait to be read.
-        due = min(due, 2 * self._config.election_ticks) if core.is_leader else 1
-        for _ in range(due):
+        for _ in range(core.ticks_to_pass(due)):
             core.tick()
+        if core.leader != NOBODY or self._leading:
+            # Without a leader this member may have been alone, or still starting: that is no pause.
+            core.timeout.observed(due, core.clock)
         return True
 
     def _refusal(self) -> SwarmError:

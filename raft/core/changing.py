@@ -119,6 +119,6 @@ class Changing(Replication):
 
     def _reachable(self) -> list[RaftID]:
         """Return the members that answered within an election time-out, and this one."""
-        horizon = self.clock - self.config.election_ticks
+        horizon = self.clock - self.timeout.base
         peers = self._peers.items()
         return [self.id, *(peer for peer, progress in peers if progress.heard > horizon)]

@@ -12,9 +12,9 @@ class CoreConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         id: the member's number.
-        election_ticks: the election time-out. A member that hears from no leader for a random time
-            between one and two of these time-outs starts an election; a leader that hears from no
-            majority for one of them steps down.
+        election_ticks: the shortest election time-out (`timeouts.py`). A member that hears from no
+            leader for a random time between one and two of these time-outs starts an election; a
+            leader that hears from no majority for one of them steps down.
         heartbeat_ticks: the time between two heartbeats.
         has_lease_reads: whether a leader that a majority followed lately serves reads without
             asking the others. This relies on the caller's ticks: if the leader's clock can stand
@@ -35,6 +35,7 @@ class CoreConfig(msgspec.Struct, frozen=True, kw_only=True):
         promotion_lag_entries_max: how many entries a learner may lack when it becomes a voter.
         catch_up_ticks_max: old entries are kept for a peer that is catching up, unless it has made
             no progress for so long.
+        extra_ticks_max: how much observed delays may add to the election time-out; 0 for nothing.
     """
 
     id: RaftID
@@ -52,6 +53,7 @@ class CoreConfig(msgspec.Struct, frozen=True, kw_only=True):
     reads_waiting_max: int = 1 << 16
     promotion_lag_entries_max: int = 500
     catch_up_ticks_max: int = 1800
+    extra_ticks_max: int = 0
 
     @property
     def lease_ticks(self) -> int:

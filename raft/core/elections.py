@@ -23,12 +23,19 @@ class Elections(CoreState):
 
     def _tick_follower(self) -> None:
         self._elapsed += 1
-        if self._elapsed >= self._timeout:
+        if self._elapsed >= self._deadline():
             # A member whose disk hangs could not store its own vote.
             if self._can_stand() and not self._is_store_overdue():
                 self._start_election()
             else:
                 self._draw_timeout()
+
+    def _deadline(self) -> int:
+        """Return after how many silent ticks this member stands.
+
+        Only a known leader gets the extra time: a failed election is repeated at the usual pace.
+        """
+        return self._timeout + (self.timeout.extra if self.leader != NOBODY else 0)
 
     def ended(self, member: RaftID) -> None:
         """Note that a member's program is not running: its host refuses connections.
@@ -40,9 +47,10 @@ class Elections(CoreState):
         if member != self.leader or self.role is not Role.FOLLOWER or self.config.has_lease_reads:
             return
         self._promised_until = self.clock
+        self._is_leader_ended = True
         spread = ENDED_TICKS_MAX - ENDED_TICKS_MIN + 1
         ticks = ENDED_TICKS_MIN + int(self._rng.random() * spread)
-        self._elapsed = max(self._elapsed, self._timeout - ticks)
+        self._elapsed = max(self._elapsed, self._deadline() - ticks)
 
     def _can_stand(self) -> bool:
         """Whether this member may become a candidate.
@@ -59,7 +67,7 @@ class Elections(CoreState):
         """Whether the caller has needed too long to store a Ready."""
         if not self._marks:
             return False
-        ticks = self.config.store_ticks_max or self.config.election_ticks
+        ticks = self.config.store_ticks_max or self.timeout.ticks
         return self.clock - self._marks[0].clock >= ticks
 
     def _start_election(self) -> None:
@@ -112,8 +120,12 @@ class Elections(CoreState):
         """Follow a leader of this term that sent a message, and help no other candidate for now."""
         if self.leader != leader:
             self._recognise(leader)
+        elif not self._is_leader_ended:
+            self.timeout.observed(self._elapsed, self.clock)
+        self._is_leader_ended = False
         self._elapsed = 0
-        self._promised_until = self.clock + self.config.election_ticks
+        # This is never shorter than the fixed minimum, on which the leader's lease rests.
+        self._promised_until = self.clock + self.timeout.ticks
 
     def _recognise(self, leader: RaftID) -> None:
         if self.leader != NOBODY or self.role is Role.LEADER:

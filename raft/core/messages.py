@@ -99,6 +99,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
     Attributes:
         commit: the commit index, but no more than what the follower is known to have.
         round: the number of the heartbeat's round, which the follower answers; 0 wants no answer.
+        delay: the largest recent delay in the group, in ticks (`timeouts.py`).
     """
 
     sender: RaftID
@@ -106,15 +107,23 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
     term: int
     commit: int
     round: int
+    delay: int = 0
 
 
 class HeartbeatReply(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """Answers a `Heartbeat`: the sender followed the leader when it received this round."""
+    """Answers a `Heartbeat`: the sender followed the leader when it received this round.
+
+    Attributes:
+        delay: the largest recent delay that the sender has observed, in ticks (`timeouts.py`).
+        life: the number that the sender drew at its start; 0 if its time-out does not adapt.
+    """
 
     sender: RaftID
     to: RaftID
     term: int
     round: int
+    delay: int = 0
+    life: int = 0
 
 
 class Install(msgspec.Struct, frozen=True, array_like=True, tag=9):

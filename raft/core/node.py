@@ -82,10 +82,26 @@ class Core(Changing):
     def tick(self) -> None:
         """Let one tick of time pass."""
         self.clock += 1
+        self.timeout.tick(self.clock)
         if self.role is Role.LEADER:
             self._tick_leader()
         else:
             self._tick_follower()
+
+    def ticks_to_pass(self, ticks: int) -> int:
+        """Return how many of the ticks that are due the caller has to pass now.
+
+        A leader must learn how much time has passed, because its lease may have ended. A follower
+        passes one tick only: messages of its leader may still wait to be read. After these ticks
+        the caller reports the pause to `timeout.observed`.
+        """
+        return min(ticks, 2 * self.timeout.ticks) if self.role is Role.LEADER else 1
+
+    def set_election_ticks(self, ticks: int) -> None:
+        """Set the election time-out of a quiet group; less than the fixed minimum acts as that."""
+        before = self.timeout.base
+        self.timeout.set_base(ticks)
+        self._timeout = self._timeout * self.timeout.base // before
 
     def step(self, message: Message) -> None:  # noqa: C901, PLR0912 -- one case a message
         """Process a message from a peer; the caller has verified who sent it."""

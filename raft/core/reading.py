@@ -78,17 +78,24 @@ class LinearizableReads(Elections):
         for peer_id, progress in self._peers.items():
             known = min(progress.match, commit)
             progress.commit_sent = max(progress.commit_sent, known)
-            heartbeats.append(Heartbeat(self.id, peer_id, self.term, known, self._round))
+            heartbeats.append(
+                Heartbeat(self.id, peer_id, self.term, known, self._round, self.timeout.delay)
+            )
         # Heartbeats are sent first, so that no large message delays them.
         self._messages[:0] = heartbeats
         self._heartbeat_elapsed = 0
 
     def _on_heartbeat(self, message: Heartbeat) -> None:
+        self.timeout.told(message.delay, self.clock)
         self._hear(message.sender)
         self.log.commit_to(message.commit)
         self._commit_moved()
         if message.round:
-            self._answer_round(HeartbeatReply(self.id, message.sender, self.term, message.round))
+            life = self._life if self.config.extra_ticks_max else 0
+            delay = self.timeout.own_delay
+            self._answer_round(
+                HeartbeatReply(self.id, message.sender, self.term, message.round, delay, life)
+            )
 
     def _answer_round(self, reply: HeartbeatReply) -> None:
         """Answer a heartbeat: at once if the term is durable, else as soon as it is.

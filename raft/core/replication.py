@@ -38,7 +38,7 @@ class Replication(LinearizableReads):
         heard = [progress.heard for progress in self._voting_peers]
         if self._is_voter:
             heard.append(self.clock)
-        return reached_by_majority(heard) > self.clock - self.config.election_ticks
+        return reached_by_majority(heard) > self.clock - self.timeout.ticks
 
     def _may_commit(self, index: int) -> bool:
         """Whether an entry is committed as soon as a majority has it: only if it is of this term.
@@ -114,7 +114,7 @@ class Replication(LinearizableReads):
 
     def _is_silent(self, progress: PeerProgress) -> bool:
         """Whether a peer does not answer at present, so that it gets nothing but heartbeats."""
-        return progress.is_lost or self.clock - progress.heard >= self.config.election_ticks
+        return progress.is_lost or self.clock - progress.heard >= self.timeout.base
 
     def _ask(self, peer_id: RaftID, progress: PeerProgress) -> None:
         """Ask a peer, by an append without entries, whether it has all entries that were sent."""
@@ -168,6 +168,8 @@ class Replication(LinearizableReads):
         if progress is None or self.role is not Role.LEADER:
             return
         progress.answers(self.clock)
+        if progress.is_voter:
+            self._observe(message)
         if message.round > progress.round:
             progress.round = message.round
             self._confirm_rounds()
@@ -175,6 +177,14 @@ class Replication(LinearizableReads):
             self._ask(message.sender, progress)
         if progress.next <= self.log.last:
             self._is_dirty = True
+
+    def _observe(self, reply: HeartbeatReply) -> None:
+        """Take the gap before a voter's answer for a delay, unless the voter has restarted."""
+        life, before = self._answered.get(reply.sender, (0, 0))
+        self._answered[reply.sender] = (reply.life, self.clock)
+        if life and life == reply.life:
+            self.timeout.observed(self.clock - before, self.clock)
+        self.timeout.told(reply.delay, self.clock)
 
     def _hand_over_if_ready(self) -> None:
         """Tell the chosen successor to start an election, if it has all entries."""

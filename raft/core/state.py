@@ -19,6 +19,7 @@ from raft.core.config import CoreConfig
 from raft.core.log import Log
 from raft.core.messages import Message, TimeoutNow
 from raft.core.progress import PeerProgress
+from raft.core.timeouts import ElectionTimeout
 from raft.core.values import (
     LIFE_BITS,
     NO_OP,
@@ -80,6 +81,7 @@ class CoreState:
         role: the member's present role.
         leader: the leader of that term, or `NOBODY` if none is known.
         clock: the number of ticks since the start.
+        timeout: the present election time-out.
         snapshot: the newest durable snapshot, which is sent to peers that lack dropped entries.
     """
 
@@ -105,6 +107,7 @@ class CoreState:
         self.role = Role.FOLLOWER
         self.leader = NOBODY
         self.clock = 0
+        self.timeout = ElectionTimeout(config)
         if self.log.last_term > self.term:
             raise InvariantViolationError(
                 f"the stored log has term {self.log.last_term}, the hard state {self.term}"
@@ -122,6 +125,8 @@ class CoreState:
         # Elections. Whoever hears from a leader helps no other candidate for an election time-out.
         # A restart forgets when that was, so a restarted member behaves as if it was just before.
         self._votes: dict[RaftID, bool]
+        # Whether `ended` has advanced the election timer, which then measures no silence.
+        self._is_leader_ended = False
         self._promised_until = config.election_ticks if self.term > _BOOTSTRAP_TERM else 0
         self._draw_timeout()
         # Leadership. `_round` is the newest round of heartbeats, of whatever term.
@@ -149,7 +154,7 @@ class CoreState:
         return self.role is Role.LEADER
 
     def _draw_timeout(self) -> None:
-        ticks = self.config.election_ticks
+        ticks = self.timeout.base
         self._elapsed = 0
         self._timeout = ticks + int(self._rng.random() * ticks)
 
@@ -196,6 +201,8 @@ class CoreState:
     def _begin_without_peers(self) -> None:
         """Set all that only a leader needs to what it is before a member leads."""
         self._peers = {}
+        # Of each peer, the number that it drew at its start and when it last answered a heartbeat.
+        self._answered: dict[RaftID, tuple[int, int]] = {}
         self._voting_peers = []
         self._is_dirty = False
         self._heartbeat_elapsed = 0
@@ -245,7 +252,7 @@ class CoreState:
 
     def _give_way(self) -> None:
         """Stop leading, and tell the voter with the longest log to start an election at once."""
-        horizon = self.clock - self.config.election_ticks
+        horizon = self.clock - self.timeout.base
         matches = {
             peer_id: progress.match
             for peer_id, progress in self._peers.items()

@@ -192,7 +192,7 @@ class QuorumWatch:
     """
 
     def __init__(self, election_ticks: int) -> None:
-        """Begin before any answer."""
+        """Begin before any answer; `election_ticks` is the longest time-out that is allowed."""
         self._ticks = election_ticks
         self._since = 0
         self._heard: dict[RaftID, int] = {}
@@ -211,7 +211,7 @@ class QuorumWatch:
         """Verify the member after each tick."""
         if core.role is not Role.LEADER:
             return
-        horizon = core.clock - self._ticks
+        horizon = core.clock - min(core.timeout.ticks, self._ticks)
         voters = core.membership.voters
         # A voter that was just added has had no time to answer.
         heard = [self._heard.setdefault(voter, core.clock) for voter in voters if voter != core.id]

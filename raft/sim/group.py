@@ -101,9 +101,11 @@ class SimulatedGroup:
                 entries_max=scenario.entries_max,
                 under_way_messages_max=scenario.under_way,
                 promotion_lag_entries_max=20,
+                extra_ticks_max=scenario.extra_ticks_max,
             )
             disk = disk_class(config.id, self.rng, self.content) if has_files else Disk()
             host = SimulatedHost(self, config.id, config, disk, self.draw_tick_time())
+            host.base_ticks = scenario.base_ticks * (number % 2)
             # The disks have different speeds; some of them are much slower than others.
             host.disk_time = scenario.disk_time * (0.2 + 1.6 * self.random())
             self.hosts[number] = host

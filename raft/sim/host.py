@@ -91,6 +91,7 @@ class SimulatedHost:
             next of a kind: `REPLACING`, `INSTALLING`.
         crashes_left: it crashes in the same way again when it is back, so often.
         disk_time: how long a sync takes at most, in tenths of a tick.
+        base_ticks: the election time-out that an operator has set; at most twice the minimum.
     """
 
     def __init__(
@@ -108,6 +109,7 @@ class SimulatedHost:
         self.tick_time = tick_time
         self.disk = disk
         self.disk_time = 0.0
+        self.base_ticks = 0
         self.is_damaged = False
         self.is_disk_stuck = False
         self.is_paused = False
@@ -124,7 +126,7 @@ class SimulatedHost:
         self._deferred: list[tuple[Callable[[Any], None], Any]] = []
         self._ticks_missed = 0
         self._mail: list[Message] = []
-        self._watch = QuorumWatch(config.election_ticks)
+        self._watch = QuorumWatch(2 * config.election_ticks + config.extra_ticks_max)
         self._commit_seen = 0
         self._reads_ready: list[tuple[int, Operation]] = []
         self._queue: list[Ready] = []
@@ -156,6 +158,7 @@ class SimulatedHost:
             snapshot=disk.snapshot,
             entries=disk.entries(),
         )
+        self.core.set_election_ticks(self.base_ticks)
         world.truth.started(self.core)
         self.applied = disk.snapshot.index
         self.state = dict(world.content(disk.snapshot)) if content is None else content
@@ -232,9 +235,9 @@ class SimulatedHost:
         self.is_paused = False
         missed, self._ticks_missed = self._ticks_missed, 0
         if missed:
-            # A leader must learn how much time has passed, a follower need not (`raft.state`).
-            ticks = min(missed, 2 * self.config.election_ticks) if self.core.is_leader else 1
-            self.tick(ticks)
+            core = self.core
+            self.tick(core.ticks_to_pass(missed))
+            core.timeout.observed(missed, core.clock)
         deferred, self._deferred = self._deferred, []
         for function, argument in deferred:
             function(argument)

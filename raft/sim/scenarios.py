@@ -39,6 +39,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         wild: the probability that faults of all kinds are added to those of the scenario.
         rot: the probability that a disk is damaged when its machine loses power.
         is_disruption_checked: whether to verify that a member which comes back deposes no leader.
+        extra_ticks_max: how much observed delays may add to the election time-out.
+        base_ticks: the election time-out that an operator has set on every other host.
     """
 
     name: str
@@ -69,6 +71,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     wild: float = 0.4
     rot: float = 0.0
     is_disruption_checked: bool = False
+    extra_ticks_max: int = 0
+    base_ticks: int = 0
 
 
 _ROUGH = Weather(loss=0.05, double=0.05, late=0.02, delay_spread=8.0)
@@ -375,6 +379,18 @@ SCENARIOS: tuple[Scenario, ...] = (
         rot=0.5,
     ),
 )
+
+
+def adaptive(scenario: Scenario) -> Scenario:
+    """Return a scenario with leases in every run, and time-outs that adapt and differ by host."""
+    ticks = scenario.election_ticks
+    return msgspec.structs.replace(
+        scenario,
+        name=f"adaptive {scenario.name}",
+        leases=1.0 if scenario.leases else 0.0,
+        extra_ticks_max=4 * ticks,
+        base_ticks=ticks + ticks // 2,
+    )
 
 
 def scenario_of(seed: int) -> Scenario:
