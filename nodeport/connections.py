@@ -15,7 +15,7 @@ from nodeport.remotes import Remotes
 from nodeport.served import Served, Subscribers
 from nodeport.sessions.client import DispatcherClient
 from pki.identity import CredentialsSource
-from proto.assignments import SessionInfo
+from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.connections import TaskRequest
 from proto.examination import ExaminationRequest
@@ -59,6 +59,7 @@ class Connections:
         on_examination: Callable[[ExaminationRequest], None],
         describe: Callable[[], NodeDescription],
         address: str,
+        state: Callable[[], AgentState] = AgentState,
     ) -> DispatcherClient:
         """Create the agent's client of the dispatcher; see `DispatcherClient`."""
         return DispatcherClient(
@@ -72,6 +73,7 @@ class Connections:
             on_task_request=on_task_request,
             on_examination=on_examination,
             describe=describe,
+            state=state,
             address=address,
         )
 

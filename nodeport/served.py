@@ -11,7 +11,7 @@ import msgspec
 from manager.store import Store
 from nodeport.admission import Admission
 from nodeport.relay.api import Offers
-from proto.assignments import Outgoing, StatusUpdate
+from proto.assignments import AgentState, Outgoing, StatusUpdate
 from proto.connections import TaskRequest
 from proto.errors import SwarmError
 from proto.examination import ExaminationAnswer
@@ -90,6 +90,7 @@ class Dispatcher(Protocol):
         certificate_role: str,
         certificate_until: float,
         instance: str,
+        state: AgentState = ...,
     ) -> OpenSession:
         """Open a node's session."""
 

@@ -95,3 +95,9 @@ def node_port_address(api_address: str) -> str:
     """Return the address of the node port: that of the API with the next port."""
     host, port = split_port(api_address, "address")
     return join_port(host, port + 1)
+
+
+def api_port_address(node_port: str) -> str:
+    """Return the address of a manager's API, given that of its node port."""
+    host, port = split_port(node_port, "address")
+    return join_port(host, port - 1)

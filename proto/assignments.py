@@ -13,7 +13,7 @@ from proto.examination import ExaminationRequest
 from proto.ids import ServiceID, TaskID
 from proto.managers import ManagerPeer
 from proto.networks import NetworkUpdate
-from proto.objects import Node, PortConfig, ServiceSpec, Task, TaskStatus
+from proto.objects import Departure, Node, PortConfig, ServiceSpec, Task, TaskStatus
 from proto.references import registry_of
 from proto.states import TaskState
 
@@ -97,6 +97,18 @@ class StatusUpdate(msgspec.Struct, frozen=True):
 
     task_id: TaskID
     status: TaskStatus
+
+
+class AgentState(msgspec.Struct, frozen=True, kw_only=True):
+    """What an agent says about itself when it opens a session.
+
+    Attributes:
+        healthy: its tasks that run and have not been told to stop.
+        departure: what it announces, if it is about to stop.
+    """
+
+    healthy: frozenset[TaskID] = frozenset()
+    departure: Departure | None = None
 
 
 class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -41,10 +41,17 @@ RESTORE_LEVEL = MACHINE_CHECKS_LEVEL = 2
 LEFT_DATA_LEVEL = 3
 """From this level on a cluster remembers where removed services have left their volumes."""
 
+ABSENCE_LEVEL = 4
+"""From this level on a node can be away for a moment, or slow, without being DOWN."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
     3: FeatureLevel(additions=("Cluster.left_data", "LeftData"), worker_level_min=1),
+    4: FeatureLevel(
+        additions=("Node.absence", "Node.delay", "Absence", "Departure", "ObservedDelay"),
+        worker_level_min=1,
+    ),
 }
 
 FEATURE_LEVEL = max(LEVELS)

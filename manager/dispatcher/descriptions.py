@@ -67,7 +67,9 @@ def registration(
             addr=address or node.status.addr,
         )
         return tx.update(
-            msgspec.structs.replace(node, description=description, status=status, down_since=0.0)
+            msgspec.structs.replace(
+                node, description=description, status=status, down_since=0.0, absence=None
+            )
         )
 
     return write

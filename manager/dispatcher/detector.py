@@ -5,11 +5,15 @@ Each node is in one of the states of `Presence`. DESIGN.md has a table of all st
 
 Invariants, which `check` verifies: a node has a timeout if and only if its state is in `WATCHED`.
 It has a time at which its tasks are given up if and only if it is DOWN.
+
+A node fails in two steps if it is known to be slow, or has announced a restart. After the fixed
+timeout it is *suspected*, which takes its tasks out of the load balancers. It has failed when its
+extra time is over as well.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container
 from enum import Enum
 
 import msgspec
@@ -17,7 +21,8 @@ import msgspec
 from manager.dispatcher.liveness import Grace, Timeouts
 from manager.store.tables import View
 from proto.ids import NodeID
-from proto.objects import Node, NodeRole, NodeState
+from proto.objects import Departure, Node, NodeRole, NodeState
+from proto.objects.absence import RESTART_SECONDS
 
 ORPHAN_SECONDS = 24 * 3600.0
 """Source: swarmkit manager/dispatcher/dispatcher.go (defaultNodeDownPeriod)."""
@@ -27,6 +32,14 @@ RETRY_SECONDS = 1.0
 
 TOLD_SECONDS_MAX = 10.0
 """Within this time every node has been told of another timeout, even if there are thousands."""
+
+
+OWN_SECONDS = 60.0
+"""How long the leader's own node may be without a session: its host is evidently alive."""
+
+RECONNECT_SECONDS = 10.0
+"""The extra time for all nodes to find a leader that has just restarted. There was no leader for a
+while, so their pauses between attempts have grown."""
 
 
 class Presence(Enum):
@@ -68,10 +81,12 @@ class Expired(msgspec.Struct, frozen=True):
     Attributes:
         silent: nodes that sent no heartbeat in time.
         missing: nodes that did not register with this leader in time.
+        suspected: nodes whose fixed timeout is over, but which have extra time.
     """
 
     silent: tuple[NodeID, ...]
     missing: tuple[NodeID, ...]
+    suspected: tuple[NodeID, ...] = ()
 
 
 class FailureDetector:
@@ -81,16 +96,26 @@ class FailureDetector:
         heartbeat: records a heartbeat of a connected node; the arguments are the node's ID and the
             time. This is the method of `Timeouts` itself, because thousands of heartbeats come in a
             second.
+        suspects: the nodes that are in their extra time; whoever hears one calls `heard`.
     """
 
-    def __init__(self, view: View, timeout_seconds: float, now: float) -> None:
+    def __init__(
+        self, view: View, timeout_seconds: float, now: float, *, wall: float = 0.0, own_id: str = ""
+    ) -> None:
         """Expect every node that was not down to register.
 
         Args:
             view: the state of the cluster at the beginning of this leadership.
             timeout_seconds: how long a node may go without a heartbeat.
             now: seconds, monotonic.
+            wall: the same time in seconds since the epoch.
+            own_id: the leader's own node.
         """
+        self._own_id = own_id
+        self.suspects: set[NodeID] = set()
+        # Until when nodes that have announced a departure may stay away.
+        self._away_until: dict[NodeID, float] = {}
+        self._timeout_seconds = timeout_seconds
         self._timeouts = Timeouts(timeout_seconds)
         self.heartbeat = self._timeouts.restart
         self._grace = Grace(now, timeout_seconds, len(view.nodes))
@@ -99,6 +124,8 @@ class FailureDetector:
         # No later than the first time in `_orphan_at`, which would take too long to find at each
         # event.
         self._next_orphan_at: float | None = None
+        own = view.nodes.get(own_id)
+        has_restarted = own is not None and own.absence is not None and own.absence.departure
         for node in view.nodes:
             if node.status.state is NodeState.DOWN:
                 self._set_down(node.id, node.down_since + ORPHAN_SECONDS)
@@ -110,6 +137,13 @@ class FailureDetector:
             self._timeouts.extend(
                 node.id, now + timeout_seconds if is_manager else self._grace.until
             )
+            if node.id == own_id:
+                self._timeouts.extend(node.id, now + OWN_SECONDS)
+            elif has_restarted:
+                self._timeouts.extend(node.id, self._grace.until + RECONNECT_SECONDS)
+            if node.absence is not None:
+                since = now - max(wall - node.absence.since, 0.0)
+                self._note_departure(node.id, node.absence.departure, since)
 
     def presence_of(self, node_id: NodeID) -> Presence:
         """Return the state of a node."""
@@ -133,6 +167,7 @@ class FailureDetector:
         Nodes answer the change with a heartbeat. One that fails before must not keep a much longer
         former timeout, in which its tasks would not be replaced.
         """
+        self._timeout_seconds = seconds
         self._timeouts.set_timeout(seconds)
         for node_id, presence in self._presence.items():
             if presence in {Presence.CONNECTED, Presence.DISCONNECTED}:
@@ -140,8 +175,12 @@ class FailureDetector:
 
     # --- events of one node ---
 
-    def registered(self, node_id: NodeID, now: float, *, is_local: bool) -> None:
-        """Record that a node has opened a session."""
+    def registered(
+        self, node_id: NodeID, now: float, *, is_local: bool, departure: Departure | None = None
+    ) -> None:
+        """Record that a node has opened a session, in which it may announce a departure."""
+        self.suspects.discard(node_id)
+        self._note_departure(node_id, departure, now)
         if self.presence_of(node_id) is Presence.EXPECTED:
             self._grace.returned(now)
         self._orphan_at.pop(node_id, None)
@@ -152,10 +191,36 @@ class FailureDetector:
             self._presence[node_id] = Presence.CONNECTED
             self._timeouts.restart(node_id, now)
 
+    def _note_departure(self, node_id: NodeID, departure: Departure | None, since: float) -> None:
+        if departure is None:
+            self._away_until.pop(node_id, None)
+        elif departure is Departure.RESTART:
+            # A daemon that starts at the last moment has the usual time to register.
+            self._away_until[node_id] = since + RESTART_SECONDS + self._timeout_seconds
+        else:
+            self._away_until[node_id] = since
+
+    def heard(self, node_id: NodeID, now: float) -> None:
+        """End the extra time of a suspected node, and begin its timeout again."""
+        self.suspects.discard(node_id)
+        self._timeouts.restart(node_id, now)
+
+    def stood_in(self, node_id: NodeID, now: float) -> bool:
+        """Take a stand-in's heartbeat for its node's; return False unless that is restarting."""
+        until = self._away_until.get(node_id, now)
+        presence = self.presence_of(node_id)
+        if now >= until or presence not in WATCHED:
+            return False
+        self.heard(node_id, now)
+        self._timeouts.limit(node_id, until)
+        return True
+
     def disconnected(self, node_id: NodeID, now: float) -> None:
         """Record that a node's session has ended; it may come back until its timeout is over."""
         if self.presence_of(node_id) is Presence.LOCAL:
             self._timeouts.restart(node_id, now)
+            if node_id == self._own_id:
+                self._timeouts.extend(node_id, now + OWN_SECONDS)
         self._presence[node_id] = Presence.DISCONNECTED
 
     def left(self, node_id: NodeID) -> None:
@@ -191,6 +256,8 @@ class FailureDetector:
         self._timeouts.forget(node_id)
         self._orphan_at.pop(node_id, None)
         self._presence.pop(node_id, None)
+        self._away_until.pop(node_id, None)
+        self.suspects.discard(node_id)
 
     def keep_only(self, view: View) -> None:
         """Forget all nodes that are not in the cluster any more."""
@@ -204,7 +271,12 @@ class FailureDetector:
         return self._timeouts.next_at()
 
     def expired(
-        self, now: float, *, unreachable: Container[NodeID], registering: Container[NodeID]
+        self,
+        now: float,
+        *,
+        unreachable: Container[NodeID],
+        registering: Container[NodeID],
+        extra: Callable[[NodeID], float] = lambda _: 0.0,
     ) -> Expired:
         """Return the nodes that have failed since the last call.
 
@@ -213,9 +285,11 @@ class FailureDetector:
             unreachable: managers with which the replicated log has no connection either. They get
                 no extra time to register with a new leader.
             registering: nodes whose registration is being stored; they have not failed.
+            extra: returns how many seconds a node gets beyond the fixed timeout.
         """
         silent: list[NodeID] = []
         missing: list[NodeID] = []
+        suspected: list[NodeID] = []
         for node_id in self._timeouts.expired(now):
             is_expected = self._presence[node_id] is Presence.EXPECTED
             until = self._grace.until if is_expected else self._grace.returned_until
@@ -224,10 +298,19 @@ class FailureDetector:
             elif now < until and node_id not in unreachable:
                 # The time to register was extended meanwhile, or the node is a manager that is up.
                 self._timeouts.extend(node_id, until)
+            elif node_id not in self.suspects and (end := self._end_of(node_id, now, extra)) > now:
+                self.suspects.add(node_id)
+                self._timeouts.extend(node_id, end)
+                suspected.append(node_id)
             else:
                 self._presence[node_id] = Presence.FAILED
                 (missing if is_expected else silent).append(node_id)
-        return Expired(tuple(silent), tuple(missing))
+        return Expired(tuple(silent), tuple(missing), tuple(suspected))
+
+    def _end_of(self, node_id: NodeID, now: float, extra: Callable[[NodeID], float]) -> float:
+        """Return when the extra time of a node ends whose fixed timeout is over now."""
+        away_until = self._away_until.get(node_id)
+        return now + extra(node_id) if away_until is None else away_until
 
     def next_abandonment(self) -> float | None:
         """Return when to call `abandoned` next (wall clock); None if no node is down."""
@@ -263,6 +346,8 @@ class FailureDetector:
 
     def _set_down(self, node_id: NodeID, orphan_at: float) -> None:
         self._presence[node_id] = Presence.DOWN
+        self._away_until.pop(node_id, None)
+        self.suspects.discard(node_id)
         self._orphan_at[node_id] = orphan_at
         if self._next_orphan_at is None or orphan_at < self._next_orphan_at:
             self._next_orphan_at = orphan_at

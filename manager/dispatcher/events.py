@@ -20,7 +20,7 @@ from manager.dispatcher.draining import LateNodes
 from manager.dispatcher.statuses import IgnoredBurst
 from manager.store.tables import View
 from manager.store.watch import Event as StoreEvent
-from proto.assignments import Outgoing, SessionInfo, StatusUpdate
+from proto.assignments import AgentState, Outgoing, SessionInfo, StatusUpdate
 from proto.connections import TaskRequest
 from proto.errors import SwarmError
 from proto.examination import Examination, ExaminationAnswer
@@ -45,6 +45,8 @@ class ClusterFacts(msgspec.Struct, frozen=True, kw_only=True):
         managers: the managers with their addresses, for the nodes.
         renewing: the nodes that have to renew their certificates now.
         unreachable: the managers with which the replicated log has no connection.
+        own_id: the leader's own node; "" if it has none.
+        managers_delay_seconds: the largest recent delay that the replicated log has observed.
     """
 
     view: View
@@ -52,6 +54,8 @@ class ClusterFacts(msgspec.Struct, frozen=True, kw_only=True):
     managers: tuple[ManagerPeer, ...] = ()
     renewing: frozenset[NodeID] = frozenset()
     unreachable: frozenset[NodeID] = frozenset()
+    own_id: NodeID = NodeID("")
+    managers_delay_seconds: float = 0.0
 
 
 # --- what is stored ---
@@ -68,6 +72,7 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
         certificate_role: the role in the node's certificate; "" if the agent runs in this process.
         certificate_until: when the certificate expires, in seconds since the epoch.
         instance: a random text that the node's program draws when it starts; "" if it sends none.
+        state: what the node's agent says about itself.
     """
 
     node_id: NodeID
@@ -77,6 +82,7 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
     certificate_role: str = ""
     certificate_until: float = float("inf")
     instance: str = ""
+    state: AgentState = AgentState()
 
 
 class DescriptionReport(msgspec.Struct, frozen=True):
@@ -110,6 +116,26 @@ class NodeFailures(msgspec.Struct, frozen=True):
     reason: str
 
 
+class SilentNodes(msgspec.Struct, frozen=True):
+    """Nodes have missed their heartbeats, and leave the load balancers; they keep their tasks."""
+
+    node_ids: tuple[NodeID, ...]
+
+
+class NodeHeard(msgspec.Struct, frozen=True):
+    """An absent node is heard; `ended` are its tasks whose containers have exited."""
+
+    node_id: NodeID
+    ended: tuple[TaskID, ...] = ()
+
+
+class NodeDelayed(msgspec.Struct, frozen=True):
+    """A node was late by so many seconds."""
+
+    node_id: NodeID
+    seconds: float
+
+
 class LostSessions(msgspec.Struct, frozen=True):
     """Nodes have lost their session with the former leader, and cannot open another one yet."""
 
@@ -132,7 +158,16 @@ class UnconfirmedStops(msgspec.Struct, frozen=True):
     late: tuple[LateNodes, ...]
 
 
-Write = Request | NodeFailures | LostSessions | LostTasks | UnconfirmedStops
+Write = (
+    Request
+    | NodeFailures
+    | SilentNodes
+    | NodeHeard
+    | NodeDelayed
+    | LostSessions
+    | LostTasks
+    | UnconfirmedStops
+)
 
 
 # --- events ---
@@ -142,6 +177,13 @@ class HeartbeatReceived(msgspec.Struct, frozen=True):
     """A node has sent a heartbeat."""
 
     session_id: SessionID
+
+
+class StandInReported(msgspec.Struct, frozen=True):
+    """The stand-in of a restarting daemon has sent a heartbeat, with the tasks that have ended."""
+
+    node_id: NodeID
+    ended: frozenset[TaskID]
 
 
 class RequestReceived(msgspec.Struct, frozen=True):
@@ -232,6 +274,7 @@ class TimerExpired(msgspec.Struct, frozen=True):
 
 Event = (
     HeartbeatReceived
+    | StandInReported
     | RequestReceived
     | WriteStored
     | WriteFailed

@@ -38,6 +38,7 @@ from manager.dispatcher.events import (
     LogUnsubscribed,
     LostTasks,
     NetworksApplied,
+    NodeDelayed,
     NodeFailures,
     Open,
     PassAnswer,
@@ -50,6 +51,8 @@ from manager.dispatcher.events import (
     Send,
     SessionEnded,
     SessionID,
+    SilentNodes,
+    StandInReported,
     StatusReport,
     StoreChanged,
     StoreWrite,
@@ -67,15 +70,31 @@ from manager.dispatcher.writes import operations_of
 from manager.store.store import Store
 from manager.store.watch import Watch
 from nodeport.claims import checked_text
-from proto.assignments import AssignmentChanges, Numbered, Outgoing, SessionInfo, StatusUpdate
+from proto.assignments import (
+    AgentState,
+    AssignmentChanges,
+    Numbered,
+    Outgoing,
+    SessionInfo,
+    StatusUpdate,
+)
 from proto.clock import Clock
 from proto.connections import TaskRequest
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError
 from proto.examination import RESULTS, Examination, ExaminationAnswer, ExaminationResult
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.metrics import Histogram
-from proto.objects import AttachmentRequest, Cluster, Network, Node, NodeDescription, Service, Task
+from proto.objects import (
+    AttachmentRequest,
+    Cluster,
+    Departure,
+    Network,
+    Node,
+    NodeDescription,
+    Service,
+    Task,
+)
 from proto.pacing import Breaks
 from proto.states import TaskState
 from proto.usage import REPORTED_MAX, LatestUsage, TaskUsage
@@ -124,10 +143,12 @@ class Dispatcher:
         renewing: Callable[[], frozenset[NodeID]] = frozenset,
         unreachable: Callable[[], frozenset[NodeID]] = frozenset,
         usage: LatestUsage | None = None,
+        own_id: NodeID = NodeID(""),  # noqa: B008 -- a string
+        managers_delay: Callable[[], float] = float,
     ) -> None:
         """Prepare a dispatcher, which begins to work with `run`.
 
-        The three functions are called for nearly every event, so they must be quick.
+        The functions are called for nearly every event, so they must be quick.
 
         Args:
             store: the state of the cluster.
@@ -137,7 +158,11 @@ class Dispatcher:
             renewing: returns the nodes that have to renew their certificates now.
             unreachable: returns the managers with which the replicated log has no connection.
             usage: is told what nodes report about the use of their tasks.
+            own_id: this manager's node.
+            managers_delay: returns the largest recent delay among the managers, in seconds.
         """
+        self._own_id = own_id
+        self._managers_delay = managers_delay
         self._usage = usage or LatestUsage()
         self._store = store
         self._clock = clock
@@ -192,6 +217,7 @@ class Dispatcher:
         certificate_role: str = "",
         certificate_until: float = float("inf"),
         instance: str = "",
+        state: AgentState = AgentState(),  # noqa: B008 -- frozen
     ) -> OpenSession:
         """Open a session for a node, which is READY from then on.
 
@@ -213,10 +239,24 @@ class Dispatcher:
                 certificate_role=certificate_role,
                 certificate_until=certificate_until,
                 instance=instance,
+                state=state,
             )
         )
         assert isinstance(session, OpenSession)
         return session
+
+    async def stand_in(self, node_id: NodeID, ended: frozenset[TaskID]) -> bool:
+        """Take a heartbeat of a restarting daemon's stand-in; return whether it is still needed.
+
+        Raises:
+            NotLeaderError: another manager leads.
+            UnavailableError: the dispatcher has not begun yet.
+        """
+        leadership = await self._started_leadership()
+        leadership.handle(StandInReported(node_id, ended))
+        node = self._store.view().nodes.get(node_id)
+        absence = None if node is None else node.absence
+        return absence is not None and absence.departure is Departure.RESTART
 
     async def log_subscriptions(self) -> Subscribers:
         """Return this leadership's subscriptions to the output of tasks, to add one or end one.
@@ -280,6 +320,8 @@ class Dispatcher:
             managers=tuple(self._managers()),
             renewing=self._renewing(),
             unreachable=self._unreachable(),
+            own_id=self._own_id,
+            managers_delay_seconds=self._managers_delay(),
         )
 
 
@@ -505,7 +547,6 @@ class OpenSession:
         self.end: SwarmError | None = None
         self.said_goodbye = False
         self._leadership = leadership
-        self._machine = leadership.machine
         self._clock = clock
         self._heartbeat = HeartbeatReceived(self.session_id)
         self._is_ready = False
@@ -516,7 +557,7 @@ class OpenSession:
 
     def heartbeat(self) -> None:
         """Record a heartbeat of the node."""
-        self._machine.handle(self._heartbeat, self._clock.monotonic())
+        self._leadership.handle(self._heartbeat)
 
     def used(self, usages: Sequence[TaskUsage]) -> None:
         """Record what tasks of the node use; this is never stored."""
@@ -671,7 +712,7 @@ class Subscribers:
         self.ended.set()
 
 
-def _log(instruction: Instruction) -> None:
+def _log(instruction: Instruction) -> None:  # noqa: C901 -- one case for each
     """Log the instructions that matter to an operator."""
     match instruction:
         case Open(info=info):
@@ -681,6 +722,11 @@ def _log(instruction: Instruction) -> None:
         case StoreWrite(write=NodeFailures(node_ids=node_ids, reason=reason)):
             for node_id in node_ids:
                 log.warning("node_down", node_id=node_id, reason=reason)
+        case StoreWrite(write=SilentNodes(node_ids=node_ids)):
+            for node_id in node_ids:
+                log.warning("node_silent", node_id=node_id)
+        case StoreWrite(write=NodeDelayed(node_id=node_id, seconds=seconds)):
+            log.warning("node_slow", node_id=node_id, late_seconds=round(seconds, 1))
         case StoreWrite(write=UnconfirmedStops(late=late)):
             for one in late:
                 log.warning("drain_unconfirmed", task_id=one.task_id, nodes=one.node_ids)

@@ -6,8 +6,9 @@ for the output to which a manager subscribes. The machine never waits. Whatever 
 instruction, whose outcome is another event. Whatever has to happen later waits for `TimerExpired`.
 
 The parts of the machine decide on one thing each, and none calls another: `detector` which nodes
-have failed, `session` what one node has yet to be sent, `subscriptions` which managers read which
-output, `draining` when a task may be stopped, `allowance` how much a node may have stored.
+have failed, `slowness` how much extra time they get, `session` what one node has yet to be sent,
+`subscriptions` which managers read which output, `draining` when a task may be stopped, `allowance`
+how much a node may have stored.
 
 The shell carries out the instructions in their order.
 """
@@ -16,7 +17,7 @@ from __future__ import annotations
 
 import heapq
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
 from typing import assert_never
 
@@ -51,7 +52,9 @@ from manager.dispatcher.events import (
     LostSessions,
     LostTasks,
     NetworksApplied,
+    NodeDelayed,
     NodeFailures,
+    NodeHeard,
     Open,
     PassAnswer,
     ReadyToSend,
@@ -63,6 +66,8 @@ from manager.dispatcher.events import (
     Send,
     SessionEnded,
     SessionID,
+    SilentNodes,
+    StandInReported,
     StatusReport,
     StoreChanged,
     StoreWrite,
@@ -75,6 +80,7 @@ from manager.dispatcher.events import (
 from manager.dispatcher.liveness import HeartbeatSettings
 from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
+from manager.dispatcher.slowness import DELAY_SECONDS_MIN, Slowness, extra_for
 from manager.dispatcher.statuses import IgnoredStatuses, cost
 from manager.dispatcher.subscriptions import SUBSCRIPTIONS_MAX, LogSubscriptions, obstacle_to
 from manager.store.tables import View
@@ -94,8 +100,9 @@ from proto.errors import (
 )
 from proto.examination import ExaminationRequest
 from proto.ids import NodeID, ServiceID, TaskID, new_id
+from proto.levels import ABSENCE_LEVEL
 from proto.managers import ManagerPeer
-from proto.objects import Cluster, Node, Task, root_certificates_pem
+from proto.objects import Cluster, Departure, Node, NodeRole, Task, root_certificates_pem
 from proto.spread import spread_seconds
 from proto.states import TaskState
 
@@ -160,7 +167,14 @@ class DispatcherMachine:
         # Whether nodes were told to measure what their tasks use, and of which managers.
         self._told = (False, facts.managers)
         self._heartbeats = _heartbeats_of(facts.view)
-        self._detector = FailureDetector(facts.view, self._heartbeats.timeout_seconds, now)
+        self._detector = FailureDetector(
+            facts.view, self._heartbeats.timeout_seconds, now, wall=facts.wall, own_id=facts.own_id
+        )
+        self._slowness = Slowness(facts.view.nodes, now, facts.wall)
+        # When this manager was last held up itself.
+        self._held_at = float("-inf")
+        # The program and the last sign of life of each node whose session has ended.
+        self._last_heard: dict[NodeID, tuple[str, float]] = {}
         self._sessions: dict[SessionID, Session] = {}
         self._of_node: dict[NodeID, Session] = {}
         self._registering: dict[NodeID, int] = {}
@@ -228,11 +242,12 @@ class DispatcherMachine:
         """
         match event:
             case HeartbeatReceived():
-                # This is by far the most frequent event. It only changes one time.
+                # This is by far the most frequent event. Mostly it only changes two times.
                 session = self._sessions.get(event.session_id)
-                if session is not None and not session.is_local:
-                    self._detector.heartbeat(session.node_id, now)
-                return []
+                if session is None or session.is_local or not self._hear(session, now):
+                    return []
+            case StandInReported():
+                self._stood_in(event, now)
             case RequestReceived(call=call, request=request):
                 self._ask(call, request, now)
             case WriteStored():
@@ -351,12 +366,53 @@ class DispatcherMachine:
         if session is None:
             raise UnavailableError("the session has ended")
         if not session.is_local:
-            self._detector.heartbeat(session.node_id, now)
+            self._hear(session, now)
         return session
+
+    # --- signs of life ---
+
+    def _hear(self, session: Session, now: float) -> bool:
+        """Record a sign of life in a session; return whether it was late."""
+        before, session.heard_at = session.heard_at, now
+        node_id, detector = session.node_id, self._detector
+        if node_id in detector.suspects:
+            detector.heard(node_id, now)
+            self._out.append(StoreWrite(NOBODY, NodeHeard(node_id)))
+        else:
+            detector.heartbeat(node_id, now)
+            if now - before < session.heartbeat_seconds + DELAY_SECONDS_MIN:
+                return False
+        self._note_gap(node_id, before, now)
+        return True
+
+    def _note_gap(self, node_id: NodeID, before: float, now: float) -> None:
+        """Count a node's silence as its delay, unless this manager was held up meanwhile."""
+        is_held_now = self._wake_at is not None and now - self._wake_at >= LATE_SECONDS_MIN
+        if not is_held_now and self._held_at < before:
+            self._note_delay(node_id, now - before - self._heartbeats.period_seconds, now)
+
+    def _note_delay(self, node_id: NodeID, seconds: float, now: float) -> None:
+        node = self._view.nodes.get(node_id)
+        if node is None or self._view.feature_level < ABSENCE_LEVEL:
+            return
+        if self._slowness.note(node, seconds, now, now + self._wall_offset):
+            self._out.append(StoreWrite(NOBODY, NodeDelayed(node_id, seconds)))
+
+    def _stood_in(self, event: StandInReported, now: float) -> None:
+        node = self._view.nodes.get(event.node_id)
+        if node is None or node.absence is None:
+            return
+        was_suspected = node.id in self._detector.suspects or node.absence.is_silent
+        if not self._detector.stood_in(node.id, now):
+            return
+        own = map(TaskID, self._view.tasks.find_ids("node_id", node.id))
+        ended = sorted(event.ended.intersection(own).difference(node.absence.ended))
+        if was_suspected or ended:
+            self._out.append(StoreWrite(NOBODY, NodeHeard(node.id, tuple(ended))))
 
     # --- outcomes of writes ---
 
-    def _stored(self, event: WriteStored, now: float) -> None:
+    def _stored(self, event: WriteStored, now: float) -> None:  # noqa: C901 -- a table
         match event.write:
             case Registration():
                 self._registration_ended(event.write)
@@ -377,10 +433,12 @@ class DispatcherMachine:
                         self._detector.row_changed(node, now)
             case LostSessions() | LostTasks() | UnconfirmedStops():
                 pass
+            case SilentNodes() | NodeHeard() | NodeDelayed():
+                pass
             case _:
                 assert_never(event.write)
 
-    def _not_stored(self, event: WriteFailed, now: float) -> None:
+    def _not_stored(self, event: WriteFailed, now: float) -> None:  # noqa: C901 -- a table
         match event.write:
             case Registration():
                 self._registration_ended(event.write)
@@ -395,6 +453,12 @@ class DispatcherMachine:
                     self._detector.abandonment_not_stored(node_id, now + self._wall_offset)
             case LostSessions():
                 pass  # A task that is placed there will be placed anew when the node is DOWN.
+            case NodeHeard(node_id=node_id):
+                # The node would stay out of the load balancers; its next registration ends that.
+                if (session := self._of_node.get(node_id)) is not None:
+                    self._session_ended(SessionEnded(session.id, event.error), now)
+            case SilentNodes() | NodeDelayed():
+                pass  # The detector goes on without them.
             case UnconfirmedStops():
                 pass  # It is in the log, and only helps to understand an update.
             case _:
@@ -422,7 +486,12 @@ class DispatcherMachine:
         session = Session(registration, info)
         session.info = self._info_for(session, node)
         self._sessions[session.id] = self._of_node[node.id] = session
-        self._detector.registered(node.id, now, is_local=registration.is_local)
+        session.heard_at = now
+        departure = None if node.absence is None else node.absence.departure
+        self._detector.registered(node.id, now, is_local=registration.is_local, departure=departure)
+        instance, before = self._last_heard.pop(node.id, ("", now))
+        if instance and instance == registration.instance:
+            self._note_gap(node.id, before, now)  # The same program was silent, not restarted.
         self._out.append(Open(call, session.info))
         self._connection_changed(node.id)
 
@@ -430,6 +499,8 @@ class DispatcherMachine:
         del self._sessions[session.id]
         del self._of_node[session.node_id]
         self._unaware.discard(session.node_id)
+        if session.node_id in self._view.nodes:
+            self._last_heard[session.node_id] = (session.registration.instance, session.heard_at)
         self._out.append(Close(session.id, session.node_id, reason))
         for call in session.unanswered:
             error = UnavailableError(f"node {session.node_id} has lost its connection")
@@ -643,6 +714,7 @@ class DispatcherMachine:
                 self._update_info(session, node)
             return
         self._detector.removed(node_id)
+        self._last_heard.pop(node_id, None)
         if session is not None:
             self._close(session, RemovedError(node_id, is_known=True))
             self._connection_changed(node_id)
@@ -655,6 +727,8 @@ class DispatcherMachine:
             self._registrations = Allowance(heartbeats.registrations())
             for session in self._sessions.values():
                 session.heartbeat_seconds = heartbeats.drawn(self._rng)
+                session.heard_at = now  # The rest of a longer period is no delay.
+            self._last_heard.clear()
         self._review(now)
 
     def _resync(self, now: float) -> None:
@@ -752,6 +826,9 @@ class DispatcherMachine:
         """
         if late_seconds < LATE_SECONDS_MIN:
             return
+        if late_seconds >= DELAY_SECONDS_MIN / 2:
+            self._held_at = now
+        self._note_delay(self._facts.own_id, late_seconds, now)
         timeout_seconds = self._heartbeats.timeout_seconds
         if now >= self._patient_since + 2 * timeout_seconds:
             self._patient_since = now
@@ -759,15 +836,52 @@ class DispatcherMachine:
 
     def _end_failed(self, now: float) -> None:
         expired = self._detector.expired(
-            now, unreachable=self._facts.unreachable, registering=self._registering
+            now,
+            unreachable=self._facts.unreachable,
+            registering=self._registering,
+            extra=self._extra_time(now),
         )
+        if expired.suspected:
+            self._out.append(StoreWrite(NOBODY, SilentNodes(expired.suspected)))
         for node_id in expired.silent:
             session = self._of_node.get(node_id)
             if session is not None:
                 self._close(session, UnavailableError(f"node {node_id} sent no heartbeat in time"))
                 self._connection_changed(node_id)
         self._fail(expired.missing, "the node did not come back after a change of the leader")
-        self._fail(expired.silent, f"no heartbeat for {self._heartbeats.timeout_seconds:g} s")
+        reasons: dict[str, list[NodeID]] = {}
+        for node_id in expired.silent:
+            reasons.setdefault(self._reason_for(node_id), []).append(node_id)
+        for reason, node_ids in reasons.items():
+            self._fail(tuple(node_ids), reason)
+
+    def _extra_time(self, now: float) -> Callable[[NodeID], float]:
+        """Return the function that gives a silent node's time beyond the fixed timeout."""
+        view, facts = self._view, self._facts
+        if view.feature_level < ABSENCE_LEVEL:
+            return lambda _: 0.0
+        of_node = self._slowness.extra_time(now, leader=facts.own_id, nodes=len(view.nodes))
+
+        def extra(node_id: NodeID) -> float:
+            node = view.nodes.get(node_id)
+            is_manager = node is not None and node.role is NodeRole.MANAGER
+            return max(of_node(node_id), extra_for(facts.managers_delay_seconds * is_manager))
+
+        return extra
+
+    def _reason_for(self, node_id: NodeID) -> str:
+        """Say why a node that had registered with this leader is DOWN."""
+        node = self._view.nodes.get(node_id)
+        absence = None if node is None else node.absence
+        fixed = f"no heartbeat for {self._heartbeats.timeout_seconds:g} s"
+        if absence is None:
+            return fixed
+        if absence.departure is None:
+            return f"{fixed}, nor in the extra time for slow nodes"
+        is_restart = absence.departure is Departure.RESTART
+        return (
+            "swarmd was stopped and did not come back" if is_restart else "the host was shut down"
+        )
 
     def _give_up_tasks(self, wall: float) -> None:
         node_ids = self._detector.abandoned(wall)

@@ -99,8 +99,10 @@ class MeshPorts:
 
 
 def is_serving(view: View, task: Task) -> bool:
-    """Tell whether clients may be sent to a task: one that runs, on a node that is not DOWN."""
+    """Tell whether clients may be sent to a task: one that runs, on a node that is heard."""
     if task.status.state is not TaskState.RUNNING or task.desired_state is not TaskState.RUNNING:
         return False
     node = view.nodes.get(task.node_id)
-    return node is not None and node.status.state is not NodeState.DOWN
+    if node is None or node.status.state is NodeState.DOWN:
+        return False
+    return node.absence is None or not (node.absence.is_silent or task.id in node.absence.ended)

@@ -334,7 +334,7 @@ class NetworkDirectory:
         No name leads to the containers of a node that is down.
         """
         touched = set()
-        is_down = node.status.state is NodeState.DOWN
+        is_down = _is_unheard(node)
         present = {
             (one.network_id, one.request.container_id): one
             for one in (() if is_gone else node.attachments)
@@ -407,6 +407,12 @@ def _guest_id(node_id: NodeID, container_id: str) -> str:
     return f"{node_id}/{container_id}"
 
 
+def _is_unheard(node: Node) -> bool:
+    """Tell whether a node is DOWN or silent, so that no client is to be sent there."""
+    is_silent = node.absence is not None and node.absence.is_silent
+    return is_silent or node.status.state is NodeState.DOWN
+
+
 def _peer_of(row: Node) -> OverlayPeer | None:
     """Return the addresses at which other nodes reach a node; None if none is known."""
     address = row.data_path_address
@@ -420,7 +426,7 @@ def _peer_of(row: Node) -> OverlayPeer | None:
         tunnel_key=row.description.tunnel_key,
         tunnel_slot=row.description.tunnel_slot,
         spare_tunnel_key=row.description.spare_tunnel_key,
-        is_down=row.status.state is NodeState.DOWN,
+        is_down=_is_unheard(row),
         addresses=row.description.addresses,
         mtu=mtus.get(address, 0),
     )

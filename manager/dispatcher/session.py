@@ -33,6 +33,7 @@ class Session:
         info: the information about the node and the managers that was sent last or is sent next.
         heartbeat_seconds: the period of the node's heartbeats.
         is_ready: whether the connection can take a message now.
+        heard_at: when the node was heard last; seconds, monotonic.
     """
 
     def __init__(self, registration: Registration, info: SessionInfo) -> None:
@@ -44,6 +45,7 @@ class Session:
         self.info = info
         self.heartbeat_seconds = info.heartbeat_seconds
         self.is_ready = False
+        self.heard_at = 0.0
         self._has_new_info = True
         self._needs_complete = True
         self._changed_tasks: dict[TaskID, None] = {}

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 import structlog
 
 from nodeport.sessions.describing import keep_described
-from proto.assignments import FileUpdate, Orders, SessionInfo, StatusUpdate
+from proto.assignments import AgentState, FileUpdate, Orders, SessionInfo, StatusUpdate
 from proto.connections import TaskRequest
 from proto.errors import SwarmError, UnavailableError
 from proto.examination import ExaminationAnswer, ExaminationRequest
@@ -132,6 +132,7 @@ class DispatcherSwitch:
         on_task_request: Callable[[TaskRequest], None] = lambda _request: None,
         on_examination: Callable[[ExaminationRequest], None] = lambda _request: None,
         describe: Callable[[], NodeDescription] | None = None,
+        state: Callable[[], AgentState] = AgentState,
     ) -> None:
         """Begin without a dispatcher.
 
@@ -143,7 +144,9 @@ class DispatcherSwitch:
                 tasks.
             on_examination: called with each request to examine something.
             describe: returns this node's present description of itself.
+            state: returns what the agent says about itself when it opens a session.
         """
+        self._state = state
         self._describe = describe
         self._on_session = on_session
         self._on_task_request = on_task_request
@@ -166,6 +169,10 @@ class DispatcherSwitch:
             self._client = client
             self._changed("this node's client was replaced", is_moved=is_used or not self._current)
 
+    def interrupt(self, reason: str) -> None:
+        """End the session, so that the agent opens another one with its present state."""
+        self._changed(reason)
+
     def _changed(self, reason: str, *, is_moved: bool = True) -> None:
         if self._own is not None or self._client is not None:
             self._is_served.set()
@@ -180,7 +187,7 @@ class DispatcherSwitch:
         await self._is_served.wait()
         own, client = self._own, self._client
         if own is not None:
-            session = await own.register(node_id, description, is_local=True)
+            session = await own.register(node_id, description, is_local=True, state=self._state())
             if own is not self._own:
                 session.close()
                 raise UnavailableError("the leadership moved")

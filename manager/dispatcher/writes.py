@@ -9,6 +9,7 @@ from typing import Any, assert_never
 import msgspec
 
 from manager.allocator.attachments import attach_containers
+from manager.dispatcher.absences import announce, mark_heard, mark_silent, store_delay
 from manager.dispatcher.descriptions import redescription, registration
 from manager.dispatcher.draining import LateNodes
 from manager.dispatcher.events import (
@@ -16,16 +17,20 @@ from manager.dispatcher.events import (
     DescriptionReport,
     LostSessions,
     LostTasks,
+    NodeDelayed,
     NodeFailures,
+    NodeHeard,
     Registration,
+    SilentNodes,
     StatusReport,
     UnconfirmedStops,
     Write,
 )
+from manager.dispatcher.returning import keep_tasks
 from manager.dispatcher.statuses import orphan, write_status
 from manager.store.transaction import Transaction
 from proto.ids import NodeID
-from proto.objects import NodeState
+from proto.objects import Node, NodeState
 
 Operation = Callable[[Transaction], Any]
 IsPresent = Callable[[NodeID], bool]
@@ -34,7 +39,7 @@ LATE_NODES_MAX = 10
 """How many nodes the message of an update names at most."""
 
 
-def operations_of(  # noqa: PLR0911 -- a table
+def operations_of(  # noqa: C901, PLR0911 -- a table
     write: Write, is_present: IsPresent
 ) -> list[Operation]:
     """Return the operations that make up a write; each may be called more than once.
@@ -45,7 +50,7 @@ def operations_of(  # noqa: PLR0911 -- a table
     """
     match write:
         case Registration():
-            return [registration(write.node_id, write.description, write.address)]
+            return [partial(register, asked=write)]
         case DescriptionReport():
             return [redescription(write.node_id, write.description)]
         case AttachmentReport():
@@ -60,6 +65,12 @@ def operations_of(  # noqa: PLR0911 -- a table
                 partial(mark_down, node_id=node_id, reason=write.reason, is_present=is_present)
                 for node_id in write.node_ids
             ]
+        case SilentNodes():
+            return [partial(mark_silent, node_id=node_id) for node_id in write.node_ids]
+        case NodeHeard():
+            return [partial(mark_heard, node_id=write.node_id, ended=write.ended)]
+        case NodeDelayed():
+            return [partial(store_delay, node_id=write.node_id, seconds=write.seconds)]
         case LostSessions():
             return [
                 partial(mark_disconnected, node_id=node_id, is_present=is_present)
@@ -74,6 +85,15 @@ def operations_of(  # noqa: PLR0911 -- a table
             return [partial(name_late_nodes, late=late) for late in write.late]
         case _:
             assert_never(write)
+
+
+def register(tx: Transaction, asked: Registration) -> Node:
+    """Store a registration, and with it which tasks the node keeps; return the node."""
+    before = tx.nodes.get(asked.node_id)
+    node = registration(asked.node_id, asked.description, asked.address)(tx)
+    if before is not None and asked.state.healthy:
+        keep_tasks(tx, before, asked.state.healthy)
+    return announce(tx, node, asked.state.departure)
 
 
 def name_late_nodes(tx: Transaction, late: LateNodes) -> None:
@@ -115,5 +135,5 @@ def mark_down(tx: Transaction, node_id: NodeID, reason: str, is_present: IsPrese
         return False
     if node.status.state is not NodeState.DOWN:
         status = msgspec.structs.replace(node.status, state=NodeState.DOWN, message=reason)
-        tx.update(msgspec.structs.replace(node, status=status, down_since=tx.now))
+        tx.update(msgspec.structs.replace(node, status=status, down_since=tx.now, absence=None))
     return True

@@ -77,6 +77,7 @@ async def check_cluster(
     return [
         *cluster.quorum_checks(*quorum),
         *cluster.version_checks(view, has_session),
+        *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
         *or_else_ok("networks", faults, "Connected nodes on an overlay network reach each other."),

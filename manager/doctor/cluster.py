@@ -9,12 +9,16 @@ from manager.store import View
 from manager.store.levels import holding_back
 from pki.chain import load_certificates
 from proto.checks import Check, or_else_ok, some_of
+from proto.delays import MEMORY_SECONDS
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
 from proto.objects import OVERLAY, Cluster, ClusterSpec, Node
 
 MANAGERS_MAX = 7
 """More managers make each write slower, and hardly anything safer."""
+
+SLOW_SECONDS_WARNING = 2.0
+"""A heartbeat that is this late takes its node out of the load balancers by default."""
 
 ROOT_DAYS_MIN = 180
 _DAY_SECONDS = 86_400
@@ -75,6 +79,26 @@ def clock_check(seconds_ahead: float) -> Check:
     word = "ahead of" if seconds_ahead > 0 else "behind"
     what = f"The clock is at least {abs(seconds_ahead):.0f} s {word} the leader's."
     return Check("clock", "warning", what, TIME_SERVICE)
+
+
+def slowness_checks(nodes: Iterable[Node], now: float) -> list[Check]:
+    """Name the nodes that were slow lately; `now` is in seconds since the epoch."""
+    remedy = (
+        "Look for CPU steal time, swapping or an overloaded network there; until the delays end, "
+        "failures are detected later."
+    )
+    found = (
+        Check(
+            "node",
+            "warning" if delay.seconds >= SLOW_SECONDS_WARNING else "advice",
+            f"The node is slow: a recent heartbeat was {delay.seconds:g} s late.",
+            remedy,
+            names_of([node]),
+        )
+        for node in sorted(nodes, key=lambda node: (node.name, node.id))
+        if (delay := node.delay) is not None and now - delay.at < MEMORY_SECONDS
+    )
+    return list(found)
 
 
 def root_checks(cluster: Cluster, now: float) -> Iterator[Check]:

@@ -352,9 +352,12 @@ class Draft:
         """Return how long a task runs on for its connections when it is to be stopped.
 
         The service's present labels count. A task of a removed service does not run on, nor does
-        one whose node is down: another one runs in its place when the node is back.
+        one whose node is down: another one runs in its place when the node is back. A host that
+        shuts down does not wait either.
         """
         if self.service is None or desired < TaskState.SHUTDOWN:
+            return 0.0
+        if task.node_id in self.nodes.departing:
             return 0.0
         is_serving = task.status.state is TaskState.RUNNING and task.node_id in self.nodes.answering
         return DRAIN_DELAY.of(self.service.spec.labels) if is_serving else 0.0

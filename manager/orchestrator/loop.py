@@ -426,9 +426,10 @@ class Orchestrator:
         obstacle = obstacle_of(view, service_id, times.now, partial(self._heard.has, now=began))
         update_obstacle = update_obstacle_of(view, service_id)
         self._dependents.set(service_id, obstacle or update_obstacle)
+        nodes = self._nodes_of(view)
         plan = step(
             state_of(view, service_id, None if kept is None else kept.tasks),
-            nodes=self._nodes_of(view),
+            nodes=nodes,
             usage=self._usage,
             history_limit=history_limit_of(view),
             now=times.now,
@@ -449,7 +450,7 @@ class Orchestrator:
             self._short[service_id] = took
         for part in split(plan):
             await self._take_turns()
-            if not await self._propose(part, watch):
+            if not await self._propose(part, watch, nodes.down):
                 log.debug("plan_dropped", service_id=service_id)
                 self._dirty[service_id] = None
                 return
@@ -460,12 +461,12 @@ class Orchestrator:
             is_in_vain = kept is not None and not (plan.created or plan.updated or plan.deleted)
             self._rest(service_id, took * (VAIN_FACTOR if is_in_vain else 1))
 
-    async def _propose(self, plan: ServicePlan, watch: Watch) -> bool:
+    async def _propose(self, plan: ServicePlan, watch: Watch, down: frozenset[NodeID]) -> bool:
         """Propose a plan and count its tasks; tell whether it was still fit to be stored."""
         if len(self._proposed) >= PROPOSED_MAX:
             await self._catch_up(watch)
         assert self._usage is not None
-        stored = self._store.update_without_barrier(partial(write, plan=plan))
+        stored = self._store.update_without_barrier(partial(write, plan=plan, down=down))
         if stored.done():
             return stored.result()
         # All fail with the first, whose error `_catch_up` raises, or when the leadership ends.
@@ -545,4 +546,5 @@ def _matters(event: Change) -> bool:
 
 def _traits(node: Node) -> tuple[object, ...]:
     """Return the properties of a node that decide whether tasks are placed or stay there."""
-    return (node.spec, node.status.state, node.status.addr, node.description, node.role)
+    state = (node.status.state, node.is_shutting_down)
+    return (node.spec, state, node.status.addr, node.description, node.role)

@@ -21,7 +21,10 @@ class Nodes:
     Attributes:
         all: all nodes, sorted by ID.
         by_id: the same nodes, by ID.
-        keeping: the nodes on which tasks may stay: those that are neither DOWN nor drained.
+        keeping: the nodes on which tasks may stay: those that are not DOWN, drained or shutting
+            down.
+        departing: the nodes whose hosts are shutting down.
+        down: the nodes that are DOWN.
         vacating: the drained nodes whose tasks run on until others run in their places. A task may
             stay there if another can run beside it.
         answering: the nodes that will report how their tasks ended: all but those that are DOWN.
@@ -29,7 +32,17 @@ class Nodes:
         fleet: the same nodes as `all`, for the scheduler.
     """
 
-    __slots__ = ("all", "answering", "by_id", "fleet", "keeping", "taking", "vacating")
+    __slots__ = (
+        "all",
+        "answering",
+        "by_id",
+        "departing",
+        "down",
+        "fleet",
+        "keeping",
+        "taking",
+        "vacating",
+    )
 
     def __init__(self, nodes: Iterable[Node]) -> None:
         """Classify the nodes."""
@@ -39,15 +52,18 @@ class Nodes:
         self.answering = frozenset(
             node.id for node in self.all if node.status.state is not NodeState.DOWN
         )
+        self.down = frozenset(self.by_id) - self.answering
+        self.departing = frozenset(node.id for node in self.all if node.is_shutting_down)
+        staying = self.answering - self.departing
         self.keeping = frozenset(
             node.id
             for node in self.all
-            if node.id in self.answering and node.spec.availability is not NodeAvailability.DRAIN
+            if node.id in staying and node.spec.availability is not NodeAvailability.DRAIN
         )
         self.vacating = frozenset(
             node.id
             for node in self.all
-            if node.id in self.answering
+            if node.id in staying
             and node.spec.availability is NodeAvailability.DRAIN
             and DRAIN_ORDER.of(node.spec.labels) == "start-first"
         )

@@ -4,7 +4,7 @@ A task that is given up gets the desired state SHUTDOWN, and its slot may get an
 are
 
 * tasks that have ended;
-* tasks on a node that is DOWN, drained or removed, unless `moving` lets them run on for a while.
+* tasks on a node that is DOWN, drained, shutting down or removed, unless `moving` lets them run on.
   Their state stays the last one that the node has reported. After the removal of a node there will
   be no other report, so its tasks are ORPHANED;
 * tasks on an active node that does not meet their constraints any more. Tasks on a paused node

@@ -14,7 +14,7 @@ import msgspec
 from manager.orchestrator.canary import keeps_versions
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
-from manager.orchestrator.update import is_dirty, is_start_first
+from manager.orchestrator.update import has_lone_volume, is_dirty, is_start_first
 from proto.objects import Task
 from proto.restarts import is_ended_by_itself, is_replaced, restart_delay_seconds
 from proto.states import TaskState
@@ -147,6 +147,21 @@ def release(draft: Draft) -> None:
                 if draft.obstacle.until is not None:
                     draft.wake(draft.obstacle.until)
                 continue
-            is_free = slot not in leaving and all(draft.is_gone(t) for t in tasks[:position])
+            is_free = slot not in leaving and not any(
+                _is_awaited(draft, t) for t in tasks[:position]
+            )
             if start_first or is_free:
                 draft.release(task)
+
+
+def _is_awaited(draft: Draft, task: Task) -> bool:
+    """Tell whether the next task of a slot has to wait until this one has ended.
+
+    A task on a host that shuts down gets no traffic any more, so its successor starts at once,
+    unless the two must never run together.
+    """
+    assert draft.service is not None
+    if draft.is_gone(task):
+        return False
+    is_exclusive = draft.rules.is_job or has_lone_volume(draft.service)
+    return is_exclusive or task.node_id not in draft.nodes.departing

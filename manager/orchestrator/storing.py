@@ -28,8 +28,8 @@ from proto.errors import (
     PreconditionError,
     ResourceExhaustedError,
 )
-from proto.ids import ServiceID
-from proto.objects import Service, ServiceSpecVersion, Task, spec_version_id
+from proto.ids import NodeID, ServiceID
+from proto.objects import NodeState, Service, ServiceSpecVersion, Task, spec_version_id
 
 T = TypeVar("T")
 
@@ -86,9 +86,12 @@ def _part(changes: tuple[T, ...], start: int) -> tuple[T, ...]:
     return changes[max(start, 0) : max(start + CHANGES_MAX, 0)]
 
 
-def write(tx: Transaction, plan: ServicePlan) -> bool:
-    """Store a plan, unless one of its objects has changed since; tell whether it was stored."""
-    if not _is_current(tx, plan):
+def write(tx: Transaction, plan: ServicePlan, down: Iterable[NodeID] = ()) -> bool:
+    """Store a plan, unless one of its objects has changed since; tell whether it was stored.
+
+    `down` are the nodes that were DOWN when the plan was made.
+    """
+    if not _is_current(tx, plan) or _has_returned(tx, plan, down):
         return False
     for task in plan.deleted:
         tx.delete(Task, task.id)
@@ -118,6 +121,21 @@ def _is_current(tx: Transaction, plan: ServicePlan) -> bool:
         return True
     stored_service = tx.services.get(plan.service.id)
     return stored_service is not None and stored_service.version == plan.service.version
+
+
+def _has_returned(tx: Transaction, plan: ServicePlan, down: Iterable[NodeID]) -> bool:
+    """Tell whether a node with a task of the plan's service is back, and may have kept that."""
+    back = [
+        node.id
+        for node in map(tx.nodes.get, down)
+        if node is not None and node.status.state is not NodeState.DOWN
+    ]
+    if not back:
+        return False
+    services = {task.service_id for task in (*plan.created, *(new for _, new in plan.updated))}
+    return any(
+        task.service_id in services for one in back for task in tx.tasks.find("node_id", one)
+    )
 
 
 def _has_its_version(tx: Transaction, task: Task) -> bool:

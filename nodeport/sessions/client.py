@@ -26,7 +26,7 @@ from nodeport.sessions.describing import keep_described
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
 from nodeport.streams import is_admitted
 from pki.identity import CredentialsSource
-from proto.assignments import Chain, Orders, SessionInfo, StatusUpdate
+from proto.assignments import AgentState, Chain, Orders, SessionInfo, StatusUpdate
 from proto.clock import Clock
 from proto.connections import TaskRequest
 from proto.errors import DuplicateNodeError, NotLeaderError, SwarmError, UnavailableError
@@ -80,6 +80,7 @@ class DispatcherClient:
         describe: Callable[[], NodeDescription],
         address: str = "",
         limits: ChannelLimits = ChannelLimits(),  # noqa: B008 -- frozen
+        state: Callable[[], AgentState] = AgentState,
     ) -> None:
         """Create the client; `register` connects.
 
@@ -98,6 +99,7 @@ class DispatcherClient:
             address: the address at which other nodes reach this one; with "" the manager uses that
                 of the connection.
             limits: the limits of the connection.
+            state: returns what the agent says about itself; called for each session.
         """
         self._node_id = node_id
         self._cluster_id = cluster_id
@@ -111,6 +113,7 @@ class DispatcherClient:
         self._describe = describe
         self._address = address
         self._limits = limits
+        self._state = state
         self._session: _ClientSession | None = None
         self._instance = new_id(rng)
         self._is_closed = False
@@ -211,7 +214,9 @@ class DispatcherClient:
         while True:
             silence_seconds, began = self._silence_seconds(), self._clock.monotonic()
             session = self._new_session(peer, silence_seconds)
-            info = await session.open(description, self._address, timeout=timeout)
+            info = await session.open(
+                description, self._address, timeout=timeout, state=self._state()
+            )
             self._spread_seconds = info.spread_seconds
             is_busy = self._clock.monotonic() - began > BUSY_SECONDS_MIN
             if is_busy or self._silence_seconds() < RARER_FACTOR_MIN * silence_seconds:
@@ -354,7 +359,12 @@ class _ClientSession:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def open(
-        self, description: NodeDescription, address: str, *, timeout: float
+        self,
+        description: NodeDescription,
+        address: str,
+        *,
+        timeout: float,
+        state: AgentState | None = None,
     ) -> SessionInfo:
         """Open the session, and close the channel again if that fails.
 
@@ -369,7 +379,7 @@ class _ClientSession:
             self._call = stub.Session(None)
             async with asyncio.timeout(timeout):
                 info = await self._say_hello(
-                    self._call, wire.hello(description, address, self._instance)
+                    self._call, wire.hello(description, address, self._instance, state)
                 )
         except aio.AioRpcError as error:
             await self.close()

@@ -84,6 +84,7 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
             raise UnavailableError("the agent did not say hello in time") from error
         if not isinstance(first, pb.FromAgent) or first.WhichOneof("kind") != "hello":
             raise InvalidError("a session begins with a hello")
+        state = {"state": wire.state_of(first.hello.state)} if first.hello.state else {}
         return await self._dispatcher.register(
             identity.node_id,
             wire.description_of(first.hello.description),
@@ -91,6 +92,7 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
             certificate_role=identity.role,
             certificate_until=identity.valid_until,
             instance=first.hello.instance,
+            **state,
         )
 
 

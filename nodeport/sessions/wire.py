@@ -15,6 +15,7 @@ from nodeport.logs.wire import (
     request_to_wire,
 )
 from proto.assignments import (
+    AgentState,
     AssignmentChanges,
     AssignmentMessage,
     CompleteAssignments,
@@ -39,6 +40,7 @@ _encoder = msgspec.msgpack.Encoder()
 _usages = msgspec.msgpack.Decoder(list[TaskUsage])
 _nodes = msgspec.msgpack.Decoder(Node)
 _descriptions = msgspec.msgpack.Decoder(NodeDescription)
+_states = msgspec.msgpack.Decoder(AgentState)
 _updates = msgspec.msgpack.Decoder(list[StatusUpdate])
 _attachments = msgspec.msgpack.Decoder(list[AttachmentRequest])
 _completes = msgspec.msgpack.Decoder(CompleteAssignments)
@@ -66,10 +68,27 @@ def usages_of(data: bytes) -> list[TaskUsage]:
     return _decoded(_usages, data)
 
 
-def hello(description: NodeDescription, address: str, instance: str) -> pb.FromAgent:
+def hello(
+    description: NodeDescription, address: str, instance: str, state: AgentState | None = None
+) -> pb.FromAgent:
     """Return the first message of an agent."""
-    encoded = _encoder.encode(description)
-    return pb.FromAgent(hello=pb.Hello(description=encoded, address=address, instance=instance))
+    return pb.FromAgent(
+        hello=pb.Hello(
+            description=_encoder.encode(description),
+            address=address,
+            instance=instance,
+            state=b"" if state in {None, AgentState()} else _encoder.encode(state),
+        )
+    )
+
+
+def state_of(data: bytes) -> AgentState:
+    """Decode what an agent says about itself.
+
+    Raises:
+        InvalidError: the data cannot be read.
+    """
+    return _decoded(_states, data)
 
 
 def node_report(description: NodeDescription) -> pb.FromAgent:

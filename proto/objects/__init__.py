@@ -1,5 +1,6 @@
 """The domain objects. A Spec is what users asked for, a Status is what was observed."""
 
+from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.clients import ClientCertificate
 from proto.objects.cluster import (
     LINK_MTU_MAX,
@@ -135,6 +136,7 @@ __all__ = [
     "OCCUPIED_MAX",
     "OVERLAY",
     "SUBNET_SIZE",
+    "Absence",
     "AttachedContainer",
     "AttachmentRequest",
     "Attempts",
@@ -145,6 +147,7 @@ __all__ = [
     "ConfigReference",
     "ContainerSpec",
     "DNSConfig",
+    "Departure",
     "DeviceRate",
     "DeviceRequest",
     "DeviceWeight",
@@ -183,6 +186,7 @@ __all__ = [
     "NodeState",
     "NodeStatus",
     "Object",
+    "ObservedDelay",
     "ObservedObject",
     "Placement",
     "Platform",

@@ -21,6 +21,7 @@ from typing_extensions import override
 
 from proto.ids import ClusterID, NodeID, ServiceID, TaskID
 from proto.levels import FIRST_LEVEL
+from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.clients import ClientCertificate
 from proto.objects.files import Config, FileVersion, Secret
 from proto.objects.network import (
@@ -174,6 +175,15 @@ class Node(Stored, frozen=True):
     attachments: tuple[AttachedContainer, ...] = ()
     # Whether tasks were moved to the node since it has joined or come back, if a user wants that.
     has_its_share: bool = False
+    # Why the node is DISCONNECTED, if it has announced that or its heartbeats are missing.
+    absence: Absence | None = None
+    # The largest recent delay of its heartbeats.
+    delay: ObservedDelay | None = None
+
+    @property
+    def is_shutting_down(self) -> bool:
+        """Whether the node has announced that its host shuts down."""
+        return self.absence is not None and self.absence.departure is Departure.SHUTDOWN
 
     @property
     def name(self) -> str:

@@ -19,7 +19,7 @@ from proto.errors import SwarmError
 from proto.levels import FEATURE_LEVEL
 from tests.packages import PACKAGES, ROOT
 
-FORMER_COMMIT = "333a4b1a"
+FORMER_COMMIT = "7c2bdb07"
 PRESENT = ROOT
 MANAGERS = ("m1", "m2", "m3")
 NEXT_LEVEL = FEATURE_LEVEL + 1

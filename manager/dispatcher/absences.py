@@ -1,0 +1,69 @@
+"""Stores that nodes are away for a moment or slow, and that they are back. Pure.
+
+An absent node is DISCONNECTED: it gets no new tasks, and `Node.absence` says what becomes of those
+that it has. Below `ABSENCE_LEVEL` nothing of this can be stored, and a silent node is DOWN at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import msgspec
+
+from manager.store.transaction import Transaction
+from proto.ids import NodeID, TaskID
+from proto.levels import ABSENCE_LEVEL
+from proto.objects import Absence, Departure, Node, NodeState, ObservedDelay
+
+SILENT = "heartbeats are missing; its tasks get no traffic, and are not replaced yet"
+_ANNOUNCED = {
+    Departure.RESTART: "swarmd is restarting; its tasks keep running",
+    Departure.SHUTDOWN: "the host is shutting down",
+}
+
+
+def with_absence(node: Node, absence: Absence | None) -> Node:
+    """Return a node with this absence and the status that goes with it; READY without one."""
+    state, message = NodeState.READY, node.description.trouble
+    if absence is not None:
+        state = NodeState.DISCONNECTED
+        message = SILENT if absence.departure is None else _ANNOUNCED[absence.departure]
+        if absence.departure is Departure.RESTART and absence.is_silent:
+            message = f"swarmd is restarting, and {SILENT}"
+    status = msgspec.structs.replace(node.status, state=state, message=message)
+    return msgspec.structs.replace(node, status=status, absence=absence)
+
+
+def announce(tx: Transaction, node: Node, departure: Departure | None) -> Node:
+    """Store what a node that has just registered announces, and return the node."""
+    if departure is None or tx.feature_level < ABSENCE_LEVEL:
+        return node
+    return tx.update(with_absence(node, Absence(departure=departure, since=tx.now)))
+
+
+def mark_silent(tx: Transaction, node_id: NodeID) -> None:
+    """Take a node's tasks out of the load balancers, unless it is DOWN anyway."""
+    node = tx.nodes.get(node_id)
+    if node is not None and node.status.state is not NodeState.DOWN:
+        absence = msgspec.structs.replace(node.absence or Absence(since=tx.now), is_silent=True)
+        tx.update(with_absence(node, absence))
+
+
+def mark_heard(tx: Transaction, node_id: NodeID, ended: Collection[TaskID]) -> None:
+    """Put an absent node's tasks back into the load balancers, except those that have ended."""
+    node = tx.nodes.get(node_id)
+    if node is None or node.absence is None:
+        return
+    absence = None
+    if node.absence.departure is not None:
+        all_ended = tuple(sorted({*node.absence.ended, *ended}))
+        absence = msgspec.structs.replace(node.absence, is_silent=False, ended=all_ended)
+    tx.update(with_absence(node, absence))
+
+
+def store_delay(tx: Transaction, node_id: NodeID, seconds: float) -> None:
+    """Store how late a node was, for the next leader and for `swarm doctor`."""
+    node = tx.nodes.get(node_id)
+    if node is not None:
+        delay = ObservedDelay(seconds=round(seconds, 1), at=tx.now)
+        tx.update(msgspec.structs.replace(node, delay=delay))

@@ -1,0 +1,43 @@
+"""What the leader stores about nodes that are away for a moment, or slow."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from proto.ids import TaskID
+from proto.objects.spec import Stored
+
+RESTART_SECONDS = 60.0
+"""How long a daemon may stay away after it has announced a restart."""
+
+
+class Departure(StrEnum):
+    """What a daemon announces before it stops."""
+
+    RESTART = "restart"
+    """Only the daemon stops; its containers keep running."""
+    SHUTDOWN = "shutdown"
+    """The host shuts down, and stops all containers."""
+
+
+class Absence(Stored, frozen=True):
+    """Why a node is DISCONNECTED. It gets no new tasks, but is not DOWN yet.
+
+    Attributes:
+        departure: what the node has announced; None if it only went silent.
+        since: when the absence began, in seconds since the epoch.
+        is_silent: whether heartbeats are missing, so that its tasks get no traffic.
+        ended: its tasks whose containers have exited while the daemon is away.
+    """
+
+    departure: Departure | None = None
+    since: float = 0.0
+    is_silent: bool = False
+    ended: tuple[TaskID, ...] = ()
+
+
+class ObservedDelay(Stored, frozen=True):
+    """How late a node's heartbeat was, and when, in seconds since the epoch."""
+
+    seconds: float = 0.0
+    at: float = 0.0
