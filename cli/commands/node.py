@@ -115,9 +115,12 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
+    from cli.commands import node_drain  # noqa: PLC0415 -- only here
     from proto.choices import DRAIN_ORDER  # noqa: PLC0415 -- only here
 
     drained: list[str] = []
+    # The tasks that the user expects to be replaced without an interruption.
+    moving: list[Any] = []
 
     def merge(node: Any) -> bool:
         spec = node["Spec"]
@@ -126,6 +129,10 @@ def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
             order = DRAIN_ORDER.words[flags.is_on("start-first")]
             spec["Labels"] = {**(spec.get("Labels") or {}), DRAIN_ORDER.label: order}
         is_late = DRAIN_ORDER.of(spec.get("Labels") or {}) == "start-first"
+        if is_late or flags.is_on("wait"):
+            tasks = node_drain.running_on(console, node["ID"])
+            node_drain.warn_of_stranded(console, node["ID"], tasks)
+            moving.extend(tasks if is_late else ())
         if is_late and flags.is_on("wait") and "start-first" not in flags:
             console.warn(
                 f"node {node['Description']['Hostname']} has the label {DRAIN_ORDER.label}, so a "
@@ -137,6 +144,7 @@ def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
     _change(console, arguments, merge, lambda reference: reference)
     if flags.is_on("wait"):
         common.await_end(console, {"filters": filters({"node": drained})}, "its containers")
+        node_drain.refuse_stranded(console, moving)
 
 
 def _set_role(
