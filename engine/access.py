@@ -4,7 +4,8 @@ On the unix socket, the mode of the socket's file decides who may connect. Over 
 this cluster and clients to which it has issued a certificate may make all requests; everybody else,
 workers included, only those for joining. The caller's certificate proves its ID, and the cluster's
 state says whether that is still a manager, or a client that was not revoked. This is checked at the
-beginning of a request, and again while a long answer is being sent.
+beginning of a request, and again while a long answer is being sent. `quorum.py` makes sure that
+this state is current.
 """
 
 from __future__ import annotations
@@ -18,7 +19,16 @@ from aiohttp.typedefs import Handler
 
 from engine.backend import Backend
 from engine.forward import FORWARDED_BY
-from engine.requests import CALLER, CLIENT, CLOCK, backend_of
+from engine.peers import Peers
+from engine.quorum import (
+    RECHECK_SECONDS,
+    RELAYED_STALE_ROUTE,
+    STREAM_SECONDS_MAX,
+    confirm_quorum,
+    may_be_stale,
+    route_of,
+)
+from engine.requests import CALLER, CLIENT, CLOCK, FRESHNESS, PEERS, STALE, backend_of
 from manager.control.clients import is_trusted
 from nodeport.standing import OpenCall, OpenCalls
 from pki.contexts import peer_identity
@@ -31,13 +41,21 @@ from pki.identity import (
     check_manager,
 )
 from proto.clock import Clock
-from proto.errors import DeniedError, InvalidError, NotFoundError
+from proto.errors import (
+    DeniedError,
+    InvalidError,
+    NotFoundError,
+    NotLeaderError,
+    SwarmError,
+    UnavailableError,
+)
 from proto.objects import ClientCertificate, Cluster, Node, NodeRole
 
 # A request for a certificate takes 1 KiB.
 JOIN_BYTES_MAX = 64 * 1024
 JOIN_PATHS = frozenset({"/join/v1/root", "/join/v1/certificate"})
 WITHDRAW_PATH = "/join/v1/node"
+STAND_IN_PATH = "/join/v1/stand-in"
 CLIENTS_PATH = "/clients/v1"
 
 _ONLY_READ = frozenset({"GET", "HEAD"})
@@ -110,11 +128,13 @@ async def only_certified(request: web.Request, handler: Handler) -> web.StreamRe
     if resource is not None and resource.canonical in JOIN_PATHS:
         await _read_small_body(request)
         return await handler(request)
-    if resource is not None and resource.canonical == WITHDRAW_PATH:
+    if resource is not None and resource.canonical in {WITHDRAW_PATH, STAND_IN_PATH}:
         await _check_own(request)
+        await _read_small_body(request)
         return await handler(request)
     caller = await _checked_caller(request)
     request[CLIENT if caller.role in CLIENTS else CALLER] = caller
+    await _check_current(request, caller)
     # The caller was allowed to make the request when it began, so a change that has begun is
     # finished. But clients also make requests that last, such as uploads and terminals. A client
     # that revokes or renews its own certificate gets the answer.
@@ -132,8 +152,28 @@ async def only_certified(request: web.Request, handler: Handler) -> web.StreamRe
                 request.transport.abort()
 
 
+async def _check_current(request: web.Request, caller: CertificateIdentity) -> None:
+    """Check a caller again by a state that a majority confirms, unless the request needs none."""
+    peers, backend = request.app[PEERS], backend_of(request)
+    if peers is None:
+        return
+    if may_be_stale(request):
+        if route_of(request) != RELAYED_STALE_ROUTE:
+            return
+        request[STALE] = not await request.app[FRESHNESS].is_fresh(backend)
+    elif caller.is_manager and FORWARDED_BY in request.headers:
+        try:
+            await backend.read_barrier()
+        except UnavailableError as error:
+            # Nothing was done, so the other manager may repeat the request at the next leader.
+            raise NotLeaderError("") from error
+    else:
+        await confirm_quorum(backend, peers)
+    _check_now(request, caller)
+
+
 async def _check_own(request: web.Request) -> None:
-    """Allow a node to withdraw its own join, and a manager to forward such a request."""
+    """Allow a node a request about itself, and a manager to forward such a request."""
     identity = _shown(request)
     if identity.is_manager and FORWARDED_BY in request.headers:
         request[CALLER] = await _checked_caller(request)
@@ -141,14 +181,16 @@ async def _check_own(request: web.Request) -> None:
     cluster = backend_of(request).control().cluster.get()
     check_identity(identity, cluster.id, request.app[CLOCK].wall(), roles=NODES)
     if request.query.get("id") != identity.node_id:
-        raise DeniedError(f"node {identity.node_id} may only withdraw its own join")
+        what = "withdraw its own join" if request.method == "DELETE" else "speak for itself"
+        raise DeniedError(f"node {identity.node_id} may only {what}")
 
 
 class Callers:
     """Ends the answers to callers that are refused from now on, while the answers are being sent.
 
-    These are managers that are demoted or removed, and clients whose certificates are revoked. It
-    begins to watch the cluster's state at the first request, and stops with `close`.
+    These are managers that are demoted or removed, and clients whose certificates are revoked; and
+    all callers when this manager has lost its quorum. It begins to watch the cluster's state at the
+    first request, and stops with `close`.
     """
 
     def __init__(self, backend: Backend, clock: Clock) -> None:
@@ -157,6 +199,7 @@ class Callers:
         self._clock = clock
         self._calls = OpenCalls(clock)
         self._following: asyncio.Task[None] | None = None
+        self._confirming: asyncio.Task[None] | None = None
 
     def opened(
         self, request: web.Request, caller: CertificateIdentity
@@ -165,13 +208,28 @@ class Callers:
         if self._following is None or self._following.done():
             watch = self._backend.watch(Node, ClientCertificate, Cluster)
             self._following = asyncio.create_task(self._calls.follow(watch))
+        peers = request.app[PEERS]
+        if peers is not None and (self._confirming is None or self._confirming.done()):
+            self._confirming = asyncio.create_task(self._keep_confirming(peers))
         return self._calls.opened(caller, lambda: _check_now(request, caller))
+
+    async def _keep_confirming(self, peers: Peers) -> None:
+        """End the requests that outlast the quorum; return when none is open."""
+        while True:
+            await asyncio.sleep(RECHECK_SECONDS)
+            if not (calls := self._calls.snapshot()):
+                return
+            try:
+                await confirm_quorum(self._backend, peers, lost_seconds=STREAM_SECONDS_MAX)
+            except SwarmError as error:
+                self._calls.end(calls, error)
 
     async def close(self) -> None:
         """Stop watching the cluster's state."""
-        if self._following is not None:
-            self._following.cancel()
-            await asyncio.wait([self._following])
+        for task in (self._following, self._confirming):
+            if task is not None:
+                task.cancel()
+                await asyncio.wait([task])
 
 
 CALLERS: web.AppKey[Callers] = web.AppKey("callers", Callers)

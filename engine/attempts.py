@@ -86,7 +86,7 @@ def kind_of(method: str, path: str, query: Mapping[str, str]) -> Kind | None:
         return Kind.READ if is_live else None
     if parts == ["join", "v1", "certificate"]:
         return Kind.ONCE
-    if parts == ["join", "v1", "node"]:
+    if parts in (["join", "v1", "node"], ["join", "v1", "stand-in"]):
         return Kind.REPEATABLE
     if parts == ["swarm", "update"]:
         rotates = any(query.get(name, "").strip().lower() not in _NO for name in _ROTATIONS)

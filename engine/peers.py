@@ -8,7 +8,7 @@ from typing import Protocol
 import msgspec
 
 from pki.identity import Credentials
-from proto.ids import ClusterID, NodeID
+from proto.ids import ClusterID, NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.objects import NodeAvailability, NodeRole
 
@@ -96,6 +96,13 @@ class Peers(Protocol):
         Raises:
             ConflictError: the node has begun to work. It has to leave the cluster instead, and to
                 be removed.
+            NotLeaderError: another manager leads; nothing was done.
+        """
+
+    async def stand_in(self, node_id: NodeID, ended: frozenset[TaskID]) -> bool:
+        """Take a heartbeat of a restarting daemon's stand-in; return whether it is still needed.
+
+        Raises:
             NotLeaderError: another manager leads; nothing was done.
         """
 

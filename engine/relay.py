@@ -25,6 +25,7 @@ from engine.relaylistener import is_relayed
 from engine.requests import (
     CALLER,
     PEERS,
+    STALE,
     STREAMS,
     backend_of,
     body_bytes,
@@ -64,7 +65,7 @@ async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResp
 
 def _may_be_relayed(request: web.Request) -> bool:
     """Tell whether a request comes from a client of this manager, and not from another node."""
-    is_own = request.app[PEERS] is not None and CALLER not in request
+    is_own = request.app[PEERS] is not None and CALLER not in request and not request.get(STALE)
     return is_own and is_relayed(request) and backend_of(request).is_manager
 
 

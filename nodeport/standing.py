@@ -21,7 +21,7 @@ from manager.store.tables import View
 from manager.store.watch import Event, Resync, Watch
 from pki.identity import CertificateIdentity
 from proto.clock import Clock
-from proto.errors import DeniedError, RemovedError, SwarmError, UnavailableError
+from proto.errors import DeniedError, RemovedError, SwarmError, UnavailableError, copy_error
 from proto.ids import NodeID
 from proto.objects import ClientCertificate, Cluster, Node, NodeRole
 
@@ -183,6 +183,16 @@ class OpenCalls:
         for name in named:
             for call in list(self._calls.get(name, ())):
                 _look_at(call)
+
+    def snapshot(self) -> list[OpenCall]:
+        """Return the calls that are open now."""
+        return [call for calls in self._calls.values() for call in calls]
+
+    def end(self, calls: list[OpenCall], reason: SwarmError) -> None:
+        """End those of some calls that are still open."""
+        for call in calls:
+            if any(call is other for other in self._calls.get(call.identity.node_id, ())):
+                _end(call, copy_error(reason))
 
     def look_at_dates(self) -> None:
         """Check the calls whose certificates have expired."""

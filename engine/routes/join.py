@@ -18,7 +18,7 @@ from engine.peers import Joined
 from engine.requests import PEERS, backend_of, json_body, json_response
 from nodeport.claims import node_address
 from proto.errors import UnavailableError
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.objects import NodeAvailability, NodeRole
 
@@ -90,6 +90,22 @@ async def withdraw(request: web.Request) -> web.StreamResponse:
     return web.Response()
 
 
+class _WireStandIn(msgspec.Struct, frozen=True, rename="pascal"):
+    """A heartbeat for a daemon that restarts, with the tasks whose containers have exited."""
+
+    ended: tuple[str, ...] = ()
+
+
+async def stand_in(request: web.Request) -> web.StreamResponse:
+    """Take a heartbeat for the calling node while its daemon restarts."""
+    wire = decoded(await json_body(request), _WireStandIn)
+    peers = request.app[PEERS]
+    if peers is None:
+        raise UnavailableError("this daemon has no other nodes")
+    node_id, ended = NodeID(request.query.get("id", "")), frozenset(map(TaskID, wire.ended))
+    return json_response({"IsNeeded": await peers.stand_in(node_id, ended)})
+
+
 def _to_wire(joined: Joined) -> WireJoined:
     return WireJoined(
         node_id=joined.node_id,
@@ -110,4 +126,5 @@ ROUTES = (
     ("GET", "/join/v1/root", root),
     ("POST", "/join/v1/certificate", certificate),
     ("DELETE", "/join/v1/node", withdraw),
+    ("POST", "/join/v1/stand-in", stand_in),
 )

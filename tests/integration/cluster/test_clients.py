@@ -199,3 +199,33 @@ def test_the_list_shows_who_has_a_certificate(alice):
 
     found = json.loads(shown)
     assert (found["Name"], found["Status"]) == ("alice", "Valid")
+
+
+def test_a_manager_without_a_quorum_serves_only_lists_and_inspections(cluster, eventually):
+    """It cannot know of revocations. Streams end, and its own socket still does everything."""
+    eve = Client(cluster, "without-quorum")
+    container = eve.container("m2")
+    with eve.begin("m2", "docker", "logs", "-f", "--tail", "1", container) as stream:
+        assert stream.stdout.readline() == "tick\n"
+        cluster.lab.cut("m2", ["m1"])
+        try:
+            stream.communicate(timeout=60)
+            assert "ticks" in eve.run("m2", "docker", "service", "ls")
+            assert "running" in eve.run("m2", "docker", "inspect", container)
+            for line in (
+                "docker create --privileged app:1 true",
+                "docker swarm join-token manager",
+                "docker swarm unlock-key",
+                f"docker exec {container} true",
+                f"docker logs {container}",
+                f"docker cp {container}:/etc/passwd -",
+                "docker save app:1",
+                "docker events",
+            ):
+                assert "only lists and inspections" in eve.run("m2", "sh", "-c", f"! {line} 2>&1")
+            assert cluster.docker("m2", "exec", container, "echo", "here").stdout == "here\n"
+            assert "SWMTKN" in cluster.tokens("m2")["Manager"]
+        finally:
+            cluster.lab.heal()
+    eventually(lambda: cluster.nodes("m2")["m1"]["ManagerStatus"]["Reachability"] == "reachable")
+    assert eve.run("m2", "docker", "exec", container, "echo", "back") == "back\n"
