@@ -16,6 +16,7 @@ _FIELDS: Mapping[str, tuple[str, str]] = {
     "task-history-limit": ("Orchestration", "TaskHistoryRetentionLimit"),
     "snapshot-interval": ("Raft", "SnapshotInterval"),
     "max-snapshots": ("Raft", "KeepOldSnapshots"),
+    "election-tick": ("Raft", "ElectionTick"),
     "dispatcher-heartbeat": ("Dispatcher", "HeartbeatPeriod"),
     "cert-expiry": ("CAConfig", "NodeCertExpiry"),
     "external-ca": ("CAConfig", "ExternalCAs"),

@@ -7,7 +7,7 @@ import json
 import textwrap
 
 from node.dockerdkeys import key_of
-from node.options import CHECK, INSTALL_UNITS, PRINT_CONFIG
+from node.options import CHECK, INSTALL_UNITS, PRINT_CONFIG, SHUTDOWN
 
 _WIDTH = 98
 _HEAD = """\
@@ -15,7 +15,7 @@ _HEAD = """\
 # line of swarmd wins over this file. Check changes by `swarmd --check`, then restart the daemon,
 # which leaves containers running.
 """
-_NOT_IN_FILES = {"--help", "--config-file", CHECK, PRINT_CONFIG, INSTALL_UNITS}
+_NOT_IN_FILES = {"--help", "--config-file", CHECK, PRINT_CONFIG, INSTALL_UNITS, SHUTDOWN}
 # Defaults that follow from other options, or that a file writes otherwise than the command line.
 _USUAL = {
     "cgroup-parent": '"/swarm"',

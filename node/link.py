@@ -19,7 +19,7 @@ from nodeport.connect import connect
 from nodeport.remotes import Remotes
 from pki.identity import CredentialsSource
 from proto.address import node_port_address, split_port
-from proto.assignments import SessionInfo
+from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.connections import TaskRequest
 from proto.errors import SwarmError
@@ -59,6 +59,7 @@ class LeaderLink:
         examine: Examine,
         clock: Clock,
         rng: random.Random,
+        state: Callable[[], AgentState] = AgentState,
     ) -> None:
         """Begin without managers.
 
@@ -73,7 +74,9 @@ class LeaderLink:
             examine: examines this node's networks.
             clock: the time, for the session.
             rng: chooses which manager to ask.
+            state: returns what the agent says about itself when it opens a session.
         """
+        self._state = state
         self._file = managers_file
         self._me = me
         self._credentials = credentials
@@ -87,7 +90,7 @@ class LeaderLink:
         self.remotes = Remotes()
         self._examining = Examining(examine, self._on_examined)
         self.switch = DispatcherSwitch(
-            on_session, self._on_task_request, self._examining.take, describe
+            on_session, self._on_task_request, self._examining.take, describe, state
         )
 
     def connections(self) -> Connections:
@@ -117,6 +120,7 @@ class LeaderLink:
             on_task_request=self._on_task_request,
             on_examination=self._examining.take,
             describe=self._describe,
+            state=self._state,
             address=split_port(me.advertise_addr, "address")[0],
         )
         self.switch.use(self._client)

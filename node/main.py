@@ -35,7 +35,8 @@ from node.logging import configure_logging
 from node.machine import RuntimeFacts, read_machine
 from node.memory import give_back_for_ever, outlive_containers
 from node.node import SwarmNode
-from node.options import CHECK, PRINT_CONFIG, make_parser, read_options, reloaded
+from node.options import CHECK, PRINT_CONFIG, SHUTDOWN, make_parser, read_options, reloaded
+from node.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
 from node.statelevel import claim_state
 from overlay.firewall import HostFirewall
 from overlay.links import has_link_kind, occupied_networks
@@ -47,6 +48,7 @@ from pki.identity import Credentials
 from proto.address import split_port
 from proto.clock import Clock, SystemClock
 from proto.errors import InUseError, InvalidError, RuntimeFailedError, SwarmError
+from proto.waiting import until_first
 from resolver.client import ResolverProcess
 from worker.images.registriesconf import registries_text
 from worker.images.skopeo import REGISTRIES_VARIABLE
@@ -86,16 +88,22 @@ def main(arguments: Sequence[str] | None = None) -> None:
         return
     configure_logging(is_debug=config.is_debug)
     tell_ignored(config)
+    is_shutdown = SHUTDOWN in given
+    if is_shutdown and os.geteuid() == 0 and ask_daemon(config):
+        return
     try:
-        asyncio.run(run(config, lambda: read_options(given)))
+        asyncio.run(run(config, lambda: read_options(given), is_shutdown=is_shutdown))
     except SwarmError as error:
         fail(error.message)
 
 
-async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> None:
+async def run(
+    config: DaemonConfig, read_again: Callable[[], DaemonConfig], *, is_shutdown: bool = False
+) -> None:
     """Compose the node, serve until SIGTERM or SIGINT, and leave the containers running.
 
-    At SIGHUP the options are read again.
+    At SIGHUP the options are read again. At `SHUTDOWN_SIGNAL` the containers are stopped, too;
+    with `is_shutdown` that is done at once, and no API is served.
     """
     if os.geteuid() != 0:
         raise RuntimeFailedError("only root can run containers; start swarmd as root")
@@ -108,20 +116,25 @@ async def run(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> N
     run_lock = lock_for_this_daemon(config.pid_file)
     state_lock = lock_for_this_daemon(config.state_dir / "swarmd.lock")
     claim_state(config.state_dir)
-    ended = asyncio.Event()
+    completion_file(config).unlink(missing_ok=True)
+    ended, shutdown = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ended.set)
+    loop.add_signal_handler(SHUTDOWN_SIGNAL, shutdown.set)
     # Until the node is composed, SIGHUP changes nothing, and must not end the process.
     loop.add_signal_handler(signal.SIGHUP, lambda: None)
-    # Before any container starts, since it may mount the socket.
-    api = ApiSocket(config.socket, gid_of(config.group))
-    try:
-        dockersocket.claim(config.socket)
-        await asyncio.to_thread(remount_socket, config.containers_dir, config.socket)
-        await serve(config, read_again, api, ended)
-    finally:
-        api.close()
+    if is_shutdown:
+        await shut_down_alone(config)
+    else:
+        # Before any container starts, since it may mount the socket.
+        api = ApiSocket(config.socket, gid_of(config.group))
+        try:
+            dockersocket.claim(config.socket)
+            await asyncio.to_thread(remount_socket, config.containers_dir, config.socket)
+            await serve(config, read_again, api, ended, shutdown)
+        finally:
+            api.close()
     state_lock.close()
     run_lock.close()
     log.info("daemon_stopped")
@@ -133,8 +146,9 @@ async def serve(
     read_again: Callable[[], DaemonConfig],
     api: ApiSocket,
     ended: asyncio.Event,
+    shutdown: asyncio.Event,
 ) -> None:
-    """Compose and start the node, and serve its API until `ended` is set."""
+    """Compose and start the node, and serve its API until `ended` or `shutdown` is set."""
     loop = asyncio.get_running_loop()
     node = await compose(config, SystemClock())
     firewall = HostFirewall(config.instance)
@@ -160,13 +174,29 @@ async def serve(
         log.info("daemon_started", socket=str(config.socket), version=node.version)
         notify("READY=1")
         trimming = asyncio.create_task(give_back_for_ever())
-        await ended.wait()
+        await until_first(ended.wait(), shutdown.wait())
         trimming.cancel()
         notify("STOPPING=1")
+        if shutdown.is_set():
+            await node.shut_down()
+            completion_file(config).touch()
+        else:
+            await node.announce_restart()
         await relayed.close()
         await listener.close()
         if metrics is not None:
             await metrics.close()
+    finally:
+        await node.close()
+
+
+async def shut_down_alone(config: DaemonConfig) -> None:
+    """Stop the containers that a stopped or crashed daemon has left running."""
+    node = await compose(config, SystemClock())
+    node.standalone.refuse_starts()
+    await node.start()
+    try:
+        await node.shut_down()
     finally:
         await node.close()
 

@@ -27,6 +27,7 @@ from manager.control import Control
 from manager.control.levels import raise_level
 from manager.control.newcomers import NewcomerLoop
 from manager.control.nodes import demote_others, with_removed
+from manager.control.validation import ELECTION_TICKS_MAX
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.switch import DispatcherSwitch
 from manager.doctor.checkup import check_cluster
@@ -159,6 +160,8 @@ class Manager:
             renewing=self._rotator.renewing,
             unreachable=self._unreachable,
             usage=self._usage,
+            own_id=identity.node_id,
+            managers_delay=lambda: self.raft.delay_seconds,
         )
         self.doctor = NetworkDoctor(self.store.view, self.dispatcher.examine, clock, rng)
         self.control = Control(
@@ -248,7 +251,7 @@ class Manager:
         self._switch.lead(self.dispatcher)
 
     async def _follow_self(self) -> None:
-        """Update this node's keys, trusted roots and known managers when the store changes."""
+        """Update this node's keys, roots, known managers and election timeout from the store."""
         node_id = self._identity.node_id
         async with self.store.watch(Cluster, Node) as watch:
             while True:
@@ -256,6 +259,8 @@ class Manager:
                 is_sealed = await self._is_sealed()
                 view = self.store.view()
                 if view.cluster is not None:
+                    ticks = min(view.cluster.spec.raft_election_tick, ELECTION_TICKS_MAX)
+                    self.raft.set_election_ticks(ticks)
                     roots = root_certificates_pem(view.cluster).encode()
                     if roots != self._credentials.source().roots_pem:
                         self._trust(roots)

@@ -13,6 +13,7 @@ import random
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
@@ -30,6 +31,7 @@ from manager.control import Control
 from manager.store import Watch
 from node import events as on
 from node.config import DaemonConfig
+from node.departure import HostShutdown, announce_restart
 from node.facts import facts_of
 from node.identity import read_identity
 from node.logs import TaskLogs
@@ -180,6 +182,15 @@ class SwarmNode:
         await self._parts.driver.take_up(
             on.DaemonStarted(identity=identity, was_founding=was_founding)
         )
+
+    async def announce_restart(self) -> None:
+        """Tell the managers that the daemon is about to stop, and will be back."""
+        await announce_restart(self._parts)
+
+    async def shut_down(self) -> None:
+        """Stop all containers, because the host shuts down."""
+        stop_task = partial(self.stop_task, signal="", seconds=None)
+        await HostShutdown(self._parts, self._runtime, self._clock, stop_task).run()
 
     async def close(self) -> None:
         """Stop working; containers go on."""

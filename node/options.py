@@ -35,6 +35,7 @@ JSON_FILE = CONFIG_FILE.with_suffix(".json")
 CHECK, PRINT_CONFIG = "--check", "--print-config"
 """Options with which the program only prints something; they have no place in a file."""
 INSTALL_UNITS = "--install-units"
+SHUTDOWN = "--shutdown"
 """Declared for `--help` only: `node.start` handles it before the parser runs."""
 TICK_SECONDS_MIN, TICK_SECONDS_MAX = 0.01, 10.0
 # Fields of `DaemonConfig` that a running daemon takes over; all others are fixed by its start.
@@ -202,6 +203,11 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         help="a TOML file with these options, as debug = true, or JSON; those of dockerd are read "
         "too; what the command line says wins (default: %(default)s, if it exists)",
     )
+    add(
+        SHUTDOWN,
+        action="store_true",
+        help="stop all containers and the daemon, as the host shuts down",
+    )
     add(CHECK, action="store_true", help="only check the options and the configuration file")
     add(PRINT_CONFIG, action="store_true", help="only print a file of all options and defaults")
     add(
@@ -256,7 +262,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         type=float,
         default=default.raft_tick_seconds,
         metavar="SECONDS",
-        help="an election takes 10 to 20 of them (default: %(default)s)",
+        help="the unit of the Raft timeouts; see swarm update --election-tick (default: %(default)s)",
     )
     add(
         "--default-pids-limit",

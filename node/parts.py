@@ -22,11 +22,11 @@ from node.managing import Managing
 from node.protection import PortProtection
 from node.resources import NodeResources
 from node.steps import Steps
-from proto.assignments import SessionInfo
+from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.ids import new_id
 from proto.managers import ManagerPeer
-from proto.objects import NodeDescription, NodeRole
+from proto.objects import Departure, NodeDescription, NodeRole
 from raft.core import NOBODY
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
@@ -51,6 +51,7 @@ class Parts:
         certificate: the node's certificate.
         link: the connection to the leader.
         managing: the node's manager, if it is one.
+        departure: what the node announces to the managers, once it is about to stop.
     """
 
     def __init__(
@@ -73,6 +74,7 @@ class Parts:
         self._images = images
         self._runtime = runtime
         self.life = Lifecycle()
+        self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
         if standalone is not None:
             standalone.follow(self._container_changed)
@@ -87,6 +89,7 @@ class Parts:
             describe=self.described,
             read_logs=self.resources.lines,
             examine=examine,
+            state=self._agent_state,
             clock=clock,
             rng=rng,
         )
@@ -183,6 +186,11 @@ class Parts:
     ) -> None:
         if action == "destroy":
             self.resources.release_images()
+
+    def _agent_state(self) -> AgentState:
+        agent = self.resources.agent
+        healthy = frozenset() if agent is None else agent.healthy_tasks()
+        return AgentState(healthy=healthy, departure=self.departure)
 
     def _to_protect(self) -> tuple[Identity | None, Sequence[ManagerPeer], View | None]:
         return self.life.identity, self.link.remotes.peers(), self.view()

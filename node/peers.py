@@ -10,7 +10,7 @@ from node.certificate import NodeCertificate
 from node.requests import NOT_IN_SWARM
 from pki.identity import Credentials
 from proto.errors import UnavailableError
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.objects import NodeAvailability
 
@@ -103,3 +103,7 @@ class OtherManagers:
     async def withdraw(self, node_id: NodeID) -> None:
         """Remove a node that was let in but could not start."""
         await self._working().withdraw(node_id)
+
+    async def stand_in(self, node_id: NodeID, ended: frozenset[TaskID]) -> bool:
+        """Pass a heartbeat of a restarting daemon's stand-in to the dispatcher."""
+        return await self._working().dispatcher.stand_in(node_id, ended)

@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+import msgspec
 import structlog
 
 from disk import jobthread
@@ -61,6 +62,9 @@ from worker.runner import Images, Runner
 from worker.runtime.api import Runtime
 from worker.summary import ContainerSummary, summary_of
 from worker.task.events import Event, Forget, Instruction, Report, ReportBug
+from worker.task.machine import TaskMachine
+from worker.task.phases import Phase
+from worker.task.shutdown import due_stops
 from worker.task.table import Remains, TaskTable
 from worker.volumerecord import NOBODY
 from worker.volumes import VolumeStore
@@ -143,6 +147,7 @@ class Agent:
         self.refusal = ""
         self.has_session = False
         self._has_adopted = False
+        self._unstored_reports = 0
         self._table = TaskTable()
         self._changes: Changes[TaskID] = Changes()
         self._reporter = Reporter(node_id, dispatcher, rng, clock)
@@ -178,6 +183,7 @@ class Agent:
         self._loops: list[asyncio.Task[None]] = []
         self._ended: asyncio.Future[None] | None = None
         self._is_closing = False
+        self._is_shutting_down = False
         self._halting: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
@@ -400,6 +406,33 @@ class Agent:
         """
         return self._has_adopted and not self._table.has_unknown_containers
 
+    @property
+    def has_adopted(self) -> bool:
+        """Whether the agent has taken over the containers of an earlier one."""
+        return self._has_adopted
+
+    @property
+    def has_reported(self) -> bool:
+        """Whether the managers have stored the newest status of each task."""
+        return self._reporter.is_idle and not self._unstored_reports
+
+    @property
+    def tasks(self) -> Collection[TaskMachine]:
+        """The machines of this node's tasks, for reading."""
+        return self._table.machines.values()
+
+    def healthy_tasks(self) -> frozenset[TaskID]:
+        """Return the tasks that run, and have not been told to stop."""
+        return frozenset(one.task_id for one in self.tasks if one.phase is Phase.RUNNING)
+
+    def shut_down(self, waited_seconds: float) -> None:
+        """Take no new tasks, and stop those that are due after waiting so long for the managers."""
+        self._is_shutting_down = True
+        if self._has_adopted:
+            due = due_stops(self.tasks, waited_seconds)
+            if any(one != self._table.machines[one.task.id].assignment for one in due.updated):
+                self._take(due)
+
     def _running_tasks(self) -> list[TaskID]:
         return [one.task_id for one in self._table.machines.values() if one.has_process]
 
@@ -565,6 +598,8 @@ class Agent:
 
     def _obey(self, message: AssignmentMessage) -> None:
         self._store(message)
+        if self._is_shutting_down:
+            message = _only_known(message, self._table.machines)
         self._take(message)
 
     def _store(self, message: AssignmentMessage) -> None:
@@ -657,11 +692,13 @@ class Agent:
             self._db.put_statuses(updates)
             self._plan_saving()
         if instructions:
+            self._unstored_reports += len(updates)
             self._db.when_stored(lambda: self._begin(updates, instructions))
         self._plan_tick()
 
-    def _begin(self, updates: Iterable[StatusUpdate], instructions: list[Instruction]) -> None:
+    def _begin(self, updates: Collection[StatusUpdate], instructions: list[Instruction]) -> None:
         """Send stored reports and carry out instructions, unless the agent is stopping."""
+        self._unstored_reports -= len(updates)
         if self._is_closing:
             return
         for update in updates:
@@ -703,3 +740,12 @@ class Agent:
         if due is not None:
             delay = max(0.0, due - self._clock.monotonic())
             self._timer = asyncio.get_running_loop().call_later(delay, self._tick)
+
+
+def _only_known(message: AssignmentMessage, known: Collection[TaskID]) -> AssignmentMessage:
+    """Leave out the assignments of new tasks."""
+    if isinstance(message, CompleteAssignments):
+        return CompleteAssignments(tuple(a for a in message.assignments if a.task.id in known))
+    return msgspec.structs.replace(
+        message, updated=tuple(a for a in message.updated if a.task.id in known)
+    )

@@ -63,6 +63,11 @@ class Reporter:
         since = time_of_day(self._failing_since)
         return f"waiting for the manager to store statuses since {since} ({self._reason})"
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the manager has stored all statuses."""
+        return not self._pending
+
     def add(self, task_id: TaskID, status: TaskStatus) -> None:
         """Add a status; it replaces an older one of the same task."""
         older = self._pending.get(task_id)

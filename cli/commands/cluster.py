@@ -248,6 +248,13 @@ _SETTINGS = (
         "",
         parse_positive_duration,
     ),
+    Flag(
+        "election-tick",
+        "uint",
+        "Raft election timeout in ticks of 100ms, from 10 to 600 (default 10)",
+        "",
+        unsigned,
+    ),
     EXTERNAL_CA,
     Flag(
         "placement-strategy",

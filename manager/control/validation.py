@@ -62,6 +62,8 @@ REPLICAS_MAX = 100_000
 # previous one, and as a spec version. See `TRANSACTION_BYTES_MAX`.
 SPEC_BYTES_MAX = 450 * 1024
 CERTIFICATE_SECONDS_MIN = 3_600
+ELECTION_TICKS_MAX = 600
+"""Larger values act as this one: a cluster that elects no leader could not take them back."""
 HEARTBEAT_SECONDS_MIN = 0.1
 # A node is told the period with its next heartbeat, so that a mistyped one has its effect as long.
 HEARTBEAT_SECONDS_MAX = 3_600

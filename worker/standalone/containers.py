@@ -196,6 +196,30 @@ class StandaloneContainers:
         await self._runs.close()
         await self.networks.close()
 
+    def refuse_starts(self) -> None:
+        """Start no container any more, because the host shuts down."""
+        self._runs.is_shutting_down = True
+
+    async def shut_down(self) -> None:
+        """Stop all containers at once. No user has stopped them, so their restart policies hold."""
+        self.refuse_starts()
+        if self._adopting is not None:
+            await asyncio.wait({self._adopting}, timeout=ADOPT_SECONDS_MAX)
+        await asyncio.gather(*map(self._shut_down, list(self._all.values())))
+
+    async def _shut_down(self, one: StandaloneContainer) -> None:
+        try:
+            async with one.lock:
+                if not one.pid:
+                    return
+                exits = one.exits
+                if one.state == "paused":
+                    await self.runtime.freeze(one.id, is_frozen=False)
+                    one.state = "running"
+            await self._end(one, exits, _stop_signal(one), grace_seconds_of(one.record.spec))
+        except SwarmError as error:
+            log.error("container_not_stopped", container_id=one.id, error=error.message)  # noqa: TRY400 -- one line
+
     async def _adopt(self, found: Mapping[ContainerID, ContainerState]) -> None:
         """Take over running containers, and start those that shall run; repeat after a failure."""
         live = [
@@ -470,13 +494,19 @@ class StandaloneContainers:
             if not one.is_up:
                 return True
         grace = grace_seconds_of(one.record.spec) if seconds is None else seconds
-        await self._signal(one, signal or _stop_signal(one))
+        await self._end(one, exits, signal or _stop_signal(one), grace)
+        return True
+
+    async def _end(
+        self, one: StandaloneContainer, exits: int, signal: str, grace: float | None
+    ) -> None:
+        """Send a container its stop signal, and kill it after the grace period."""
+        await self._signal(one, signal)
         if not await self._has_ended(one, exits, None if grace is None or grace < 0 else grace):
             await self._signal(one, "SIGKILL")
             if not await self._has_ended(one, exits, KILL_SECONDS):
                 raise RuntimeFailedError(f"container {one.id[:12]} was killed but does not end")
         self._tell("stop", one)
-        return True
 
     async def _let_end(self, one: StandaloneContainer) -> None:
         """Prepare a container for a signal that ends it for good; the caller holds the lock."""

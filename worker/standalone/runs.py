@@ -18,7 +18,7 @@ import structlog
 from disk import jobthread
 from overlay.api import Attachment
 from proto.clock import Clock
-from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError
+from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError, UnavailableError
 from proto.ids import ContainerID
 from proto.waiting import Changes
 from worker.container import ANONYMOUS_LABEL, PlannedMount, container_mount
@@ -112,6 +112,8 @@ class ContainerRuns:
         # They store the records that a full disk has refused.
         self._unsaved: dict[ContainerID, asyncio.Task[None]] = {}
         self.changes: Changes[ContainerID] = Changes()
+        # While the host shuts down nothing is started; restart policies apply at the next boot.
+        self.is_shutting_down = False
 
     async def close(self) -> None:
         """Stop watching. Containers go on."""
@@ -138,6 +140,10 @@ class ContainerRuns:
             InvalidError: its program cannot be run.
             SwarmError: it cannot be started, which its record says, too.
         """
+        if self.is_shutting_down:
+            raise UnavailableError(
+                f"cannot start container {one.id[:12]}: the host is shutting down"
+            )
         former = one.record
         one.is_starting = True
         self._runtime.expect_process()
@@ -545,6 +551,8 @@ class ContainerRuns:
 
     async def _after_a_pause(self, one: StandaloneContainer, *, is_counted: bool = True) -> None:
         await asyncio.sleep(one.delay)
+        if self.is_shutting_down:
+            return
         async with one.lock:
             if one.state == "restarting" and one.work is asyncio.current_task():
                 one.work = None
