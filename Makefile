@@ -93,7 +93,7 @@ machines: setup
 	$(PY) -m pytest -rsfEP tests/machines
 
 # A Debian 12 VM and a Debian 13 VM under software emulation: installation, upgrade, firewalls, reboots.
-# It tests the package of the last commit. K selects tests as pytest's -k does: K=reboot.
+# It tests the package of the last commit. K selects tests as pytest's -k does: K=kernel.
 vm-test: setup
 	@tools/need qemu-system-x86 qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
 	$(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
