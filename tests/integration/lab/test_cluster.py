@@ -83,6 +83,26 @@ def test_a_worker_that_loses_power_is_down_until_it_is_back(cluster, eventually)
     assert {n["ID"] for n in HostEngine(cluster.lab.host("m1").socket)("GET", "/nodes")} == before
 
 
+def test_reboot_stops_containers_with_their_signal(cluster, eventually, tmp_path):
+    """Unlike `kill`, it lets a container clean up. The host comes back as the same node."""
+    script = "trap 'touch /out/stopped; exit' USR1; touch /out/started; sleep 600 & wait"
+    run = ("docker", "run", "--detach", "--stop-signal=USR1", f"--volume={tmp_path}:/out")
+    cluster("exec", "w1", *run, "web:1", "sh", "-c", script)
+    eventually((tmp_path / "started").exists)
+    before = cluster.lab.host("w1").init
+    assert "has no host w9" in cluster.refused("reboot", "w1", "w9")
+    assert before.is_alive
+    assert cluster("reboot", "w1") == "w1\n"
+    assert (tmp_path / "stopped").exists()
+    assert not before.is_alive
+    eventually(lambda: is_well(cluster, "m1"))
+
+
+def test_vm_options_need_vm(make_command):
+    """No lab of namespaces is created by mistake."""
+    assert "add --vm" in make_command("v").refused("up", "--suite", "trixie")
+
+
 def test_all_power_is_lost(cluster, eventually):
     """Every host at once; the cluster comes back by itself."""
     names = ("m1", "m2", "m3", "w1", "w2")
