@@ -262,7 +262,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         type=float,
         default=default.raft_tick_seconds,
         metavar="SECONDS",
-        help="the unit of the Raft timeouts; see swarm update --election-tick (default: %(default)s)",
+        help="the unit of swarm update --election-tick (default: %(default)s)",
     )
     add(
         "--default-pids-limit",

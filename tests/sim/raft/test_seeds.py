@@ -9,10 +9,10 @@ import sys
 
 import pytest
 
-from raft.core import membership
-from raft.sim.bugs import BUGS
+from raft.core import Core, membership
+from raft.sim.bugs import BUGS, Bug
 from raft.sim.run import run_seed
-from raft.sim.scenarios import SCENARIOS, scenario_of
+from raft.sim.scenarios import SCENARIOS, adaptive, scenario_of
 
 SEEDS_USUAL = 2000
 SEEDS = max(SEEDS_USUAL, int(os.environ.get("SWARM_SIM_SEEDS", "0")))
@@ -149,3 +149,31 @@ def test_scenarios_take_turns():
     """Each has the same share of any range of seeds."""
     names = [scenario_of(seed).name for seed in range(len(SCENARIOS))]
     assert len(set(names)) == len(SCENARIOS)
+
+
+ADAPTIVE_SEEDS = SEEDS // 4
+
+
+@pytest.mark.parametrize("portion", range(4))
+def test_leases_are_safe_while_timeouts_adapt(portion):
+    """Members have different timeouts, which grow with pauses and cuts; no read is stale."""
+    for seed in range(portion, ADAPTIVE_SEEDS, 4):
+        assert run_seed(seed, scenario=adaptive(scenario_of(seed))).failure == "", f"seed {seed}"
+
+
+def test_a_lease_that_grows_with_the_timeout_is_caught(monkeypatch):
+    """The voters may not share the leader's timeout, so the runs above must notice such a lease."""
+
+    class LongLease(Core):
+        def _confirm_rounds(self):
+            before = self._confirmed
+            super()._confirm_rounds()
+            if self._confirmed > before:
+                self._lease_until += self.timeout.ticks - self.config.election_ticks
+
+    monkeypatch.setitem(BUGS, "long-lease", Bug(LongLease))
+    outcomes = (
+        run_seed(seed, bug="long-lease", scenario=adaptive(scenario_of(seed)))
+        for seed in range(ADAPTIVE_SEEDS)
+    )
+    assert "linearizable" in next(one.failure for one in outcomes if one.failure)

@@ -3,9 +3,14 @@
 import msgspec
 import pytest
 
+from manager.dispatcher.absences import with_absence
 from manager.orchestrator.retire import CONSTRAINTS_BROKEN, NODE_REMOVED
 from proto.objects import (
     NANOSECONDS,
+    Absence,
+    Departure,
+    Driver,
+    Mount,
     NodeState,
     Placement,
     Resources,
@@ -399,3 +404,28 @@ def test_an_ended_task_s_status_is_otherwise_kept(make_world):
     world.step()
 
     assert world.tasks[task.id].status.container_id == "abc"
+
+
+@pytest.mark.parametrize(("writers", "desired"), [("many", "RUNNING"), ("one", "READY")])
+def test_tasks_of_a_host_that_shuts_down_move_at_once(make_world, writers, desired):
+    """Their successors start while they stop, unless a volume may have only one writer."""
+    volume = Mount(
+        type="volume",
+        source="data",
+        target="/data",
+        volume_driver=Driver(name="nfs"),
+        volume_labels={"swarm.volume.writers": writers},
+    )
+    world = make_world(replicas=2, nodes=2)
+    task = world.service.spec.task
+    container = msgspec.structs.replace(task.container, mounts=(volume,))
+    world.ask(task=msgspec.structs.replace(task, container=container))
+    world.settle()
+    world.nodes[0] = with_absence(world.nodes[0], Absence(departure=Departure.SHUTDOWN))
+
+    plan = world.step()
+
+    assert [new.desired_state for _, new in plan.updated] == [TaskState.SHUTDOWN]
+    assert [(t.node_id, t.desired_state.name) for t in plan.created] == [
+        (world.nodes[1].id, desired)
+    ]
