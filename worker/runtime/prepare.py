@@ -267,6 +267,8 @@ def seccomp_of(config: ContainerConfig, facts: HostFacts) -> msgspec.Raw | None:
                 f"the default seccomp profile {seccomp.DEFAULT_PROFILE_PATH} is missing "
                 f"({seccomp.DEFAULT_PROFILE_REMEDY})"
             ) from error
+    else:
+        profile = seccomp.with_newer_calls_missing(profile)
     return seccomp.resolve(
         profile, spec.capabilities_of(config, facts), facts.architecture, facts.kernel
     )

@@ -50,6 +50,18 @@ _FOR_EVERYBODY = (
     *("map_shadow_stack", "mseal", "removexattrat", "riscv_hwprobe", "setxattrat", "statmount"),
     *("uretprobe", "vmsplice"),
 )
+# The calls from number 424 on, which have the same order on all architectures.
+_RECENT = (
+    *("pidfd_send_signal", "io_uring_setup", "io_uring_enter", "io_uring_register", "open_tree"),
+    *("move_mount", "fsopen", "fsconfig", "fsmount", "fspick", "pidfd_open", "clone3"),
+    *("close_range", "openat2", "pidfd_getfd", "faccessat2", "process_madvise", "epoll_pwait2"),
+    *("mount_setattr", "quotactl_fd", "landlock_create_ruleset", "landlock_add_rule"),
+    *("landlock_restrict_self", "memfd_secret", "process_mrelease", "futex_waitv"),
+    *("set_mempolicy_home_node", "cachestat", "fchmodat2", "map_shadow_stack", "futex_wake"),
+    *("futex_wait", "futex_requeue", "statmount", "listmount", "lsm_get_self_attr"),
+    *("lsm_set_self_attr", "lsm_list_modules", "mseal", "setxattrat", "getxattrat", "listxattrat"),
+    *("removexattrat", "open_tree_attr", "file_getattr", "file_setattr"),
+)
 _FOR_ARCHITECTURE = {"ppc64le": ("swapcontext",), "riscv64": ("riscv_flush_icache",)}
 # Each of these is allowed with its own capability, and with CAP_SYS_ADMIN.
 _FOR_EITHER = {"bpf": "CAP_BPF", "perf_event_open": "CAP_PERFMON"}
@@ -169,6 +181,25 @@ def narrowed(profile: bytes, *, is_confined: bool = False) -> bytes:
     if not is_confined:
         rules[:0] = _socketcall_rules(parsed)
     return msgspec.json.encode(msgspec.structs.replace(parsed, syscalls=tuple(rules)))
+
+
+@functools.lru_cache(maxsize=_CACHE_MAX)
+def with_newer_calls_missing(profile: bytes) -> bytes:
+    """Make calls that are newer than all that a custom profile names return ENOSYS.
+
+    The C library then uses an older call, where EPERM would fail the program. runc does this by
+    itself, and so with Docker; crun does not. Source: runc, libcontainer/seccomp/patchbpf.
+
+    Raises:
+        InvalidError: the profile cannot be read.
+    """
+    parsed = _parsed(profile)
+    if parsed.defaultAction != _REFUSE or parsed.defaultErrnoRet == errno.ENOSYS:
+        return profile
+    named = {name for rule in parsed.syscalls for name in (*rule.names, rule.name)}
+    known = max((i + 1 for i, name in enumerate(_RECENT) if name in named), default=0)
+    rule = _Rule(_REFUSE, _RECENT[known:], errnoRet=errno.ENOSYS)
+    return msgspec.json.encode(msgspec.structs.replace(parsed, syscalls=(*parsed.syscalls, rule)))
 
 
 def _is_plain(rule: _Rule) -> bool:

@@ -246,3 +246,15 @@ def test_calls_of_old_are_nobody_s() -> None:
     """Docker does not name them."""
     for name in ("syscall", "timerfd", "query_module", "readdir", "signal", "sigsuspend"):
         assert not is_allowed(default_filter(*capabilities.KERNEL), name), name
+
+
+def test_calls_that_are_newer_than_a_custom_profile_look_unimplemented() -> None:
+    """Older ones that it leaves out keep its default action; a deny list is not changed."""
+    rules = [{"action": "SCMP_ACT_ALLOW", "names": ["read", "openat2"]}]
+    old = json.dumps({"defaultAction": "SCMP_ACT_ERRNO", "syscalls": rules}).encode()
+    document = resolved(seccomp.with_newer_calls_missing(old), (), "amd64")
+    assert actions(document, "faccessat2") == [("SCMP_ACT_ERRNO", 38, None)]
+    assert actions(document, "io_uring_setup") == []
+    assert is_allowed(document, "openat2")
+    open_profile = b'{"defaultAction": "SCMP_ACT_ALLOW"}'
+    assert seccomp.with_newer_calls_missing(open_profile) == open_profile
