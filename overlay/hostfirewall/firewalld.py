@@ -35,8 +35,8 @@ def files(openings: Openings, other_zones: Iterable[str]) -> dict[str, str]:
             stays where an administrator has put it.
     """
     instance = openings.instance
-    bound = re.compile(rf"<interface\s+name=[\"']{instance.bridge}[\"']")
-    is_bound = any(bound.search(text) for text in other_zones)
+    binding = re.compile(rf"<interface\s+name=[\"']{instance.bridge}[\"']")
+    is_bound = any(binding.search(text) for text in other_zones)
     interface = "" if is_bound else f'  <interface name="{instance.bridge}"/>\n'
     found = {
         zone_file(instance): (

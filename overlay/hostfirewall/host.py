@@ -51,7 +51,7 @@ class Obstacles(msgspec.Struct, frozen=True):
     ports: dict[str, tuple[int, ...]] = {}
 
 
-class _Found(msgspec.Struct, frozen=True):
+class _HostFirewalls(msgspec.Struct, frozen=True):
     """The firewalls of the network namespace.
 
     Attributes:
@@ -110,7 +110,9 @@ class FirewallOpenings:
                 with self._reporting("firewalld"):
                     self._remove_from_firewalld()
 
-    def _open(self, nft: Nft, found: _Found, links: tuple[str, ...], *, is_retry: bool) -> None:
+    def _open(
+        self, nft: Nft, found: _HostFirewalls, links: tuple[str, ...], *, is_retry: bool
+    ) -> None:
         port = underlay_rules.port_of(self._instance, found.listing)
         openings = Openings(self._instance, port if self._instance.has_peers else None, links)
 
@@ -219,7 +221,7 @@ def obstacles(
     )
 
 
-def _find(nft: Nft, legacy: dict[str, iptables.FilterTable]) -> _Found:
+def _find(nft: Nft, legacy: dict[str, iptables.FilterTable]) -> _HostFirewalls:
     listing = nft.list_json("list chains")
     heads = nftables.foreign_heads(listing)
     tables = dict(legacy)
@@ -233,7 +235,9 @@ def _find(nft: Nft, legacy: dict[str, iptables.FilterTable]) -> _Found:
             native += builtin
         else:
             tables[f"{name}-nft"] = table
-    return _Found(listing, tables, native, [head for head in heads if head.table == "firewalld"])
+    return _HostFirewalls(
+        listing, tables, native, [head for head in heads if head.table == "firewalld"]
+    )
 
 
 def _nft_table(program: str) -> iptables.FilterTable | None:

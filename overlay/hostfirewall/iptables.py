@@ -146,8 +146,8 @@ def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
         ]
     # Before version 28, dockerd protects its networks by the chain's policy alone. The wildcards
     # cover networks that it creates later, but an uplink may have a name such as br-ex, too.
-    lines = (line for lines in table.lines.values() for line in lines)
-    named = {match[1] for line in lines if (match := _TO_DOCKER.fullmatch(line))}
+    matches = (_TO_DOCKER.fullmatch(text) for texts in table.lines.values() for text in texts)
+    named = {match[1] for match in matches if match}
     rules += [
         f" -i {bridge} -o {link} -j ACCEPT"
         for link in sorted(set(openings.links) - named)
