@@ -413,7 +413,7 @@ def test_tasks_of_a_host_that_shuts_down_move_at_once(make_world, writers, desir
         type="volume",
         source="data",
         target="/data",
-        volume_driver=Driver(name="nfs"),
+        volume_driver=Driver(name="local", options={"type": "nfs"}),
         volume_labels={"swarm.volume.writers": writers},
     )
     world = make_world(replicas=2, nodes=2)
