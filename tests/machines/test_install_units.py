@@ -25,6 +25,7 @@ def home():
 
 def test_units_give_a_running_node(home, tmp_path):
     """Nothing is written while that is unsafe, and a second run keeps settings and files."""
+    swarm = ("swarm", "-H", "ssh://root@m1")
     install = f"{home}/bin/swarmd --install-units"
     with whole_lab("pipx", tmp_path, "--managers", 1, "--workers", 0) as lab:
         lab.give_systemd("m1")
@@ -48,9 +49,9 @@ def test_units_give_a_running_node(home, tmp_path):
         lab.on("m1", "systemctl is-active swarm-shutdown")
         assert lab.on("m1", "stat -Lc %G /var/run/docker.sock") == "swarm\n"
         for command in (("init",), ("image", "load", "-i", lab.lab.data / "web.tar")):
-            lab.outside("swarm", "-H", "ssh://root@m1", *command)
+            lab.outside(*swarm, *command)
         lab.outside("docker", "-H", "ssh://root@m1", "stack", "deploy", "-c", STACK, "app")
-        lab.on("m1", "swarm backup-key /root/key; cp /root/key.pub /etc/swarm/backup.pub")
+        lab.on("m1", "cd /etc/swarm; /usr/local/bin/swarm backup-key backup")
         lab.on("m1", "systemctl start swarm-backup; systemctl restart swarmd")
-        eventually(lambda: "3/3" in lab.on("m1", "swarm service ls"), "the stack runs")
+        eventually(lambda: "3/3" in lab.outside(*swarm, "service", "ls"), "the stack runs")
         assert lab.page("m1") == PAGE
