@@ -39,7 +39,8 @@ def unit_cgroups(memberships: str, mount_point: Path, *, is_unified: bool) -> di
     """
     found = {}
     for line in memberships.splitlines():
-        _, controllers, path = line.split(":", 2)
+        # With Delegate=, systemd runs ExecStopPost= in this subgroup.
+        _, controllers, path = line.removesuffix("/.control").split(":", 2)
         if path.endswith(".service") and not (is_unified and controllers):
             name = "" if is_unified else controllers.removeprefix("name=") or "unified"
             found[mount_point / name] = mount_point / name / path.lstrip("/")
