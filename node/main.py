@@ -28,6 +28,7 @@ from engine.server import ApiSocket, serve_tls, serve_unix
 from engine.tls import TlsListener
 from node.config import DaemonConfig
 from node.configtext import default_text
+from node.formernames import claim_former_names
 from node.install.report import fail
 from node.install.requirements import find_problems, link_problems
 from node.limits import raise_limits
@@ -116,6 +117,8 @@ async def run(
     run_lock = lock_for_this_daemon(config.pid_file)
     state_lock = lock_for_this_daemon(config.state_dir / "swarmd.lock")
     claim_state(config.state_dir)
+    if claim_former_names(config):
+        config = read_again()
     completion_file(config).unlink(missing_ok=True)
     ended, shutdown = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()

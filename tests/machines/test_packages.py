@@ -18,7 +18,8 @@ for name in conmon swarmd python; do pgrep -a $name || true; done
 pgrep -f '^sleep 12345' || true
 ip rule | grep fwmark || true
 find /var/lib/swarm /run/swarm -mindepth 1 2>/dev/null || true
-ls -d /run/docker.sock /usr/bin/docker /etc/swarm /usr/lib/swarm /sys/fs/cgroup/*/swarm 2>/dev/null | grep -v unified || true
+ls -d /run/docker.sock /usr/bin/docker 2>/dev/null || true
+ls -d /etc/swarm /usr/lib/swarm /sys/fs/cgroup/*/swarm 2>/dev/null | grep -v unified || true
 ip -brief link | grep -E '^(gw|sw)' || true
 nft list tables
 """
