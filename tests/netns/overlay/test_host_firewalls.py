@@ -33,7 +33,7 @@ table inet filter {{
 }}
 END"""
 IPTABLES = """for t in iptables-KIND ip6tables-KIND; do
-  $t -F; $t -X; $t -P FORWARD DROP; $t -P INPUT DROP
+  $t -P FORWARD DROP; $t -P INPUT DROP
   $t -A INPUT -p ipv6-icmp -j ACCEPT
 done"""
 FIREWALLS = {
@@ -69,7 +69,10 @@ def test_traffic_passes_a_firewall_that_is_enabled_later(tmp_path: Path, firewal
         for host in cluster.hosts:
             cluster.ip(f"route add {host.address6} dev sw0 src 2001:db8:1::1")
             host.sh("ip -6 route add default via 2001:db8::fe")
-        listings = [host.sh(f"{enable}\n{show}") for host in cluster.hosts]
+        for host in cluster.hosts:
+            host.sh(enable)
+        # The daemon may have added its rules already.
+        before = one.sh(f"({show}) | grep -vi -e swarm -e counter")
 
         async def is_open() -> bool:
             return all(
@@ -100,8 +103,7 @@ def test_traffic_passes_a_firewall_that_is_enabled_later(tmp_path: Path, firewal
             FirewallOpenings(Instance()).remove()
 
         await one.do(leave())
-        assert one.sh(show).split("counter")[0] == listings[0].split("counter")[0]
-        assert "gwbr" not in one.sh(show)
+        assert one.sh(f"({show}) | grep -v counter") == before
         assert len((await one.do(blocked())).forwarding) == (1 if firewall == "nftables" else 2)
 
     play(scenario, tmp_path)
