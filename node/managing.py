@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib
 import random
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Protocol
@@ -133,6 +134,9 @@ class Managing:
     async def join(self, identity: Identity, admission: Admission) -> None:
         """Create an empty log for a member that the leader has admitted."""
         assert self._membership is None
+        if self.serve_tls is not None:
+            # On a slow machine this takes longer than a promoted worker may go without heartbeats.
+            await asyncio.to_thread(importlib.import_module, "node.manager")
         self._membership = await _membership_type().join(
             self._config.raft_dir,
             admission,

@@ -23,6 +23,7 @@ K = TypeVar("K", bound=Hashable)
 
 AHEAD_MAX = 256
 """How many items are read ahead of a consumer that is slow, over all iterators together."""
+_TIMEOUT_STEPS = 4
 
 
 async def until_first(*works: Coroutine[Any, Any, Any]) -> None:
@@ -35,6 +36,29 @@ async def until_first(*works: Coroutine[Any, Any, Any]) -> None:
                 task.result()
     finally:
         await _ended(tasks)
+
+
+@asynccontextmanager
+async def timeout_without_pauses(seconds: float) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, but a pause of this process counts as a quarter of the time at most.
+
+    After a pause all timers are due at once, before the results that arrived meanwhile are read.
+    """
+    loop = asyncio.get_running_loop()
+    async with asyncio.timeout(None) as limit:
+
+        def step(left: int) -> None:
+            nonlocal timer
+            if left:
+                timer = loop.call_later(seconds / _TIMEOUT_STEPS, step, left - 1)
+            else:
+                limit.reschedule(loop.time())
+
+        timer = loop.call_later(seconds / _TIMEOUT_STEPS, step, _TIMEOUT_STEPS - 1)
+        try:
+            yield
+        finally:
+            timer.cancel()
 
 
 class Changes(Generic[K]):

@@ -19,6 +19,7 @@ import msgspec
 from proto import linux
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from proto.ids import ContainerID
+from proto.waiting import timeout_without_pauses
 from worker.diskspace import FULL_ERRNOS
 from worker.runtime import conmon, prepare, procfs, spawn, spec
 from worker.runtime.api import ContainerConfig, ExecCommand
@@ -73,7 +74,7 @@ async def run(
     argv = command_line(binaries, directory, config.id, file, pid_file)
     try:
         write_private(file, msgspec.json.encode(document))
-        async with asyncio.timeout(timeout):
+        async with timeout_without_pauses(timeout):
             finished = await spawn.run(
                 argv,
                 environment=conmon.environment(),

@@ -76,8 +76,8 @@ def wait_until(condition):
 def recovery(lab, api):
     """Cut the power of a worker after a quiet time; return why it is down, and after how long."""
     time.sleep(MEMORY_SECONDS)
-    lab.kill("w1")
     began = time.monotonic()
+    lab.kill("w1")
     wait_until(lambda: api("GET", "/nodes/w1")["Status"]["State"] == "down")
     seconds = round(time.monotonic() - began, 1)
     return {"down_after_s": seconds, "reason": api("GET", "/nodes/w1")["Status"]["Message"]}

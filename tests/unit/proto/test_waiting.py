@@ -1,13 +1,14 @@
 """Waiting for several things at once."""
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
 import pytest
 
 from proto.errors import NotFoundError
-from proto.waiting import AHEAD_MAX, Changes, merge, merge_batches
+from proto.waiting import AHEAD_MAX, Changes, merge, merge_batches, timeout_without_pauses
 
 
 class Source:
@@ -107,3 +108,13 @@ async def test_who_waits_for_an_object_is_woken_by_its_change_only() -> None:
     assert other.done()
     await asyncio.sleep(0)
     assert not changes
+
+
+async def test_a_pause_of_the_process_does_not_use_up_a_timeout():
+    """The result that came during the pause is read; a wait without one still times out."""
+    async with timeout_without_pauses(1.0):
+        time.sleep(1.2)  # noqa: ASYNC251 -- this is the pause
+        await asyncio.sleep(0.001)
+    with pytest.raises(TimeoutError):
+        async with timeout_without_pauses(0.02):
+            await asyncio.Event().wait()
