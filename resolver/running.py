@@ -21,7 +21,11 @@ from proto.ids import ContainerID
 from resolver import requests
 
 _PACKAGE = Path(__file__).parent
-_PROGRAM = "import sys; sys.path.append(sys.argv[1]); from resolver.process import main; main()"
+# It starts its session itself: portable builds of Python lack `setsid` in `posix_spawn`.
+_PROGRAM = (
+    "import os, sys; os.setsid(); sys.path.append(sys.argv[1]); "
+    "from resolver.process import main; main()"
+)
 _VERSION_CHARACTERS = 12
 _REPLY_SECONDS_MAX = 5.0
 _REPLY_BYTES_MAX = 1 << 16
@@ -177,7 +181,6 @@ def spawn(run: Path, version: str) -> Running:
                     (os.POSIX_SPAWN_DUP2, theirs.fileno(), 1),
                     (os.POSIX_SPAWN_DUP2, log, 2),
                 ],
-                setsid=True,
             )
         except OSError:
             ours.close()
