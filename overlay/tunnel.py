@@ -50,7 +50,7 @@ from proto.networks import mesh_network, tunnel_address, tunnel_networks, tunnel
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 TOOL, PROGRAM = "wg", "wireguard-go"
-_SECONDS_MAX = 10.0
+_SECONDS_MAX = 30.0
 # How often is looked whether it is time for another key, when that asks a program.
 _RENEW_SECONDS = 5.0
 # What a device's alias says of it: when it was made, in seconds since boot, and whether the node

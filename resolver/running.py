@@ -27,7 +27,9 @@ _PROGRAM = (
     "from resolver.process import main; main()"
 )
 _VERSION_CHARACTERS = 12
-_REPLY_SECONDS_MAX = 5.0
+_REPLY_SECONDS_MAX = 10.0
+# The first reply waits for the start of an interpreter, which is slow on a busy machine.
+_FIRST_REPLY_SECONDS_MAX = 45.0
 _REPLY_BYTES_MAX = 1 << 16
 _CREDENTIALS = struct.Struct("iii")
 _SOCKET = "resolver-{}.sock"
@@ -47,13 +49,15 @@ class Running:
         pidfd: a descriptor of the process, which becomes readable when the process has ended.
     """
 
-    def __init__(self, channel: socket.socket, version: str, pid: int) -> None:
+    def __init__(
+        self, channel: socket.socket, version: str, pid: int, *, is_starting: bool = False
+    ) -> None:
         self.version = version
         self._channel = channel
         self.pid = pid
         # The process has not answered yet, so it still runs and the number is still its own.
         self.pidfd = linux.pidfd_open(pid)
-        channel.settimeout(_REPLY_SECONDS_MAX)
+        channel.settimeout(_FIRST_REPLY_SECONDS_MAX if is_starting else _REPLY_SECONDS_MAX)
 
     def request(self, *request: Any, passed: tuple[socket.socket, ...] = ()) -> bytes:
         """Send a request, with descriptors if needed, and return the answer.
@@ -73,6 +77,7 @@ class Running:
                 if not received:
                     raise GoneError("the resolver's process closed the connection")
                 reply += received
+            self._channel.settimeout(_REPLY_SECONDS_MAX)
         except OSError as error:
             raise GoneError(f"the resolver's process does not answer: {error}") from error
         return reply
@@ -187,4 +192,4 @@ def spawn(run: Path, version: str) -> Running:
             raise
         finally:
             os.close(log)
-    return Running(ours, version, pid)
+    return Running(ours, version, pid, is_starting=True)
