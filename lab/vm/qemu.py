@@ -70,7 +70,9 @@ def command_line(name: str, address: str, vm: VmState) -> list[str]:
     kernel_options = f"root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 systemd.hostname={name}"
     if vm.accelerator == "tcg":
         # Emulated timers are late on a busy machine, which can fail the kernel's check at boot.
-        kernel_options += " no_timer_check"
+        # With address randomization qemu translates each library again for each process, which
+        # makes short commands almost three times slower.
+        kernel_options += " no_timer_check norandmaps init_on_alloc=0"
     is_kvm = vm.accelerator == "kvm"
     return [
         *(QEMU, "-name", name, "-accel", vm.accelerator, "-cpu", "host" if is_kvm else "qemu64"),

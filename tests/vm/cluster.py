@@ -162,16 +162,25 @@ class Cluster:
         web = self.container(host, "web")
         return self.docker(host, "exec", web, "sh", "-c", script, check=False).count(PAGE)
 
+    def record(self, host, name):
+        """Return the lines of a file that a container wrote to its volume."""
+        volume = self.get(host, "/volumes/app_records")["Mountpoint"]
+        return self.sh(host, f"cat {volume}/{name}").splitlines()
+
     def doctor(self, host):
         """Return the checks of `swarm doctor --node`."""
         output = self.swarm(host, "doctor", "--node", "--format", "json", check=False)
         return [json.loads(line) for line in output.splitlines()]
 
     def complaints(self, host):
-        """Return the doctor's warnings and failures."""
+        """Return the doctor's warnings and failures, except that an emulated node is slow."""
         checks = self.doctor(host)
         assert checks, "the doctor answers"
-        return [check for check in checks if check["Grade"] in {"warning", "failure"}]
+        return [
+            check
+            for check in checks
+            if check["Grade"] in {"warning", "failure"} and "is slow" not in check["What"]
+        ]
 
     def journal(self, host, options):
         """Return entries of a host's journal."""

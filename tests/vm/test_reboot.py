@@ -10,14 +10,13 @@ STUBBORN_GRACE_SECONDS = 20
 SYSTEMD_TIMEOUT_SECONDS = 90
 UFW = """
 ufw allow 22,2377,2378/tcp
-ufw allow 4789:4791/udp
 ufw --force enable
 """
 
 
 @pytest.fixture(scope="module")
 def ufw(deployed):
-    """Enable ufw on both hosts, with only SSH and the cluster's ports allowed."""
+    """Enable ufw on both hosts, with only SSH and the managers' ports allowed."""
     deployed.wait_for_stack()
     on_both(lambda host: deployed.install(host, "ufw"))
     tasks = deployed.running_tasks()
@@ -45,12 +44,6 @@ def rebooted(ufw, deployed):  # noqa: ARG001 -- the firewall has to be on
     return boots
 
 
-def record(cluster, host, name):
-    """Return the lines of a file that a container wrote to its volume."""
-    volume = cluster.get(host, "/volumes/app_records")["Mountpoint"]
-    return cluster.sh(host, f"cat {volume}/{name}").splitlines()
-
-
 @pytest.mark.usefixtures("rebooted")
 def test_stack_is_back_after_a_reboot_with_ufw(cluster, host):
     """The firewall is on again, and no unit has failed."""
@@ -61,12 +54,12 @@ def test_stack_is_back_after_a_reboot_with_ufw(cluster, host):
 
 def test_reboot_sends_the_stop_signal_while_network_and_volumes_work(rebooted, cluster, host):
     """The container gets its own signal, and no SIGTERM from systemd."""
-    assert record(cluster, host, f"graceful-{rebooted[host]}") == ["USR1", "network", "dns"]
+    assert cluster.record(host, f"graceful-{rebooted[host]}") == ["USR1", "network", "dns"]
 
 
 def test_reboot_waits_for_the_grace_period_only(rebooted, cluster, host):
     """Swarm kills a container that ignores SIGTERM, so systemd does not have to wait for it."""
-    lines = record(cluster, host, f"stubborn-{rebooted[host]}")
+    lines = cluster.record(host, f"stubborn-{rebooted[host]}")
     signalled, last_alive = (float(line.split()[0]) for line in (lines[0], lines[-1]))
     assert STUBBORN_GRACE_SECONDS / 2 < last_alive - signalled < SYSTEMD_TIMEOUT_SECONDS / 2
     journal = cluster.journal(host, f"--boot={uuid.UUID(rebooted[host]).hex} _PID=1")

@@ -7,7 +7,7 @@ import pytest
 from tests.vm.cluster import HOSTS, PAGE, VERSION, eventually, on_both
 
 FIREWALLD = """
-firewall-offline-cmd --add-port=2377-2378/tcp --add-port=4789-4791/udp
+firewall-offline-cmd --add-port=2377-2378/tcp
 systemctl enable --now firewalld
 """
 NFTABLES = """
@@ -20,7 +20,6 @@ table inet filter {
     iif lo accept
     meta l4proto { icmp, ipv6-icmp } accept
     tcp dport { 22, 2377, 2378 } accept
-    udp dport 4789-4791 accept
   }
   chain forward { type filter hook forward priority filter; policy drop; }
 }
@@ -148,10 +147,16 @@ def test_dockerd_and_swarm_do_not_disturb_each_other(cluster):
 
 @pytest.mark.usefixtures("firewalld", "dockerd")
 def test_ports_work_after_a_reboot_beside_dockerd_nftables_and_firewalld(cluster):
-    """Both hosts boot with dockerd; Debian 12 with nftables.service, Debian 13 with firewalld."""
+    """Both hosts boot with dockerd; Debian 12 with nftables.service, Debian 13 with firewalld.
+
+    The worker's daemon is stopped before the reboot, and its containers still get their signals.
+    """
     cluster.sh("m1", NFTABLES)
     cluster.sh("w1", FIREWALLD)
+    boot = cluster.sh("w1", "cat /proc/sys/kernel/random/boot_id").strip()
+    cluster.sh("w1", "systemctl stop swarmd.socket swarmd")
     reboot_both(cluster)
+    assert cluster.record("w1", f"graceful-{boot}")[0] == "USR1"
     assert cluster.sh("m1", "systemctl is-active nftables docker") == "active\nactive\n"
     assert cluster.sh("w1", "systemctl is-active firewalld docker") == "active\nactive\n"
     assert_networks_work(cluster)
