@@ -1,6 +1,6 @@
 # The newcomer's two commands: `make demo` and `make test`. Both do all their set-up.
 .PHONY: setup demo test check fmt sim bench torture floods traffic engine cycles mutants gen clean unit integration application deb machines
-.PHONY: migration docs vm-test pythons traefik
+.PHONY: migration docs vm-test pythons traefik stalls
 
 PY := .venv/bin/python
 # The docker client that `setup` may have put there, behind one that the machine has.
@@ -65,6 +65,10 @@ bench-peer: setup
 torture: setup
 	$(PY) tests/torture/raft/run.py --system ours --minutes $(MINUTES) --verbose
 	$(PY) tests/torture/raft/run.py --system pysyncobj --minutes 5 --until-lost; test $$? -eq 1
+
+# Daemons are paused for 2 to 4 s at random; no healthy task may be replaced, and the timeouts shrink again.
+stalls: setup
+	$(PY) tests/torture/stalls/run.py --minutes $(MINUTES) --recover
 
 # A million malformed questions, and a million for names that nobody knows, from one container.
 floods: setup
