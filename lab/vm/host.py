@@ -7,6 +7,7 @@ and forwards the daemon's API socket to the same path that a namespace host has 
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import shlex
 import subprocess
 from collections.abc import Iterator, Sequence
@@ -156,8 +157,13 @@ class VmHost(Host):
     def _try_connect(self) -> bool:
         """Open the long-lived connection unless it is open; return whether it is open now."""
         self._check_running()
-        if self._control.exists() and bearing(self._connection_mark):
-            return True
+        # `swarm lab ls` may do this while another command does, without the lab's lock.
+        with (self.root / "ssh.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            is_open = self._control.exists() and bool(bearing(self._connection_mark))
+            return is_open or self._open_connection()
+
+    def _open_connection(self) -> bool:
         self._disconnect()
         self.run.mkdir(mode=0o700, exist_ok=True)
         command = self._ssh("-M", "-N", "-L", f"{self.socket}:{_API_SOCKET}")
