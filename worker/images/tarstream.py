@@ -116,14 +116,11 @@ class _Strict(tarfile.TarInfo):
     @override
     @classmethod
     def fromtarfile(cls, tarfile: tarfile.TarFile) -> _Strict:
-        """Read a member's header. Each extended header before it leads to another call of this."""
+        """Read a member's header. A pax header before it leads to another call of this."""
         forward = cast("_Forward", tarfile.fileobj)
         is_first = forward.header_bytes_left is None
         if is_first:
             forward.header_bytes_left, forward.headers = HEADER_BYTES_MAX, 0
-        forward.headers += 1
-        if forward.headers > HEADERS_MAX:
-            raise _DamagedError(f"one entry has more than {HEADERS_MAX} headers")
         try:
             member = cls._checked(tarfile)
         finally:
@@ -150,6 +147,11 @@ class _Strict(tarfile.TarInfo):
 
     def _proc_member(self, archive: tarfile.TarFile) -> tarfile.TarInfo:
         """Read the data of a header; `tarfile` documents this method for subclasses."""
+        # Counted here, since newer versions of `tarfile` bypass `fromtarfile` after a long name.
+        forward = cast("_Forward", archive.fileobj)
+        forward.headers += 1
+        if forward.headers > HEADERS_MAX:
+            raise _DamagedError(f"one entry has more than {HEADERS_MAX} headers")
         if self.size < 0:
             raise _DamagedError("a size in it is negative")
         if self.type == tarfile.XGLTYPE:

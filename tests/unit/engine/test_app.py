@@ -112,7 +112,7 @@ async def test_errors_are_messages_with_the_right_status(
         (b"[" * 100_000, "the request body is nested too deeply"),
         (rb'{"Name": "a\u0000b"}', "the request body has a null character"),
         (rb'{"Name": "\\\u0000"}', "the request body has a null character"),
-        (b'{"x":' * 700 + b"1" + b"}" * 700, "the request body is nested too deeply"),
+        (b'{"x":' * 5000 + b"1" + b"}" * 5000, "the request body is nested too deeply"),
         (b"[1]", "the request body is not valid: Expected `object`"),
         (b'{"Mode":{"Replicated":{"Replicas":-1}}}', "$.Mode.Replicated.Replicas"),
         (b'{"Mode":{"Replicated":{"Replicas":1e40}}}', "$.Mode.Replicated.Replicas"),
