@@ -21,6 +21,7 @@ UNIT_TESTS = (
     "tests/unit/proto/test_linux.py",
     "tests/unit/cli/test_plain_ca.py",
 )
+TEST_TOOLS = ("pytest-asyncio", "hypothesis")
 STACK = """
 services:
   web:
@@ -71,7 +72,7 @@ def test_pipx_installs_a_wheel_on_conda_forge_python(version, wheel, tmp_path):
     programs = pipx_install(wheel, conda_program("python", version), tmp_path)
     check_node(programs)
     python = tmp_path / "venvs/swarm-orchestrator/bin/python"
-    run(sys.executable, "-m", "pip", "--python", python, "install", "-q", "pytest-asyncio")
+    run(sys.executable, "-m", "pip", "--python", python, "install", "-q", *TEST_TOOLS)
     run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *UNIT_TESTS)
 
 

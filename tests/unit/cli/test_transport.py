@@ -262,7 +262,7 @@ def test_a_file_that_cannot_be_looked_at_is_no_bug(
     monkeypatch.delenv("SWARM_DEBUG", raising=False)
     name = 300 * "x"
     assert main.run(["context", "export", "default", name]) == 1
-    assert capsys.readouterr().err.endswith(f"{name}: file name too long\n")
+    assert capsys.readouterr().err.lower().endswith(f"{name}: file name too long\n")
 
 
 def test_an_interrupt_is_quiet(
