@@ -33,7 +33,7 @@ services:
         stop() {
           echo USR1 >>$$log
           ping -c 1 -W 10 10.77.0.254 && echo network >>$$log
-          nslookup -type=a localhost. && echo dns >>$$log
+          nslookup -type=a stubborn. && echo dns >>$$log
           exit 0
         }
         trap stop USR1
