@@ -45,6 +45,7 @@ async def timeout_without_pauses(seconds: float) -> AsyncIterator[None]:
     After a pause all timers are due at once, before the results that arrived meanwhile are read.
     """
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
     async with asyncio.timeout(None) as limit:
 
         def step(left: int) -> None:
