@@ -13,6 +13,7 @@ import contextlib
 import functools
 import ipaddress
 import os
+import threading
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
@@ -65,6 +66,10 @@ def _interface_of(gateway: ipaddress.IPv4Address, prefix_length: int) -> ipaddre
 
 def _nothing(step: str) -> None:
     """Do nothing; tests pass a function that stops the process after a step."""
+
+
+_CHOOSING_POOL = threading.Lock()
+"""Held from the choice of a subnet until the bridge has it. At boot all bridges start at once."""
 
 
 class BridgeNetwork(NodeNetwork):
@@ -393,15 +398,16 @@ class BridgeNetwork(NodeNetwork):
         refuse_same_mark(self._instance, self._nft)
         links.prepare_directory(self._run)
         self._table = _read_table(self._instance, self._nft)
-        observed = links.observe(self._instance, self._run, self._table)
-        observed = msgspec.structs.replace(observed, avoided=avoided)
-        gateway = diff.decide_gateway(self._requested_pool, observed, live)
-        desired = Desired(gateway=gateway, live=live)
-        plan = diff.plan(desired, observed)
-        _warn(observed, gateway, self._requested_pool, plan)
-        for operation in plan.operations:
-            log.debug("node_network_changed", operation=diff.describe(operation))
-            links.carry_out(operation, self._instance, self._run, self._nft)
+        with _CHOOSING_POOL:
+            observed = links.observe(self._instance, self._run, self._table)
+            observed = msgspec.structs.replace(observed, avoided=avoided)
+            gateway = diff.decide_gateway(self._requested_pool, observed, live)
+            desired = Desired(gateway=gateway, live=live)
+            plan = diff.plan(desired, observed)
+            _warn(observed, gateway, self._requested_pool, plan)
+            for operation in plan.operations:
+                log.debug("node_network_changed", operation=diff.describe(operation))
+                links.carry_out(operation, self._instance, self._run, self._nft)
         self._bridge_index = links.bridge_index(self._instance)
         self._choose_isolation(have_rules_changed=True)
         self._ensure_ipv6(gateway, self._table.ports)

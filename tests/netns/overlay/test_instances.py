@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from pathlib import Path
 
@@ -57,6 +58,21 @@ def test_each_has_its_containers_and_ports(on_node) -> None:
                 await second.destroy()
                 assert (await lab.ask(client, lab.node, 8080)).server == "one"
                 assert OTHER.suffix not in lab.sh("ip link; nft list ruleset")
+        finally:
+            await second.close()
+
+    on_node(scenario)
+
+
+def test_bridges_that_start_at_once_get_different_subnets(on_node) -> None:
+    """At boot, those of tasks and of standalone containers do."""
+
+    async def scenario(lab) -> None:
+        first = lab.network()
+        second = BridgeNetwork(lab.folder / "other", instance=OTHER)
+        try:
+            await asyncio.gather(first.start(frozenset()), second.start(frozenset()))
+            assert first.gateway.network != second.gateway.network
         finally:
             await second.close()
 
