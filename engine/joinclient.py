@@ -10,6 +10,7 @@ If a step fails, the machine has stored nothing yet, and the user gets a message
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
 import socket
@@ -35,7 +36,9 @@ from proto.objects import NodeAvailability, NodeRole
 from proto.text import printable
 
 REACH_SECONDS_MAX = 3.0
-ANSWER_SECONDS_MAX = 5.0
+CONNECT_SECONDS_MAX = 5.0
+ANSWER_SECONDS_MAX = 60.0
+"""A manager opens its node port for the first join, which takes long on a slow machine."""
 ROOT_BYTES_MAX = 64 * 1024
 _REFUSED = frozenset({400, 403})
 
@@ -67,8 +70,11 @@ async def fetch_certificate(
         UnavailableError: no manager answered at this address; another address may work.
     """
     parsed = parse_join_token(token)
+    seconds = CONNECT_SECONDS_MAX
     try:
-        async with asyncio.timeout(ANSWER_SECONDS_MAX):
+        await _await_host(remote_addr)
+        seconds = ANSWER_SECONDS_MAX
+        async with asyncio.timeout(seconds):
             roots_pem = await _fetch_root(remote_addr, parsed, now)
             context = client_context(roots_pem)
             async with aiohttp.ClientSession() as session:
@@ -87,7 +93,7 @@ async def fetch_certificate(
                 )
     except TimeoutError as error:
         raise UnavailableError(
-            f"{remote_addr} did not answer within {ANSWER_SECONDS_MAX:.0f} s: check that it is the "
+            f"{remote_addr} did not answer within {seconds:.0f} s: check that it is the "
             "address of a manager, and that this machine can reach it"
         ) from error
     except aiohttp.ClientSSLError as error:
@@ -98,6 +104,20 @@ async def fetch_certificate(
         raise UnavailableError(_not_reached(remote_addr, error)) from error
     except (aiohttp.ClientError, OSError) as error:
         raise UnavailableError(f"{remote_addr} broke the connection: {error}") from error
+
+
+async def _await_host(remote_addr: str) -> None:
+    """Wait until the host accepts or refuses a connection, which a busy daemon does not delay.
+
+    Raises:
+        TimeoutError: it does neither.
+    """
+    host, port = split_port(remote_addr, "remote address")
+    async with asyncio.timeout(CONNECT_SECONDS_MAX):
+        with contextlib.suppress(OSError):  # The request that follows reports it.
+            _, writer = await asyncio.open_connection(host, port)
+            writer.close()
+            await writer.wait_closed()
 
 
 def _not_reached(remote_addr: str, error: aiohttp.ClientConnectorError) -> str:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
@@ -375,6 +376,9 @@ class Manager:
         joined = await self.authority.issue_for_join(
             token, csr_pem, hostname=hostname, availability=availability, address=address
         )
+        if self._transport is None:
+            # On a slow machine this takes seconds, in which the manager has to go on.
+            await asyncio.to_thread(importlib.import_module, "nodeport.connections")
         await self.open_node_port()
         return joined
 
