@@ -9,6 +9,7 @@ Source: Docker's reference of `dockerd`, "Daemon configuration file".
 
 from __future__ import annotations
 
+import codecs
 from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
@@ -141,6 +142,7 @@ def arguments_of(text: bytes, *, is_toml: bool = False) -> tuple[list[str], tupl
         InvalidError: the text is malformed, a value has the wrong kind, or a key is refused.
     """
     form = "TOML file" if is_toml else "JSON object"
+    text = _as_utf8(text, form)
     try:
         if is_toml:
             text = msgspec.json.encode(msgspec.toml.decode(text))
@@ -160,6 +162,16 @@ def arguments_of(text: bytes, *, is_toml: bool = False) -> tuple[list[str], tupl
     return arguments, tuple(ignored)
 
 
+def _as_utf8(data: bytes, form: str) -> bytes:
+    """Return a file that may have a byte order mark, or be in UTF-16, as plain UTF-8."""
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        return data.decode("utf-16" if is_utf16 else "utf-8-sig").encode()
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise InvalidError(f"not a {form} of options: line {line} is not valid UTF-8") from error
+
+
 def _options(key: str, raw: msgspec.Raw) -> Iterator[str]:
     """Yield the options for one key."""
     if key in _READERS:
@@ -176,6 +188,8 @@ def _options(key: str, raw: msgspec.Raw) -> Iterator[str]:
     else:
         value: bool | float | str = msgspec.json.decode(raw, type=bool | int | float | str)
         name = _RENAMED.get(key, key)
+        if key == "host-firewall" and isinstance(value, bool):
+            value = "auto" if value else "off"
         if value is True:
             yield f"--{name}"
         elif value is not False:

@@ -195,3 +195,25 @@ def test_several_daemons_are_told_apart():
     assert (named.instance.bridge, named.cgroup_parent) == ("gwbr-blue", "/swarm-blue")
     with pytest.raises(InvalidError, match="up to 8 lower-case letters"):
         parse_options(["--instance", "Blue!"])
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("swarmd.toml", "# Zürich\r\ndebug = true\r\nhost-firewall = false\r\n"),
+        ("swarmd.json", '{"debug": true,\r\n"host-firewall": "off"}\r\n'),
+    ],
+)
+def test_a_file_from_a_windows_editor_reads_like_a_clean_one(tmp_path, name, text, encoding):
+    """It may have CRLF and a byte order mark, or be in UTF-16."""
+    (tmp_path / name).write_bytes(text.encode(encoding))
+    expected = parse_options(["--debug", "--host-firewall=off"])
+    assert read_options(["--config-file", str(tmp_path / name)]) == expected
+
+
+def test_a_file_in_another_encoding_is_named_with_its_line(tmp_path):
+    """Latin-1 cannot be told from others."""
+    (tmp_path / "swarmd.toml").write_bytes("debug = true\n# Zürich\n".encode("latin-1"))
+    with pytest.raises(InvalidError, match="line 2 is not valid UTF-8"):
+        read_options(["--config-file", str(tmp_path / "swarmd.toml")])
