@@ -155,11 +155,14 @@ class DispatcherSwitch:
         self._client: Client | None = None
         self._current: _Local | Client | None = None
         self._is_served = asyncio.Event()
+        self._searching: asyncio.Timeout | None = None
 
     def lead(self, own: Dispatcher | None) -> None:
         """Use this manager's own dispatcher from now on; None if this manager does not lead."""
         if own is not self._own:
             self._own = own
+            if own is not None and self._searching is not None and not self._searching.expired():
+                self._searching.reschedule(0)
             self._changed("the leadership moved")
 
     def use(self, client: Client | None) -> None:
@@ -201,12 +204,22 @@ class DispatcherSwitch:
             return session.info.node
         if client is None:
             raise UnavailableError("no manager can be reached")
-        node = await client.register(node_id, description)
+        node = await self._search(client, node_id, description)
         if client is not self._client or self._own is not None:
             client.interrupt("the leadership moved")
             raise UnavailableError("the leadership moved")
         self._current = client
         return node
+
+    async def _search(self, client: Client, node_id: NodeID, description: NodeDescription) -> Node:
+        """Register by the client, but give that up as soon as this manager leads itself."""
+        try:
+            async with asyncio.timeout(None) as self._searching:
+                return await client.register(node_id, description)
+        except TimeoutError:
+            raise UnavailableError("the leadership moved") from None
+        finally:
+            self._searching = None
 
     def assignments(self, node_id: NodeID) -> AsyncIterator[Orders]:
         """Yield the messages about this node's tasks, their files and their networks."""

@@ -132,3 +132,22 @@ def test_a_registration_that_is_overtaken_is_refused(play):
         assert world.dispatcher.machine.session_count == 0
 
     play(scenario)
+
+
+def test_the_search_for_a_leader_ends_when_this_manager_leads(play):
+    """After a forced new cluster it would go on dialling managers that are gone."""
+
+    class Searching(Client):
+        async def register(self, _node_id, _description):
+            await self.ended
+
+    async def scenario(world):
+        switch = DispatcherSwitch()
+        switch.use(Searching())
+        searching = asyncio.create_task(switch.register("n1", NodeDescription()))
+        await asyncio.sleep(1)
+        switch.lead(world.dispatcher)
+        with pytest.raises(UnavailableError, match="the leadership moved"):
+            await searching
+
+    play(scenario)
