@@ -190,7 +190,9 @@ class Parts:
     def _agent_state(self) -> AgentState:
         agent = self.resources.agent
         healthy = frozenset() if agent is None else agent.healthy_tasks()
-        return AgentState(healthy=healthy, departure=self.departure)
+        manager = self.managing.manager
+        pause = 0.0 if manager is None else manager.raft.pause_seconds
+        return AgentState(healthy=healthy, departure=self.departure, pause_seconds=pause)
 
     def _to_protect(self) -> tuple[Identity | None, Sequence[ManagerPeer], View | None]:
         return self.life.identity, self.link.remotes.peers(), self.view()

@@ -105,10 +105,13 @@ class AgentState(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         healthy: its tasks that run and have not been told to stop.
         departure: what it announces, if it is about to stop.
+        pause_seconds: how long a manager's daemon has just been paused; no leader sees the pause
+            of the leader before it.
     """
 
     healthy: frozenset[TaskID] = frozenset()
     departure: Departure | None = None
+    pause_seconds: float = 0.0
 
 
 class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -41,6 +41,8 @@ from raft.settings import NodeName, Settings, Transport
 from raft.storage import Storage, StoredLog, Write, newest_membership
 
 EARLY_SECONDS = 1e-6
+PAUSE_KNOWN_SECONDS = 15.0
+"""Long enough for a leader that a pause has deposed to register with its successor."""
 
 
 class PendingStep(msgspec.Struct, gc=False):
@@ -71,6 +73,8 @@ class MemberState(ABC):
     has_forgotten = False
     # The election time-out that an operator has set.
     _election_ticks = 0
+    # The length and the end of this process's last long pause.
+    _pause = (0.0, 0.0)
 
     def __init__(
         self,
@@ -177,6 +181,12 @@ class MemberState(ABC):
         return self._core.timeout.ticks * self._settings.tick_seconds
 
     @property
+    def pause_seconds(self) -> float:
+        """How long this process was paused, if that has ended a moment ago; else 0."""
+        seconds, end = self._pause
+        return seconds if self._clock.monotonic() - end < PAUSE_KNOWN_SECONDS else 0.0
+
+    @property
     def delay_seconds(self) -> float:
         """The largest recent delay among the members; 0 in a quiet group."""
         return 0.0 if self._is_alone else self._core.timeout.delay * self._settings.tick_seconds
@@ -216,6 +226,8 @@ class MemberState(ABC):
         if core.leader != NOBODY or self._leading:
             # Without a leader this member may have been alone, or still starting: that is no pause.
             core.timeout.observed(due, core.clock)
+            if due >= self._config.election_ticks:
+                self._pause = (due * seconds, now)
         return True
 
     def _refusal(self) -> SwarmError:

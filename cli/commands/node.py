@@ -234,8 +234,8 @@ DRAIN = Spec(
         Flag(
             "start-first",
             "",
-            "Stop a task when another runs in its place; the node's label swarm.drain.order keeps "
-            "this for later",
+            "Stop a task when another runs in its place, unless a local volume binds it to the "
+            "node; the node's label swarm.drain.order keeps this for later",
         ),
         Flag("wait", "", "Return when no task runs on the nodes any more"),
     ),

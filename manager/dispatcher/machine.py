@@ -489,6 +489,8 @@ class DispatcherMachine:
         session.heard_at = now
         departure = None if node.absence is None else node.absence.departure
         self._detector.registered(node.id, now, is_local=registration.is_local, departure=departure)
+        if node.role is NodeRole.MANAGER:
+            self._note_delay(node.id, registration.state.pause_seconds, now)
         instance, before = self._last_heard.pop(node.id, ("", now))
         if instance and instance == registration.instance:
             self._note_gap(node.id, before, now)  # The same program was silent, not restarted.

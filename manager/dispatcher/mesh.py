@@ -36,6 +36,8 @@ class MeshPorts:
         self.ports: VersionedMap[PortKey, MeshPort] = VersionedMap()
         self._published: dict[ServiceID, dict[PortKey, MeshPort]] = {}
         self._serving: dict[ServiceID, dict[TaskID, NodeID]] = {}
+        # Tasks that have ended while their node's daemon is away, so that it still uses them.
+        self._dead: dict[ServiceID, dict[TaskID, NodeID]] = {}
         self._stale: set[ServiceID] = set()
         for service in view.services:
             checkpoint()
@@ -66,7 +68,7 @@ class MeshPorts:
         is_new = service.id not in self._published
         self._published[service.id] = published
         if is_new:
-            self._serving[service.id] = {}
+            self._serving[service.id], self._dead[service.id] = {}, {}
             for task in view.tasks.find("service_id", service.id):
                 self.put_task(view, task)
 
@@ -79,7 +81,11 @@ class MeshPorts:
         after = task.node_id if not is_gone and is_serving(view, task) else None
         if after is not None:
             serving[task.id] = after
-        if before != after:
+        dead = self._dead[task.service_id]
+        was_dead = dead.pop(task.id, None) is not None
+        if not is_gone and after is None and _is_ended_unseen(view, task):
+            dead[task.id] = task.node_id
+        if before != after or was_dead != (task.id in dead):
             self._stale.add(task.service_id)
 
     def settle(self, version: int) -> bool:
@@ -88,14 +94,21 @@ class MeshPorts:
             key: None for key, port in self.ports.current.items() if port.service_id in self._stale
         }
         for service_id in self._stale:
-            weights = tuple(sorted(Counter(self._serving[service_id].values()).items()))
+            counts = sorted(Counter(self._serving[service_id].values()).items())
+            avoided = set(self._dead[service_id].values())
+            weights = tuple(one for one in counts if one[0] not in avoided) or tuple(counts)
             for key, port in self._published[service_id].items():
                 wanted[key] = msgspec.structs.replace(port, weights=weights)
             if not self._published[service_id]:
-                del self._published[service_id], self._serving[service_id]
+                del self._published[service_id], self._serving[service_id], self._dead[service_id]
         self._stale.clear()
         are_new = [self.ports.put(key, port, version) for key, port in wanted.items()]
         return any(are_new)
+
+
+def _is_ended_unseen(view: View, task: Task) -> bool:
+    node = view.nodes.get(task.node_id)
+    return node is not None and node.absence is not None and task.id in node.absence.ended
 
 
 def is_serving(view: View, task: Task) -> bool:

@@ -18,9 +18,12 @@ from proto.objects import (
     Departure,
     NetworkAddresses,
     NodeAvailability,
+    NodeRole,
     NodeSpec,
     NodeState,
+    PortConfig,
     Service,
+    ServiceEndpoint,
     Task,
     TaskStatus,
 )
@@ -187,6 +190,29 @@ def test_during_a_restart_only_tasks_that_answer_get_traffic():
     assert seen(driver) == (NodeState.DISCONNECTED, False)
     driver.open("a", instance="next")
     assert driver.view.nodes.get("a").absence is None
+
+
+def test_the_mesh_avoids_a_node_that_cannot_drop_its_dead_task():
+    """That node would still spread connections over both of its tasks."""
+    driver = make()
+    driver.change(lambda tx: [tx.create(task("u", "a", slot=2)), tx.create(task("v", "b", slot=3))])
+    port = PortConfig(target_port=80, published_port=8080)
+    replace(driver, "services", "svc", endpoint=ServiceEndpoint(ports=(port,)))
+    ports = driver.machine._networks._mesh.ports
+    driver.open("a", instance="a", state=RESTART)
+    live(driver, 1, stand_in=["t"])
+    assert ports.current[8080, "tcp"].weights == (("b", 1),)
+    driver.end("a")
+    driver.open("a", instance="next")
+    assert ports.current[8080, "tcp"].weights == (("a", 2), ("b", 1))
+
+
+def test_a_deposed_leader_reports_its_own_pause():
+    """No other leader has seen it."""
+    driver = make()
+    replace(driver, "nodes", "a", role=NodeRole.MANAGER)
+    driver.open("a", instance="a", state=AgentState(pause_seconds=6.0))
+    assert driver.view.nodes.get("a").delay.seconds == 6.0
 
 
 def test_a_host_that_has_shut_down_gets_no_extra_time():
