@@ -169,6 +169,7 @@ async def serve(
     )
     await node.start()
     try:
+        await node.await_adoption()
         app = make_manager_app()
         app.cleanup_ctx.append(keep_journal)
         listener = await serve_unix(app, config.socket, opened=api)

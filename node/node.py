@@ -183,6 +183,16 @@ class SwarmNode:
             on.DaemonStarted(identity=identity, was_founding=was_founding)
         )
 
+    async def await_adoption(self) -> None:
+        """Wait briefly until the agent knows its containers, so that clients do not miss them."""
+        until = self._clock.monotonic() + READY_SECONDS_MAX
+        await asyncio.sleep(0)  # The agent is created by its own task.
+        while self.agent is not None and not self.agent.has_adopted:
+            if self._clock.monotonic() >= until:
+                log.warning("tasks_not_adopted_yet", waited_seconds=READY_SECONDS_MAX)
+                return
+            await asyncio.sleep(0.005)
+
     async def announce_restart(self) -> None:
         """Tell the managers that the daemon is about to stop, and will be back."""
         await announce_restart(self._parts)
