@@ -63,7 +63,7 @@ async def announce_restart(parts: Parts) -> None:
             log.warning("restart_not_announced", reason="the cluster's upgrade is not complete")
             return
         log.info("restart_announced")
-        pids = {one.task_id: one.status.pid for one in agent.tasks if one.has_process}
+        pids = {task.task_id: task.status.pid for task in agent.tasks if task.has_process}
         stand_in.begin(identity, credentials.source(), parts.link.remotes.peers(), pids)
 
 
@@ -181,8 +181,8 @@ class HostShutdown:
         found = await self._runtime.list_containers()
         await asyncio.gather(
             *(
-                stop(one.id)
-                for one in found
-                if one.state == "running" and PREPARED_LABEL in one.labels
+                stop(state.id)
+                for state in found
+                if state.state == "running" and PREPARED_LABEL in state.labels
             )
         )

@@ -27,10 +27,10 @@ def warn_of_stranded(console: Console, node_id: str, tasks: Sequence[Any]) -> No
         console.warn(f"cannot check whether other nodes can take the tasks: {error.message}")
         return
     names = _service_names(console, tasks).values() if forecast["Waiting"] else ()
-    for one in forecast["Waiting"]:
-        if one["Service"] in names:
-            count = "1 task" if one["Tasks"] == 1 else f"{one['Tasks']} tasks"
-            console.warn(f"service {one['Service']}: {count} cannot move: {one['Reason']}")
+    for waiting in forecast["Waiting"]:
+        if waiting["Service"] in names:
+            count = "1 task" if waiting["Tasks"] == 1 else f"{waiting['Tasks']} tasks"
+            console.warn(f"service {waiting['Service']}: {count} cannot move: {waiting['Reason']}")
 
 
 def refuse_stranded(console: Console, stopped: Sequence[Any]) -> None:
@@ -67,4 +67,4 @@ def refuse_stranded(console: Console, stopped: Sequence[Any]) -> None:
 def _service_names(console: Console, tasks: Sequence[Any]) -> dict[str, str]:
     ids = {task["ServiceID"] for task in tasks}
     services = console.engine.get("/services")
-    return {one["ID"]: one["Spec"]["Name"] for one in services if one["ID"] in ids}
+    return {row["ID"]: row["Spec"]["Name"] for row in services if row["ID"] in ids}

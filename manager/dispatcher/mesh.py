@@ -96,7 +96,7 @@ class MeshPorts:
         for service_id in self._stale:
             counts = sorted(Counter(self._serving[service_id].values()).items())
             avoided = set(self._dead[service_id].values())
-            weights = tuple(one for one in counts if one[0] not in avoided) or tuple(counts)
+            weights = tuple(pair for pair in counts if pair[0] not in avoided) or tuple(counts)
             for key, port in self._published[service_id].items():
                 wanted[key] = msgspec.structs.replace(port, weights=weights)
             if not self._published[service_id]:

@@ -134,7 +134,9 @@ def _has_returned(tx: Transaction, plan: ServicePlan, down: Iterable[NodeID]) ->
         return False
     services = {task.service_id for task in (*plan.created, *(new for _, new in plan.updated))}
     return any(
-        task.service_id in services for one in back for task in tx.tasks.find("node_id", one)
+        task.service_id in services
+        for node_id in back
+        for task in tx.tasks.find("node_id", node_id)
     )
 
 
