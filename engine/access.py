@@ -278,8 +278,8 @@ async def _check_proven(request: web.Request, identity: CertificateIdentity) -> 
         cluster_id = backend.control().cluster.get().id
         now = request.app[CLOCK].wall()
         check_identity(identity, cluster_id, now, roles=MANAGERS | CLIENTS)
-        peers = request.app[PEERS]
-        if peers is not None and peers.is_majority_lost and identity.role in CLIENTS:
+        peers = request.app[PEERS] if identity.role in CLIENTS else None
+        if peers is not None and peers.is_majority_lost:
             await confirm_quorum(backend, peers)  # Its error says what is the matter.
         await backend.read_barrier()
         _check_now(request, identity)
