@@ -908,7 +908,11 @@ class DispatcherMachine:
         if self._needs_review():
             times.append(self._next_review)
         at = min((time for time in times if time is not None), default=None)
-        if at is not None and (self._wake_at is None or at < self._wake_at):
+        if at is None:
+            return
+        # A time in the past would look as if this manager had been held up since.
+        at = max(at, now)
+        if self._wake_at is None or at < self._wake_at:
             self._wake_at = at
             self._out.append(WakeAt(at))
 

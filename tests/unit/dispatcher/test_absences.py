@@ -207,6 +207,18 @@ def test_the_mesh_avoids_a_node_that_cannot_drop_its_dead_task():
     assert ports.current[8080, "tcp"].weights == (("a", 2), ("b", 1))
 
 
+def test_a_leader_that_had_nothing_to_do_was_not_slow():
+    """It sets no timer while no other node has a session."""
+    driver = make()
+    plain = driver.facts
+    driver.facts = lambda: msgspec.structs.replace(plain(), own_id="a")
+    driver.open("b", instance="b")
+    live(driver, 10, silent=NAMES)
+    driver.open("b", instance="next")
+    live(driver, 1, silent="ac")
+    assert [one.delay for one in driver.view.nodes] == [None] * 3
+
+
 def test_a_deposed_leader_reports_its_own_pause():
     """No other leader has seen it."""
     driver = make()
