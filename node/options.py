@@ -88,7 +88,7 @@ def _read_options(arguments: Sequence[str]) -> DaemonConfig:
     if path is None:
         return parse_options(arguments)
     try:
-        in_file, ignored = arguments_of(path.read_bytes(), is_toml=path.suffix == ".toml")
+        in_file, ignored = arguments_of(path.read_bytes(), is_toml=path.suffix.lower() == ".toml")
         parse_options(in_file)
     except OSError as error:
         raise InvalidError(
