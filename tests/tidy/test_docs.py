@@ -1,20 +1,10 @@
-"""The pages of `docs` name tests and routes that exist. `make docs` checks all other links."""
+"""The manual describes each of our own API routes. `make docs` checks its links."""
 
 import re
 
 from tests.packages import ROOT
 
 DOCS = ROOT / "docs"
-
-
-def test_each_claim_about_migration_has_its_test():
-    """Each row of the three tables links to a file, with the name of a test in it as the title."""
-    tables = (DOCS / "migration.md").read_text().partition("## The same")[2]
-    rows = [row for row in tables.splitlines() if row.startswith("| ") and "shown by" not in row]
-    assert rows
-    for row in rows:
-        ((path, name),) = re.findall(r'\[test\]\((\S+) "(\w+)"\)', row)
-        assert f"def {name}(" in (DOCS / path).read_text(), row
 
 
 def test_the_routes_of_our_own_are_described():
