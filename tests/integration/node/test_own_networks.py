@@ -1,6 +1,7 @@
 """Networks that users create for single containers, and a project of docker-compose on them."""
 
 import contextlib
+import os
 import subprocess
 import time
 from pathlib import Path
@@ -220,7 +221,11 @@ def test_docker_compose_has_its_project(idle_node):
         done = subprocess.run(
             [compose, *arguments],
             cwd=directory,
-            env={"DOCKER_HOST": f"unix://{idle_node.host.socket}", "HOME": str(directory)},
+            env={
+                "DOCKER_HOST": f"unix://{idle_node.host.socket}",
+                "HOME": str(directory),
+                "PATH": os.environ["PATH"],  # Compose 1 runs `docker` for `exec`.
+            },
             capture_output=True,
             text=True,
             timeout=120,
