@@ -125,21 +125,24 @@ def without_missing(step: Adoption, missing: set[tuple[Kind, str]]) -> Adoption:
     needed |= {
         ("network", one["Target"]) for one in step.body["TaskTemplate"].get("Networks") or ()
     }
-    notes = tuple(f"it needs the {kind} {name}" for kind, name in sorted(needed & missing))
+    notes = tuple(f"it depends on the {kind} {name}" for kind, name in sorted(needed & missing))
     return Adoption("service", step.name, "cannot", notes) if notes else step
 
 
 def _existing(kind: Kind, name: str, ours: Json) -> Adoption:
     if kind == "network" and ours["Scope"] != "swarm":
-        note = "a network of this node alone has the name: remove it"
+        note = "a local network on this node has the same name: remove it"
         return Adoption(kind, name, "cannot", (note,))
-    return Adoption(kind, name, "keep", ("it exists here already",))
+    return Adoption(kind, name, "keep", ("it already exists in this swarm",))
 
 
 def _ingress(theirs: Json) -> Iterator[Adoption]:
     """Say which options of Docker's ingress network, such as its encryption, stay behind."""
     if options := sorted((theirs.get("Options") or {}).keys() - {_VNI_OPTION}):
-        note = f"this swarm has its own, which does not get the options {', '.join(options)}"
+        note = (
+            "this swarm has its own ingress network; these options are not copied: "
+            f"{', '.join(options)}"
+        )
         yield Adoption("network", theirs["Name"], "keep", (note,))
 
 
@@ -147,10 +150,13 @@ def _node(name: str, theirs: Json, ours: Json | None) -> Adoption:
     labels = theirs["Spec"]["Labels"]
     shown = ", ".join(f"{key}={value}" for key, value in sorted(labels.items()))
     if ours is None:
-        note = f"no node here has this host name: join it, or give another one the labels {shown}"
+        note = (
+            "no node in this swarm has this hostname: join it, or add these labels to another "
+            f"node: {shown}"
+        )
         return Adoption("node", name, "cannot", (note,))
     if labels.keys() <= (ours["Spec"].get("Labels") or {}).keys():
-        return Adoption("node", name, "keep", ("it has labels of these names",))
+        return Adoption("node", name, "keep", ("it already has labels with these keys",))
     return Adoption(
         "node", name, "make", (f"labels {shown}",), {"ID": ours["ID"], "Labels": labels}
     )
@@ -163,7 +169,7 @@ def _ranges(network: Json) -> list[Json]:
 def _network(theirs: Json, here: Inventory) -> Adoption:
     name = theirs["Name"]
     if theirs["Driver"] != "overlay":
-        note = f"the driver {theirs['Driver']} needs settings of each node: create it by hand"
+        note = f"the driver {theirs['Driver']} needs per-node settings: create the network manually"
         return Adoption("network", name, "cannot", (note,))
     taken = [
         ipaddress.ip_network(one["Subnet"], strict=False)
@@ -173,7 +179,10 @@ def _network(theirs: Json, here: Inventory) -> Adoption:
     kept, notes = [], []
     for one in _ranges(theirs):
         if any(map(ipaddress.ip_network(one["Subnet"], strict=False).overlaps, taken)):
-            notes.append(f"it gets another subnet, as {one['Subnet']} is in use here")
+            notes.append(
+                f"it gets a different subnet because {one['Subnet']} is already in use in this "
+                "swarm"
+            )
         else:
             kept.append(one)
     members = ("Name", "Driver", "Attachable", "Internal", "EnableIPv6", "Labels")
@@ -188,7 +197,10 @@ def _file(kind: Kind, spec: Json, contents: Mapping[str, bytes]) -> Adoption:
     if kind == "config":
         return Adoption(kind, name, "make", (), spec)
     if name not in contents:
-        note = "Docker does not tell its content: give it with --secrets DIR, or create it here"
+        note = (
+            "Docker does not expose secret data: provide it with --secrets DIR, or create the "
+            "secret in this swarm"
+        )
         return Adoption(kind, name, "cannot", (note,))
     body = {key: value for key, value in spec.items() if key != "Driver"}
     return Adoption(
@@ -202,9 +214,11 @@ def _service(
     spec = copy.deepcopy(theirs["Spec"])
     name, task = spec["Name"], spec["TaskTemplate"]
     if "ContainerSpec" not in task:
-        return Adoption("service", name, "cannot", ("it runs a plugin, not containers",))
+        return Adoption("service", name, "cannot", ("plugin services are not supported",))
     if _is_job(theirs) and not runs_jobs:
-        return Adoption("service", name, "cannot", ("a job would run again: allow it with --jobs",))
+        return Adoption(
+            "service", name, "cannot", ("the job would run again: allow this with --jobs",)
+        )
     networks = {one["Id"]: one["Name"] for one in source["network"]}
     # Clients of old versions have put the networks beside the task.
     attachments, remarks = spec.pop("Networks", None), []
@@ -214,7 +228,9 @@ def _service(
         ]
         task["Networks"] = [one for one in named if one["Target"] != "bridge"]
         if task["Networks"] != named:
-            remarks.append("it is not on the network bridge, but reaches the outside all the same")
+            remarks.append(
+                "it is not attached to the bridge network, but still has external connectivity"
+            )
     # Clients know the ports that Docker has chosen.
     if ports := theirs.get("Endpoint", {}).get("Ports"):
         spec.setdefault("EndpointSpec", {})["Ports"] = ports
@@ -223,13 +239,15 @@ def _service(
         if any(node["ID"] in one for one in constraints):
             host = name_of("node", node)
             if host not in nodes:
-                note = f"a constraint names the ID of the node {host}: join that node first"
+                note = f"a constraint refers to the ID of node {host}: join that node first"
                 return Adoption("service", name, "cannot", (note,))
             constraints[:] = [one.replace(node["ID"], nodes[host]["ID"]) for one in constraints]
     mounts = task["ContainerSpec"].get("Mounts") or ()
     remarks += [_adopt_mount(one) for one in mounts if one.get("Source")]
     if (theirs.get("UpdateStatus") or {}).get("State") in {"updating", "paused"}:
-        remarks.append("its update is unfinished in Docker, and here all tasks get the new spec")
+        remarks.append(
+            "its update is incomplete in Docker; in this swarm all tasks use the new spec"
+        )
     return Adoption("service", name, "make", tuple(remarks), spec)
 
 
@@ -250,8 +268,11 @@ def _adopt_mount(mount: Json) -> str:
     if source in _DOCKER_SOCKETS:
         # Docker's is missing here, or would let the service steer the former cluster.
         mount["Source"] = DEFAULT_HOST.removeprefix("unix://")
-        return f"it gets {mount['Source']} in the place of {source}"
+        return f"it mounts {mount['Source']} instead of {source}"
     driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
     if driver.get("Options") or driver.get("Name", "local") != "local":
-        return f"if the data in {source} is on a server, both swarms use it at once"
+        return (
+            f"if the data in {source} is on shared storage, both swarms will use it at the same "
+            "time"
+        )
     return f"the data in {source} is not copied"

@@ -56,9 +56,11 @@ def read_header(line: bytes) -> BackupHeader:
     except ValueError:
         name = number = method = wrapped = b""
     if name != _NAME:
-        raise CommandError("this file is no backup: give one that swarm backup has written")
+        raise CommandError("this file is not a backup: specify a file written by swarm backup")
     if number != _FORMAT or method not in {b"argon2id", b"x25519"}:
-        raise CommandError("a newer version of swarm has written this backup: install that one")
+        raise CommandError(
+            "this backup was written by a newer version of swarm: install that version"
+        )
     return BackupHeader("argon2id" if method == b"argon2id" else "x25519", wrapped)
 
 
@@ -92,7 +94,7 @@ def by_passphrase(header: BackupHeader, passphrase: str) -> bytes:
         cipher = _cipher_of(passphrase, salt)
         return cipher.decrypt(rest[:NONCE_BYTES], rest[NONCE_BYTES:], _PURPOSE)
     except (InvalidTag, ValueError):
-        raise CommandError("the passphrase is wrong, or the backup is damaged") from None
+        raise CommandError("the passphrase is wrong, or the backup is corrupt") from None
 
 
 def new_key_pair() -> tuple[bytes, bytes]:
@@ -110,7 +112,9 @@ def for_recipient(key: bytes, public_pem: str) -> BackupHeader:
     Raises:
         CommandError: the text is no such public key.
     """
-    refusal = CommandError("--recipient needs the public key FILE.pub of: swarm backup-key FILE")
+    refusal = CommandError(
+        "--recipient requires the public key (FILE.pub) created by: swarm backup-key FILE"
+    )
     try:
         public = serialization.load_pem_public_key(public_pem.encode())
         if isinstance(public, X25519PublicKey):
@@ -131,8 +135,10 @@ def by_identity(header: BackupHeader, private_pem: str) -> bytes:
     except (ValueError, TypeError, UnsupportedAlgorithm):
         private = None
     if not isinstance(private, X25519PrivateKey):
-        raise CommandError("--identity needs the private key FILE of: swarm backup-key FILE")
+        raise CommandError(
+            "--identity requires the private key (FILE) created by: swarm backup-key FILE"
+        )
     try:
         return _SUITE.decrypt(header.wrapped, private, info=_PURPOSE)
     except (InvalidTag, ValueError):
-        raise CommandError("the backup was made for another key, or is damaged") from None
+        raise CommandError("the backup was encrypted with a different key, or is corrupt") from None

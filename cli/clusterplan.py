@@ -18,7 +18,7 @@ from proto.errors import InvalidError
 
 PACKAGE = "swarm-orchestrator"
 MANAGER, WORKER = "manager", "worker"
-_OTHER_INTERFACE = "say with --interface how nodes reach each other"
+_OTHER_INTERFACE = "use --interface to select the interface for traffic between nodes"
 _TARGET = re.compile(r"(\w[\w.-]*@)?(?P<host>\w[\w.-]*|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
 
 
@@ -64,7 +64,7 @@ def targets(text: str) -> list[str]:
     """Read machines that are separated by commas."""
     for target in text.split(","):
         if not _TARGET.fullmatch(target):
-            raise InvalidError(f"{target!r} names no machine: write [USER@]HOST[:PORT]")
+            raise InvalidError(f"{target!r} is not a valid host: use [USER@]HOST[:PORT]")
     return text.split(",")
 
 
@@ -88,12 +88,13 @@ def facts_of(target: str, role: str, output: str) -> MachineFacts:
         raise CommandError(f"{target} is not root; log in as root, or allow sudo without password")
     if found.get("state") and not found.get("swarm"):
         raise CommandError(
-            f"{target} has the state of a node, but no daemon that says of which swarm; start it "
-            "there (service swarmd start), or remove /var/lib/swarm"
+            f"{target} has node state, but its daemon is not responding; start it on that host "
+            "(service swarmd start), or remove /var/lib/swarm"
         )
     if found.get("interface_address") == "":
         raise CommandError(
-            f"{target} has no interface {found['interface']} with an address; ip address lists them"
+            f"{target} has no interface {found['interface']} with an address; run ip address to "
+            "list its interfaces"
         )
     return MachineFacts(
         target,
@@ -120,15 +121,15 @@ def plan(machines: Sequence[MachineFacts], packages: Sequence[str]) -> list[Mach
         address = one.node_address
         if address and (other := seen.setdefault(address, one)) is not one:
             raise CommandError(
-                f"{other.target} and {one.target} both have the address {address}; "
-                f"name each machine once, or {_OTHER_INTERFACE}"
+                f"{other.target} and {one.target} both have the address {address}; specify each "
+                f"machine only once, or {_OTHER_INTERFACE}"
             )
         if one.is_member:
             _check_member(one, ordered[0])
         elif len(machines) > 1 and (ip := ip_of(address)) is not None and ip.is_loopback:
             raise CommandError(
-                f"SSH arrives at {address} on {one.target}, where no other node would find it; "
-                f"name it by another address, or {_OTHER_INTERFACE}"
+                f"SSH connects to {address} on {one.target}, which other nodes cannot reach; "
+                f"specify the host by another address, or {_OTHER_INTERFACE}"
             )
     return [MachinePlan(one, _package_for(one, packages)) for one in ordered]
 
@@ -137,17 +138,19 @@ def _check_member(one: MachineFacts, first: MachineFacts) -> None:
     state = one.swarm["LocalNodeState"]
     if state != "active":
         remedy = "swarm unlock" if state == "locked" else "swarm info"
-        raise CommandError(f"the swarm of {one.target} is in the state {state}; run {remedy} there")
+        raise CommandError(
+            f"the swarm on {one.target} is in state {state}; run {remedy} on that host"
+        )
     role = MANAGER if one.swarm["ControlAvailable"] else WORKER
     if role != one.role:
         raise CommandError(
-            f"{one.target} is a {role} already; name it with --{role}, or change its role with "
+            f"{one.target} is already a {role}; list it under --{role}, or change its role with "
             "swarm node promote or demote"
         )
     if not _managers(one) & _managers(first):
         raise CommandError(
-            f"{one.target} is in a swarm that {first.target} is not in; run swarm leave there, "
-            "or name the managers of that swarm"
+            f"{one.target} is in a different swarm than {first.target}; run swarm leave on it, or "
+            "specify the managers of that swarm"
         )
 
 
@@ -174,9 +177,9 @@ def described(plans: Sequence[MachinePlan]) -> str:
     for index, (facts, package) in enumerate(plans):
         steps = []
         if not facts.is_installed:
-            steps.append(f"install {package.rpartition('/')[2] or PACKAGE + ' by apt'}")
+            steps.append(f"install {package.rpartition('/')[2] or PACKAGE + ' with apt'}")
         if facts.user != "root":
-            steps.append(f"have {facts.user} in the group swarm")
+            steps.append(f"add {facts.user} to the swarm group")
         if not facts.is_member:
             steps.append("join" if index else "create the swarm")
         rows.append((facts.target, facts.node_address, facts.role, ", ".join(steps) or "nothing"))

@@ -36,7 +36,7 @@ def read_content(path: str, bytes_max: int = CONTENT_BYTES_MAX) -> bytes:
         OSError: it cannot be read, is too large, or changes all the time.
     """
     if "\0" in path:
-        raise OSError(errno.ENOENT, "no path has a null character")
+        raise OSError(errno.ENOENT, "the path contains a null character")
     for _ in range(_ATTEMPTS_MAX):
         with Path(path).open("rb") as file:
             before = os.fstat(file.fileno())
@@ -48,7 +48,7 @@ def read_content(path: str, bytes_max: int = CONTENT_BYTES_MAX) -> bytes:
         if is_same and len(data) == after.st_size:
             return data
         time.sleep(_PAUSE_SECONDS)
-    raise OSError(errno.EBUSY, "the file changes while it is read, try again later")
+    raise OSError(errno.EBUSY, "the file changed while it was being read, try again later")
 
 
 def read_stream(file: BinaryIO, bytes_max: int = CONTENT_BYTES_MAX) -> bytes:
@@ -59,7 +59,7 @@ def read_stream(file: BinaryIO, bytes_max: int = CONTENT_BYTES_MAX) -> bytes:
     """
     data = file.read(bytes_max + 1)
     if len(data) > bytes_max:
-        raise OSError(errno.EFBIG, f"it has more than {bytes_max >> 20} MiB")
+        raise OSError(errno.EFBIG, f"it is larger than {bytes_max >> 20} MiB")
     return data
 
 
@@ -76,7 +76,7 @@ def read_text(path: str) -> str:
     try:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError:
-        raise OSError(errno.EILSEQ, "it is not UTF-8") from None
+        raise OSError(errno.EILSEQ, "it is not valid UTF-8") from None
 
 
 def given_text(path: str) -> str:

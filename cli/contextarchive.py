@@ -63,13 +63,11 @@ def unpacked(name: str, data: bytes) -> StoredContext:
             elif len(parts) == _TLS_PARTS and parts[0] == "tls" and not {"", ".", ".."} & {*parts}:
                 tls.setdefault(parts[1], {})[parts[2]] = file_data
             else:
-                raise CommandError(
-                    f"the archive of a context has an unexpected file: {path[:100]!r}"
-                )
+                raise CommandError(f"unexpected file in context archive: {path[:100]!r}")
     except (tarfile.TarError, zipfile.BadZipFile, ValueError, EOFError, RuntimeError) as error:
-        raise CommandError(f"this is not the archive of a context: {error}") from error
+        raise CommandError(f"not a valid context archive: {error}") from error
     if not isinstance(meta, dict):
-        raise CommandError(f"the archive has no {_META}, so it is not that of a context")
+        raise CommandError(f"not a valid context archive: {_META} is missing")
     return StoredContext(name, {**meta, "Name": name}, tls)
 
 
@@ -99,4 +97,4 @@ def _files(data: bytes) -> Iterator[tuple[str, bytes]]:
 
 def _check_size(left: int) -> None:
     if left < 0:
-        raise CommandError(f"the archive has more than {ARCHIVE_BYTES_MAX >> 20} MiB")
+        raise CommandError(f"the archive is larger than {ARCHIVE_BYTES_MAX >> 20} MiB")

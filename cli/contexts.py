@@ -120,7 +120,7 @@ def read(name: str) -> StoredContext:
         }
     except FileNotFoundError:
         raise CommandError(
-            f'context "{name}": context not found; see those that exist with: swarm context ls'
+            f'context "{name}": context not found; list contexts with: swarm context ls'
         ) from None
     except (OSError, ValueError) as error:
         raise CommandError(f'context "{name}" cannot be read: {error}') from error
@@ -138,8 +138,8 @@ def endpoint_in(name: str) -> DaemonAddress:
     found = read(name)
     if not found.host:
         raise CommandError(
-            f'context "{name}" has no address: give it one with: '
-            f"swarm context update {name} --host tcp://HOST:2377"
+            f'context "{name}" has no address: set one with: swarm context update {name} --host '
+            "tcp://HOST:2377"
         )
     is_verified = not found.docker.get("SkipTLSVerify")
     has_tls = bool(found.tls.get(DOCKER)) or not is_verified or found.host.startswith("https:")

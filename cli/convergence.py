@@ -248,7 +248,7 @@ def _refuse_failed_job(view: ServiceSnapshot) -> None:
     errors = [error for at, error in _last_errors(view.tasks, key).items() if at not in done]
     if errors and restarts is not None and all(rows[at] > restarts for at in rows.keys() - done):
         raise UpdateStoppedError(
-            f"the job has failed, and its restart policy allows no other attempt: {errors[-1]}"
+            f"the job failed, and its restart policy allows no more attempts: {errors[-1]}"
         )
 
 

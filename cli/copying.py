@@ -50,7 +50,7 @@ def place_of(source: str, destination: str, *, is_directory: bool, kind: Kind) -
     if kind == "file" and is_directory:
         raise CommandError(f"cannot copy a directory to {quoted(destination)}, which is a file")
     if not is_directory and destination.endswith("/"):
-        raise CommandError(f"there is no directory {quoted(destination)}")
+        raise CommandError(f"no such directory: {quoted(destination)}")
     whole = posixpath.normpath(destination)
     return CopyPlace(posixpath.dirname(whole) or ".", posixpath.basename(whole))
 
@@ -85,12 +85,18 @@ class CopiedEntries:
         """
         parts = self._renamed(member.name)
         if any(parts[:end] in self._links for end in range(1, len(parts) + 1)):
-            raise CommandError(f"the archive writes through its own link: {quoted(member.name)}")
+            raise CommandError(
+                "the archive would write through one of its own symbolic links: "
+                f"{quoted(member.name)}"
+            )
         target = member.linkname
         if member.islnk():
             original = self._renamed(target)
             if original not in self._files:
-                raise CommandError(f"the archive has a link to no file of it: {quoted(target)}")
+                raise CommandError(
+                    "the archive has a hard link to a file that it does not contain: "
+                    f"{quoted(target)}"
+                )
             target = "/".join(original)
         elif member.issym():
             self._links.add(parts)
@@ -112,5 +118,7 @@ class CopiedEntries:
     def _renamed(self, name: str) -> tuple[str, ...]:
         parts = tuple(part for part in name.split("/") if part not in {"", "."})
         if ".." in parts:
-            raise CommandError(f"the archive leads out of its directory: {quoted(name)}")
+            raise CommandError(
+                f"the archive has a path outside the destination directory: {quoted(name)}"
+            )
         return self._top + parts[self._skipped :]

@@ -79,10 +79,10 @@ _DIGITS_MAX = 20
 def _integer(text: str, least: int, most: int) -> int:
     digits = text.removeprefix("-").removeprefix("+") if least < 0 else text
     if not (digits.isascii() and digits.isdecimal()):
-        kind = "a whole number of 0 or more" if least == 0 else "a whole number"
+        kind = "a non-negative integer" if least == 0 else "an integer"
         raise InvalidError(f"must be {kind}")
     if len(digits) > _DIGITS_MAX or not least <= int(text) <= most:
-        raise InvalidError(f"must be a whole number from {least} to {most}")
+        raise InvalidError(f"must be an integer from {least} to {most}")
     return int(text)
 
 

@@ -68,7 +68,7 @@ def finding_rows(findings: Iterable[Mapping[str, Any]]) -> list[Row]:
 
 def all_well(networks: Iterable[Mapping[str, Any]]) -> str:
     """Say which networks were tested without a finding."""
-    lines = [f"{one['Name']}: {_nodes(one['Nodes'])}, nothing is wrong\n" for one in networks]
+    lines = [f"{one['Name']}: {_nodes(one['Nodes'])}, no problems found\n" for one in networks]
     return "".join(lines) or "There are no overlay networks.\n"
 
 
@@ -79,4 +79,4 @@ def _nodes(count: int) -> str:
         case 1:
             return "1 node"
         case _:
-            return f"{count} nodes that reach one another"
+            return f"{count} nodes that can reach each other"

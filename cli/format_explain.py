@@ -66,7 +66,7 @@ def summary(
     running = sum(task["Status"]["State"] == "running" for task in wanted)
     # A slot has no wanted task while it waits to try again, or when it has given up.
     replicas = ((service["Spec"].get("Mode") or {}).get("Replicated") or {}).get("Replicas", 0)
-    lines = [f"{name}: {running} of {max(len(wanted), replicas)} tasks run"]
+    lines = [f"{name}: {running} of {max(len(wanted), replicas)} tasks running"]
     names = {service["ID"]: name}
     for task in sorted(waiting, key=lambda one: one.get("Slot", 0)):
         status = task["Status"]
@@ -85,10 +85,12 @@ def summary(
     if update.get("State", "completed") not in {"completed", "rollback_completed"}:
         lines.append(f"  update {update['State'].replace('_', ' ')}: {update.get('Message', '')}")
     if scaling:
-        lines.append(f"  scaled by itself: {scaling}")
+        lines.append(f"  autoscaling: {scaling}")
     first = next((one["Name"] for one in answers if one["Turn"] == 1), "")
     lines.append(
-        f"  another task would go to {first}" if first else "  no node can take another task"
+        f"  the next task would be scheduled on {first}"
+        if first
+        else "  no node can take another task"
     )
     return "\n".join(lines)
 

@@ -62,7 +62,7 @@ def pretty_file(file: Mapping[str, Any], *, is_secret: bool) -> str:
         for one in file.get("ContentVersions") or []
         if one["Version"] != file["ContentVersion"]
     ]
-    lines += [f"Also kept:\t{', '.join(others)}"] if others else []
+    lines += [f"Retained versions:\t{', '.join(others)}"] if others else []
     if not is_secret:
         content = base64.b64decode(spec.get("Data", "")).decode("utf-8", "replace")
         lines += ["Data:", content]

@@ -28,4 +28,4 @@ def outcome_of(service: Mapping[str, Any]) -> str | None:
     if not outcome:
         return None
     text = f"{service['Spec']['Name']}: {count} task{'' if count == 1 else 's'} moved"
-    return text if outcome == "done" else f"{text}; ended, since {outcome}"
+    return text if outcome == "done" else f"{text}; stopped because {outcome}"

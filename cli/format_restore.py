@@ -14,31 +14,31 @@ def restore_report(answer: Mapping[str, Any], address: str) -> str:
         f"{kind.lower()}: {answer[kind]}" for kind in ("Services", "Networks", "Secrets", "Configs")
     )
     lock = (
-        "It is the one that was valid when the backup was taken. Store it before this\n"
-        "  manager restarts: swarm unlock-key"
+        "Unchanged from when the backup was taken. Store it before this\n  "
+        "manager restarts: swarm unlock-key"
         if answer["AutoLockManagers"]
-        else "Managers need no key, as autolock was off."
+        else "None is needed because autolock was off."
     )
-    clients = ", ".join(answer["RevokedClients"]) or "the backup has none"
+    clients = ", ".join(answer["RevokedClients"]) or "none in the backup"
     return f"""\
-Swarm {answer["ClusterID"]} restored as it was at {taken}
-({counts}), with its root certificate.
+Swarm {answer["ClusterID"]} restored to its state at {taken}
+({counts}), with its root CA.
 The current node ({answer["NodeID"]}) is its only manager.
 
 Former nodes ({", ".join(answer["FormerNodes"])}):
-  All are workers now and soon count as down; then their tasks start elsewhere, except those
-  with a local volume. On each one that still exists, run:
+  All are now workers and will soon be marked down; their tasks are then rescheduled, except those
+  with a local volume. On each node that still exists, run:
 
     swarm rejoin {address}
 
-  That also removes its containers of services that were created since the backup.
-  Remove the other nodes with swarm node rm ID, also those that you had removed since then.
+  This also removes its containers of services that were created after the backup.
+  Remove the other nodes with swarm node rm ID, including any you removed after the backup.
 Jobs:
-  Those that had not ended run again; scheduled runs that were due since then are left out.
+  Unfinished jobs run again; scheduled runs that were missed since the backup are skipped.
 Join tokens:
-  The former ones are refused; swarm join-token shows the new ones.
+  The old tokens are no longer valid; swarm join-token shows the new ones.
 Clients ({clients}):
-  Their certificates are revoked; swarm client create issues others.
+  Their certificates are revoked; issue new ones with swarm client create.
 Unlock key:
   {lock}
 """

@@ -24,8 +24,8 @@ def run_rows(service: Mapping[str, Any], *, now: float) -> list[Row]:
     name, job = service["Spec"]["Name"], service.get("JobStatus") or {}
     if "Runs" not in job:
         raise CommandError(
-            f"service {name} has no schedule: give a job one by "
-            f"swarm service update --schedule '0 * * * *' {name}"
+            f"service {name} has no schedule: to schedule a job, use swarm service update "
+            f"--schedule '0 * * * *' {name}"
         )
     rows: list[Row] = []
     if "NextExecution" in job:

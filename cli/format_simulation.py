@@ -30,14 +30,14 @@ def arrival_rows(tasks: Iterable[Mapping[str, Any]]) -> list[Row]:
 def summary(forecast: Mapping[str, Any]) -> str:
     """Say what would find no place, and when the cluster would be at rest."""
     lines = [
-        f"{one['Service']}: {one['Tasks']} task{'' if one['Tasks'] == 1 else 's'} would wait: "
-        f"{one['Reason']}"
+        f"{one['Service']}: {one['Tasks']} task{'' if one['Tasks'] == 1 else 's'} would be "
+        f"pending: {one['Reason']}"
         for one in forecast["Waiting"]
     ]
     if not forecast["IsSettled"]:
-        lines.append("The cluster would not come to rest within an hour.")
+        lines.append("The cluster would not converge within an hour.")
     elif forecast["Tasks"] or forecast["Seconds"]:
-        lines.append(f"Nothing would change any more after {forecast['Seconds']:.1f}s.")
+        lines.append(f"The cluster would converge after {forecast['Seconds']:.1f}s.")
     else:
         lines.append("No task would start or move.")
     return "\n".join(lines)

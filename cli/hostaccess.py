@@ -11,19 +11,25 @@ FLAGS = (
     Flag(
         "device",
         "list",
-        "Devices of the node for the containers, as in /dev/fuse or /dev/sda:/dev/xvda:r; replaces "
-        "former ones",
+        "Host devices to add to the containers, such as /dev/fuse or /dev/sda:/dev/xvda:r; "
+        "replaces the current list",
         many=True,
     ),
     Flag(
         "gpus",
         "gpu-request",
-        "GPUs of the node for each container: all, a number, or device=0,1; 0 for none",
+        "GPUs to add to each container: all, a number, or device=0,1; 0 for none",
     ),
     Flag("ipc", "string", 'IPC namespace ("host", "private")'),
     Flag("pid", "string", 'Process namespace ("host", "private")'),
-    Flag("privileged", "", "Give containers all devices and rights of their node", "", boolean),
-    Flag("uts", "string", 'Host name namespace ("host", "private")'),
+    Flag(
+        "privileged",
+        "",
+        "Give extended privileges to the containers, including access to all host devices",
+        "",
+        boolean,
+    ),
+    Flag("uts", "string", 'UTS namespace ("host", "private")'),
 )
 
 

@@ -97,7 +97,7 @@ class Response:
             self._has_ended = not part
             return part
         if not part:
-            raise HttpError("the answer ended before it was complete")
+            raise HttpError("the response was truncated")
         self._left -= len(part)
         self._has_ended = not self._left and not self._is_chunked
         return part
@@ -118,10 +118,10 @@ class Response:
         while True:
             line = self._file.readline(LINE_BYTES_MAX)
             if not line:
-                raise ClosedError("the connection was closed without an answer")
+                raise ClosedError("the connection was closed without a response")
             version, _, rest = line.partition(b" ")
             if not version.startswith(b"HTTP/1."):
-                raise HttpError("the answer is not HTTP")
+                raise HttpError("the response is not HTTP")
             status = _number(rest[:3].decode("latin-1"), 10)
             if status >= 200:  # noqa: PLR2004 -- below: informational, another answer follows
                 return status
@@ -135,12 +135,12 @@ class Response:
                 return headers
             name, _, value = line.decode("latin-1").partition(":")
             headers[name.lower()] = value.strip()
-        raise HttpError(f"the answer has more than {HEADERS_MAX} headers")
+        raise HttpError(f"the response has more than {HEADERS_MAX} headers")
 
     def _line(self) -> bytes:
         line = self._file.readline(LINE_BYTES_MAX)
         if not line.endswith(b"\n"):
-            raise HttpError("the answer ended before it was complete")
+            raise HttpError("the response was truncated")
         return line.rstrip(b"\r\n")
 
 
@@ -187,7 +187,7 @@ class Connection:
             sent["Content-Length"] = "0"
         lines = [f"{method} {address} HTTP/1.1", *(f"{name}: {sent[name]}" for name in sent)]
         if " " in address or not all(line.isascii() and line.isprintable() for line in lines):
-            raise HttpError(f"a request for {address!r} cannot be sent")
+            raise HttpError(f"cannot send a request for {address!r}")
         self.open()
         assert self._socket is not None
         head = "\r\n".join([*lines, "", ""]).encode()
@@ -243,5 +243,5 @@ def _number(text: str, base: int) -> int:
     except ValueError:
         value = -1
     if value < 0:
-        raise HttpError(f"the answer has {text[:20]!r} where a number belongs")
+        raise HttpError(f"invalid number in the response: {text[:20]!r}")
     return value

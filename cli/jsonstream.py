@@ -33,7 +33,7 @@ class MessageReader:
         """
         *lines, self._text = (self._text + data).split(b"\n")
         if len(self._text) > MESSAGE_BYTES_MAX:
-            raise InvalidError("the daemon's progress has no end of line")
+            raise InvalidError("the daemon's progress stream has an unterminated line")
         return [message for line in lines for message in _objects(line)]
 
     def finish(self) -> list[dict[str, Any]]:
@@ -53,7 +53,7 @@ def _objects(line: bytes) -> list[dict[str, Any]]:
             found.append(message)
             at += len(text[at:]) - len(text[at:].lstrip())
     except ValueError as error:
-        raise InvalidError(f"the daemon's progress is not JSON: {line[:100]!r}") from error
+        raise InvalidError(f"the daemon's progress stream is not JSON: {line[:100]!r}") from error
     return [message for message in found if isinstance(message, dict)]
 
 

@@ -50,7 +50,7 @@ class FrameReader:
         while not self.problem and len(self._buffer) >= HEADER_BYTES:
             size = int.from_bytes(self._buffer[4:HEADER_BYTES], "big")
             if self._buffer[0] > DAEMON_ERROR or size > FRAME_BYTES_MAX:
-                raise InvalidError("the daemon's log stream is damaged: no frame where one begins")
+                raise InvalidError("the daemon's log stream is corrupt: invalid frame header")
             end = HEADER_BYTES + size
             if len(self._buffer) < end:
                 break

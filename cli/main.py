@@ -48,12 +48,14 @@ TABLES: dict[str, dict[str, Entry]] = {
         "update": Entry(_CLUSTER, "UPDATE", "Update the swarm"),
         "unlock": Entry(_CLUSTER, "UNLOCK", "Unlock swarm"),
         "unlock-key": Entry(_CLUSTER, "UNLOCK_KEY", "Manage the unlock key"),
-        "adopt": Entry("commands.adopt", "ADOPT", "Make the services of a Docker Swarm here"),
-        "doctor": Entry(_DOCTOR, "DOCTOR", "Check this node and the swarm, and name remedies"),
-        "backup": Entry(_BACKUP, "BACKUP", "Save the swarm's state to an encrypted file"),
-        "backup-key": Entry(_BACKUP, "BACKUP_KEY", "Create a pair of keys for backups"),
-        "restore": Entry(_BACKUP, "RESTORE", "Bring a lost swarm back from a backup"),
-        "rejoin": Entry(_BACKUP, "REJOIN", "Lead this node to its restored swarm"),
+        "adopt": Entry(
+            "commands.adopt", "ADOPT", "Migrate services from a Docker Swarm to this swarm"
+        ),
+        "doctor": Entry(_DOCTOR, "DOCTOR", "Diagnose problems on this node and in the swarm"),
+        "backup": Entry(_BACKUP, "BACKUP", "Back up the swarm's state to an encrypted file"),
+        "backup-key": Entry(_BACKUP, "BACKUP_KEY", "Create a key pair for encrypting backups"),
+        "restore": Entry(_BACKUP, "RESTORE", "Restore a swarm from a backup"),
+        "rejoin": Entry(_BACKUP, "REJOIN", "Reconnect this node to a restored swarm"),
         "node": Entry("", "node", "Manage Swarm nodes"),
         "service": Entry("", "service", "Manage Swarm services"),
         "stack": Entry("", "stack", "Manage Swarm stacks"),
@@ -66,36 +68,38 @@ TABLES: dict[str, dict[str, Entry]] = {
             "commands.completion", "COMPLETION", "Print the completion script for a shell"
         ),
         "__complete": Entry("commands.completion", "COMPLETE", "Complete a word", hidden=True),
-        "client": Entry("", "client", "Manage certificates for other machines"),
-        "cluster": Entry("", "cluster", "Make a swarm of other machines"),
-        "context": Entry("", "context", "Manage contexts, the addresses of other swarms"),
+        "client": Entry("", "client", "Manage client certificates for remote access"),
+        "cluster": Entry("", "cluster", "Set up a swarm on remote machines"),
+        "context": Entry("", "context", "Manage contexts"),
         "cp": Entry("commands.copy", "CP", "Copy files between this machine and a running task"),
-        "exec": Entry("commands.execute", "EXEC", "Run a command in a running task of any node"),
+        "exec": Entry(
+            "commands.execute", "EXEC", "Execute a command in a running task on any node"
+        ),
         "port-forward": Entry(
-            "commands.forward", "PORT_FORWARD", "Connect ports of this machine with a running task"
+            "commands.forward", "PORT_FORWARD", "Forward local ports to a running task"
         ),
-        "lab": Entry("", "lab", "Try a swarm of several hosts on this machine"),
+        "lab": Entry("", "lab", "Run a multi-node test swarm on this machine"),
         "simulate": Entry(
-            "commands.simulate", "SIMULATE", "Say what would happen after a change or a failure"
+            "commands.simulate", "SIMULATE", "Simulate the effect of a change or a node failure"
         ),
-        "top": Entry("commands.top", "TOP", "Watch and steer the swarm on one screen"),
-        "trace": Entry(_DOCTOR, "TRACE", "Find out where a connection from a service ends"),
+        "top": Entry("commands.top", "TOP", "Monitor and manage the swarm in a terminal UI"),
+        "trace": Entry(_DOCTOR, "TRACE", "Trace a connection from a service to a host and port"),
         "login": Entry("commands.login", "LOGIN", "Authenticate to a registry"),
         "logout": Entry("commands.login", "LOGOUT", "Log out from a registry"),
         "events": Entry("commands.events", "EVENTS", "Get real time events from the server"),
         "info": Entry("commands.system", "INFO", "Display system-wide information"),
         "version": Entry("commands.system", "VERSION", "Show the version information"),
-        "system": Entry("", "system", "Commands that other programs call", hidden=True),
+        "system": Entry("", "system", "Commands for use by other programs", hidden=True),
     },
     "system": {
         "dial-stdio": Entry(
-            "commands.system", "DIAL_STDIO", "Relay standard input and output to the daemon"
+            "commands.system", "DIAL_STDIO", "Proxy standard input and output to the daemon"
         ),
     },
     "node": {
         "demote": Entry(_NODE, "DEMOTE", "Demote one or more nodes from manager in the swarm"),
-        "drain": Entry(_NODE, "DRAIN", "Move the tasks of one or more nodes elsewhere"),
-        "explain": Entry(_EXPLAIN, "NODE", "Say which services' tasks a node would take"),
+        "drain": Entry(_NODE, "DRAIN", "Drain one or more nodes of their tasks"),
+        "explain": Entry(_EXPLAIN, "NODE", "Show which services can be scheduled on a node"),
         "inspect": Entry(_NODE, "INSPECT", "Display detailed information on one or more nodes"),
         "ls": Entry(_NODE, "LIST", "List nodes in the swarm"),
         "list": Entry(_NODE, "LIST", "List nodes in the swarm", hidden=True),
@@ -108,12 +112,12 @@ TABLES: dict[str, dict[str, Entry]] = {
     "service": {
         "create": Entry("commands.service_create", "CREATE", "Create a new service"),
         "explain": Entry(
-            _EXPLAIN, "SERVICE", "Say why tasks wait, and where the next one would go"
+            _EXPLAIN, "SERVICE", "Explain pending tasks and where the next one would run"
         ),
         "history": Entry(
             "commands.service_history",
             "HISTORY",
-            "List the versions to which a service can go back",
+            "List the versions a service can be rolled back to",
         ),
         "inspect": Entry(_SERVICE, "INSPECT", "Display detailed information on services"),
         "logs": Entry("commands.service_logs", "LOGS", "Fetch the logs of a service or task"),
@@ -122,22 +126,22 @@ TABLES: dict[str, dict[str, Entry]] = {
         "ps": Entry(_SERVICE, "TASKS", "List the tasks of one or more services"),
         "rm": Entry(_SERVICE, "REMOVE", "Remove one or more services"),
         "remove": Entry(_SERVICE, "REMOVE", "Remove one or more services", hidden=True),
-        "rebalance": Entry(_MOVING, "REBALANCE", "Move tasks of services to emptier nodes"),
+        "rebalance": Entry(_MOVING, "REBALANCE", "Rebalance the tasks of services across nodes"),
         "restart": Entry(
-            "commands.service_create", "RESTART", "Replace the tasks of services by new ones"
+            "commands.service_create", "RESTART", "Restart services by replacing their tasks"
         ),
         "rollback": Entry(_SERVICE, "ROLLBACK", "Revert changes to a service's configuration"),
-        "runs": Entry("commands.runs", "RUNS", "List the runs of a job that has a schedule"),
+        "runs": Entry("commands.runs", "RUNS", "List the runs of a scheduled job"),
         "scale": Entry(_SERVICE, "SCALE", "Scale one or multiple replicated services"),
-        "start": Entry(_MOVING, "START", "Start services that were stopped"),
-        "stop": Entry(_MOVING, "STOP", "Stop all tasks of services until they are started"),
+        "start": Entry(_MOVING, "START", "Start one or more stopped services"),
+        "stop": Entry(_MOVING, "STOP", "Stop one or more services without removing them"),
         "update": Entry("commands.service_create", "UPDATE", "Update a service"),
     },
     "network": {
         "connect": Entry(_NETWORK, "CONNECT", "Connect a container to a network"),
         "create": Entry(_NETWORK, "CREATE", "Create a network"),
         "disconnect": Entry(_NETWORK, "DISCONNECT", "Disconnect a container from a network"),
-        "doctor": Entry(_DOCTOR, "NETWORKS", "Find out what is wrong with overlay networks"),
+        "doctor": Entry(_DOCTOR, "NETWORKS", "Diagnose problems with overlay networks"),
         "inspect": Entry(_NETWORK, "INSPECT", "Display detailed information on networks"),
         "ls": Entry(_NETWORK, "LIST", "List networks"),
         "list": Entry(_NETWORK, "LIST", "List networks", hidden=True),
@@ -146,15 +150,15 @@ TABLES: dict[str, dict[str, Entry]] = {
         "remove": Entry(_NETWORK, "REMOVE", "Remove one or more networks", hidden=True),
     },
     "client": {
-        "create": Entry(
-            _CLIENT, "CREATE", "Issue a certificate for using the swarm from elsewhere"
-        ),
-        "ls": Entry(_CLIENT, "LIST", "List the clients that have certificates"),
-        "list": Entry(_CLIENT, "LIST", "List the clients that have certificates", hidden=True),
+        "create": Entry(_CLIENT, "CREATE", "Issue a client certificate for remote access"),
+        "ls": Entry(_CLIENT, "LIST", "List client certificates"),
+        "list": Entry(_CLIENT, "LIST", "List client certificates", hidden=True),
         "revoke": Entry(_CLIENT, "REVOKE", "Revoke the certificates of one or more clients"),
     },
     "cluster": {
-        "up": Entry("commands.cluster_up", "UP", "Install over SSH, form a swarm, deploy a stack"),
+        "up": Entry(
+            "commands.cluster_up", "UP", "Install over SSH, create a swarm and deploy a stack"
+        ),
     },
     "context": {
         "create": Entry(_CONTEXT, "CREATE", "Create a context"),
@@ -197,8 +201,8 @@ TABLES: dict[str, dict[str, Entry]] = {
         "list": Entry(_FILE, "SECRET_LIST", "List secrets", hidden=True),
         "rm": Entry(_FILE, "SECRET_REMOVE", "Remove one or more secrets"),
         "remove": Entry(_FILE, "SECRET_REMOVE", "Remove one or more secrets", hidden=True),
-        "rollback": Entry(_FILE, "SECRET_ROLLBACK", "Go back to the content before the last one"),
-        "update": Entry(_FILE, "SECRET_UPDATE", "Give the services of a secret a new content"),
+        "rollback": Entry(_FILE, "SECRET_ROLLBACK", "Roll back to the previous version"),
+        "update": Entry(_FILE, "SECRET_UPDATE", "Update the content of a secret and its services"),
     },
     "config": {
         "create": Entry(_FILE, "CONFIG_CREATE", "Create a config from a file or STDIN"),
@@ -207,12 +211,12 @@ TABLES: dict[str, dict[str, Entry]] = {
         "list": Entry(_FILE, "CONFIG_LIST", "List configs", hidden=True),
         "rm": Entry(_FILE, "CONFIG_REMOVE", "Remove one or more configs"),
         "remove": Entry(_FILE, "CONFIG_REMOVE", "Remove one or more configs", hidden=True),
-        "rollback": Entry(_FILE, "CONFIG_ROLLBACK", "Go back to the content before the last one"),
-        "update": Entry(_FILE, "CONFIG_UPDATE", "Give the services of a config a new content"),
+        "rollback": Entry(_FILE, "CONFIG_ROLLBACK", "Roll back to the previous version"),
+        "update": Entry(_FILE, "CONFIG_UPDATE", "Update the content of a config and its services"),
     },
     "image": {
         "history": Entry(_IMAGE, "HISTORY", "Show the history of an image"),
-        "import": Entry(_IMAGE, "IMPORT", "Make an image of a tarball's file system"),
+        "import": Entry(_IMAGE, "IMPORT", "Import a tarball to create a filesystem image"),
         "inspect": Entry(_IMAGE, "INSPECT", "Display detailed information on one or more images"),
         "load": Entry(_IMAGE, "LOAD", "Load an image from a tar archive or STDIN"),
         "ls": Entry(_IMAGE, "LIST", "List images"),
@@ -226,17 +230,17 @@ TABLES: dict[str, dict[str, Entry]] = {
         "tag": Entry(_IMAGE, "TAG", "Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE"),
     },
     "lab": {
-        "up": Entry(_LAB, "UP", "Make simulated hosts on this machine, and a swarm of them"),
+        "up": Entry(_LAB, "UP", "Create a swarm of simulated hosts on this machine"),
         "ls": Entry(_LAB, "LIST", "List the hosts"),
         "list": Entry(_LAB, "LIST", "List the hosts", hidden=True),
-        "exec": Entry(_LAB, "EXEC", "Run a command in a host"),
-        "shell": Entry(_LAB, "SHELL", "Start a shell in a host"),
+        "exec": Entry(_LAB, "EXEC", "Run a command on a host"),
+        "shell": Entry(_LAB, "SHELL", "Start a shell on a host"),
         "logs": Entry(_LAB, "LOGS", "Show the log of a host's daemon"),
-        "kill": Entry(_LAB, "KILL", "Cut the power of hosts, or end their daemons"),
-        "start": Entry(_LAB, "START", "Start hosts or daemons that were ended"),
-        "reboot": Entry(_LAB, "REBOOT", "Shut hosts down cleanly and boot them again"),
+        "kill": Entry(_LAB, "KILL", "Power off hosts, or kill their daemons"),
+        "start": Entry(_LAB, "START", "Start hosts or daemons that were killed"),
+        "reboot": Entry(_LAB, "REBOOT", "Reboot hosts cleanly"),
         "cut": Entry(_LAB, "CUT", "Drop all traffic between a host and others (default all)"),
-        "heal": Entry(_LAB, "HEAL", "Undo cuts (default all)"),
+        "heal": Entry(_LAB, "HEAL", "Restore traffic that was cut (default all)"),
         "down": Entry(_LAB, "DOWN", "Remove a lab and all its files"),
     },
 }

@@ -40,7 +40,7 @@ def parse_forwarded(text: str) -> tuple[int, int]:
     local, colon, inner = text.rpartition(":")
     target = _number("container", inner)
     if not target:
-        raise InvalidError("invalid container port (0): containers have no such port")
+        raise InvalidError("invalid container port (0): must be between 1 and 65535")
     return (_number("local", local or "0") if colon else target), target
 
 

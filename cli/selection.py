@@ -48,9 +48,9 @@ def running_task(
     if running:
         return min(running, key=lambda task: int(task.get("Slot", 0)))
     if not newest:
-        raise CommandError(f"{reference} has no task")
+        raise CommandError(f"{reference} has no tasks")
     status = newest[0]["Status"]
-    reason = status.get("Err") or status.get("Message") or "no reason is known"
+    reason = status.get("Err") or status.get("Message") or "reason unknown"
     raise CommandError(
         f"{reference} has no running task: the newest one is {status['State']} ({reason})"
     )

@@ -300,8 +300,8 @@ def _address_of(published: Sequence[Port]) -> str:
     address = common_address(port.address for port in published)
     if address is None:
         raise InvalidError(
-            "all published ports of a service answer at the same address: give each the same one, "
-            "or make a service for each address"
+            "all published ports of a service must use the same host IP: specify the same address "
+            "for each, or create one service per address"
         )
     return address
 

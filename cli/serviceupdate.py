@@ -296,7 +296,7 @@ def _ports(new: Spec, flags: Flags) -> None:
     added = ports(flags, "publish-add")
     if any(port.address for port in added):
         raise InvalidError(
-            "all published ports of a service answer at the same address: set it with "
+            "all published ports of a service must use the same host IP: set it with "
             "--publish-address"
         )
     wanted = dict.fromkeys([*kept, *added])

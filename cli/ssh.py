@@ -81,8 +81,9 @@ class SshConnection:
             )
         if done.returncode == _NO_CONNECTION:
             raise CommandError(
-                f"no SSH connection with {self.target}: {said}\n"
-                f"See that `ssh ssh://{self.target}` logs in, or name a private key with --key"
+                f"cannot connect to {self.target} over SSH: {said}\n"
+                f"Check that `ssh ssh://{self.target}` logs in, or specify a private key with "
+                "--key"
             )
         if done.returncode:
             raise CommandError(f"a command failed on {self.target}:\n{said}")

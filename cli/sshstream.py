@@ -27,7 +27,7 @@ def ssh_command(host: str) -> list[str]:
     Raises:
         CommandError: the address is malformed.
     """
-    form = "write ssh://[USER@]HOST[:PORT][/SOCKET]"
+    form = "use ssh://[USER@]HOST[:PORT][/SOCKET]"
     try:
         url = urlsplit(host)
         port = url.port
@@ -64,7 +64,7 @@ class SshStream(socket.socket):
                 )
             except FileNotFoundError:
                 raise CommandError(
-                    "an ssh:// address needs the program ssh (apt-get install openssh-client)"
+                    "an ssh:// address requires the ssh client (apt-get install openssh-client)"
                 ) from None
             super().__init__(fileno=ours.detach())
 

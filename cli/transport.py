@@ -25,8 +25,8 @@ BAD_REQUEST = 400
 # Source: RFC 7234, 5.5.1.
 STALE_CODE = "110 "
 STALE_WARNING = (
-    "warning: this manager reaches no majority of the managers: "
-    "the answer may be out of date, and changes have to wait"
+    "warning: this manager has no quorum: the response may be stale, and changes are not possible "
+    "until the quorum is restored"
 )
 
 Query: TypeAlias = Mapping[str, str | None]
@@ -55,7 +55,7 @@ class DuplexStream:
         try:
             return self._response.read_some(CHUNK_BYTES)
         except (OSError, HttpError) as error:
-            raise CommandError(f"the connection to the swarm daemon broke: {error}") from error
+            raise CommandError(f"lost the connection to the swarm daemon: {error}") from error
 
     def write(self, data: bytes) -> None:
         """Send data; raises `OSError` if the other side has closed the connection."""
@@ -300,8 +300,8 @@ class Engine:
         path = self.host.removeprefix("unix://")
         if self.host.startswith("ssh://") and isinstance(error, (ClosedError, ConnectionError)):
             return CommandError(
-                f"Cannot connect to the swarm daemon at {self.host}. Check that ssh logs in there, "
-                "and that `swarm version` works for that user."
+                f"Cannot connect to the swarm daemon at {self.host}. Check that you can log in "
+                "with ssh, and that `swarm version` works for that user."
             )
         if isinstance(error, PermissionError):
             return CommandError(
@@ -315,14 +315,14 @@ class Engine:
         if self.endpoint.has_tls and type(error).__name__.startswith("SSL"):
             return CommandError(
                 f"Cannot connect to the swarm daemon at {self.host}: {error}; the certificates in "
-                f"{self.endpoint.certificates} are of another swarm, or its root CA was replaced "
-                "since: get others on a manager with: swarm client create --renew NAME"
+                f"{self.endpoint.certificates} belong to another swarm, or its root CA has been "
+                "rotated: issue new ones on a manager with: swarm client create --renew NAME"
             )
         is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HttpError))
         if isinstance(error, OSError) and not is_broken:
             return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {error}")
         detail = str(error) or type(error).__name__
-        return CommandError(f"the connection to the swarm daemon at {self.host} broke: {detail}")
+        return CommandError(f"lost the connection to the swarm daemon at {self.host}: {detail}")
 
 
 def _group_advice(path: str) -> str:
@@ -353,7 +353,7 @@ def decoded(status: int, text: bytes) -> Any:
         try:
             return json.loads(text)
         except ValueError as error:
-            raise CommandError(f"the daemon's answer is not JSON: {text[:100]!r}") from error
+            raise CommandError(f"the daemon's response is not JSON: {text[:100]!r}") from error
     try:
         reason = str(json.loads(text)["message"])
     except (ValueError, KeyError, TypeError):

@@ -58,11 +58,13 @@ def _read_docker(source: str, own_id: str) -> Inventory:
                 found["network"].append({**network, "Scope": "local"})
         except (CommandError, DaemonError) as error:
             raise CommandError(
-                f"cannot read a swarm from {source}, which has to be a manager of the Docker "
-                f"Swarm: {error.message}"
+                f"cannot read a swarm from {source}, which must be a manager of the Docker Swarm: "
+                f"{error.message}"
             ) from error
     if is_own:
-        raise CommandError(f"{source} is this swarm itself: name this one with -H or --context")
+        raise CommandError(
+            f"{source} is the destination swarm: select the destination with -H or --context"
+        )
     return found
 
 
@@ -125,21 +127,23 @@ def _carry_out(console: Console, flags: Flags, steps: list[Adoption]) -> int:
                     f"{'Labelled' if step.kind == 'node' else 'Made'} {step.kind} {step.name}"
                 )
                 continue
-        console.warn(f"{step.kind} {step.name} was not made: {reason}")
+        console.warn(f"{step.kind} {step.name} was not created: {reason}")
         refused.add((step.kind, step.name))
     return len(refused)
 
 
 def _adopt(console: Console, flags: Flags, _arguments: list[str]) -> None:
     if not flags.text("from"):
-        raise CommandError("name a manager of the Docker Swarm: --from unix:///var/run/docker.sock")
+        raise CommandError(
+            "specify a manager of the Docker Swarm: --from unix:///var/run/docker.sock"
+        )
     there = _read_docker(flags.text("from"), console.engine.get("/swarm")["ID"])
     contents = _contents(flags.text("secrets"), there)
     plan = plan_adoption(there, _inventory(console.engine), contents, runs_jobs=flags.is_on("jobs"))
     plan = _checked(console.engine, plan)
     rows = [(one.action, one.kind, one.name, "; ".join(one.notes)) for one in plan]
     console.write(layout([("PLAN", "KIND", "NAME", "NOTES"), *rows]))
-    console.line("\nImages, the data of volumes and logins for registries are not copied.")
+    console.line("\nImages, volume data and registry credentials are not copied.")
     if flags.is_on("dry-run"):
         return
     steps = [one for one in plan if one.action == "make"]
@@ -153,8 +157,8 @@ def _adopt(console: Console, flags: Flags, _arguments: list[str]) -> None:
     left = sum(one.action == "cannot" for one in plan) + _carry_out(console, flags, steps)
     if left:
         raise CommandError(
-            f"{left} of {len(plan)} objects were left behind: mend what is named above, and run "
-            "the command again"
+            f"{left} of {len(plan)} objects were not migrated: fix the problems above and run the "
+            "command again"
         )
 
 
@@ -162,11 +166,11 @@ ADOPT = Spec(
     _adopt,
     (
         Flag("dry-run", "", "Only print the plan"),
-        Flag("from", "host", "A manager of the Docker Swarm: its address, or a context"),
-        Flag("jobs", "", "Make jobs as well, which runs them once more"),
-        Flag("secrets", "dir", "A directory with the contents of secrets, in files of their names"),
-        Flag("with-registry-auth", "", "Send your logins for registries with the services"),
-        Flag("yes", "", "Do not ask", "y"),
+        Flag("from", "host", "Address or context of a manager of the Docker Swarm"),
+        Flag("jobs", "", "Also migrate jobs, which runs them again"),
+        Flag("secrets", "dir", "Directory with the secret data, one file named after each secret"),
+        Flag("with-registry-auth", "", "Send registry authentication details to Swarm agents"),
+        Flag("yes", "", "Do not prompt for confirmation", "y"),
     ),
     "[OPTIONS]",
 )

@@ -29,21 +29,25 @@ def _passphrase(flags: Flags, *, is_new: bool) -> str:
     if "passphrase-file" in flags:
         passphrase = given_text(flags.text("passphrase-file")).rstrip("\r\n")
     elif sys.stdin.isatty():
-        passphrase = getpass("Passphrase of the backup: ")
-        if is_new and getpass("Once more: ") != passphrase:
-            raise CommandError("the two passphrases differ; no backup was written")
+        passphrase = getpass("Backup passphrase: ")
+        if is_new and getpass("Confirm passphrase: ") != passphrase:
+            raise CommandError("the passphrases do not match; no backup was written")
     else:
         other = ", or a public key with --recipient FILE" if is_new else ""
-        raise CommandError(f"give the backup's passphrase with --passphrase-file FILE{other}")
+        raise CommandError(f"specify the backup passphrase with --passphrase-file FILE{other}")
     if not passphrase.strip():
-        raise CommandError("the passphrase is empty: it protects all secrets of the cluster")
+        raise CommandError(
+            "the passphrase must not be empty: it protects all secrets in the cluster"
+        )
     return passphrase
 
 
 def _write(name: str, data: bytes) -> None:
     path = Path(name)
     if path.exists() and not path.is_file():
-        raise CommandError(f"{name} is no regular file: name one, or - for standard output")
+        raise CommandError(
+            f"{name} is not a regular file: specify a file, or - for standard output"
+        )
     try:
         write_private(path, data)
     except OSError as error:
@@ -55,15 +59,17 @@ def _refuse_other_file(name: str) -> None:
     if name != STDIN and Path(name).is_file():
         with _opened(name) as file:
             if not backupfile.may_be_replaced(file.read(backupfile.HEADER_BYTES_MAX)):
-                raise CommandError(f"{name} exists and is no backup: choose another name")
+                raise CommandError(f"{name} exists and is not a backup: choose another name")
 
 
 def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
     (name,) = arguments
     if "recipient" in flags and "passphrase-file" in flags:
-        raise CommandError("give either --recipient or --passphrase-file, not both")
+        raise CommandError("specify either --recipient or --passphrase-file, not both")
     if name == STDIN and console.is_terminal:
-        raise CommandError("a backup is not written to a terminal: name a file, or redirect it")
+        raise CommandError(
+            "refusing to write a backup to a terminal: specify a file, or redirect the output"
+        )
     _refuse_other_file(name)
     key = secrets.token_bytes(BACKUP_KEY_BYTES)
     if "recipient" in flags:
@@ -81,17 +87,19 @@ def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
         sys.stdout.buffer.write(data)
         return
     _write(name, data)
-    console.line(f"Backup written to {name}. It holds no images, and no data of volumes.")
+    console.line(f"Backup written to {name}. It does not include images or volume data.")
 
 
 def _backup_key(console: Console, _flags: Flags, arguments: list[str]) -> None:
     names = (arguments[0], f"{arguments[0]}.pub")
     for name in filter(os.path.lexists, names):
-        raise CommandError(f"{name} exists, and backups may need it: choose another name")
+        raise CommandError(
+            f"{name} already exists, and existing backups may depend on it: choose another name"
+        )
     for name, pem in zip(names, backupfile.new_key_pair(), strict=True):
         _write(name, pem)
     console.line(
-        f"Give {names[1]} to the managers: swarm backup --recipient {names[1]} FILE\n"
+        f"Copy {names[1]} to the managers: swarm backup --recipient {names[1]} FILE\n"
         f"Keep {names[0]} outside the cluster: swarm restore --identity {names[0]} FILE"
     )
 
@@ -106,17 +114,21 @@ def _opened(name: str) -> contextlib.AbstractContextManager[BinaryIO]:
 def _key_of(header: backupfile.BackupHeader, flags: Flags) -> bytes:
     if header.method == "x25519":
         if "identity" not in flags:
-            raise CommandError("this backup was made for a key: give it with --identity FILE")
+            raise CommandError(
+                "this backup is encrypted with a key: specify it with --identity FILE"
+            )
         return backupfile.by_identity(header, given_text(flags.text("identity")))
     if "identity" in flags:
-        raise CommandError("this backup was made with a passphrase: leave out --identity")
+        raise CommandError("this backup is encrypted with a passphrase: omit --identity")
     return backupfile.by_passphrase(header, _passphrase(flags, is_new=False))
 
 
 def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
     (name,) = arguments
     if name == STDIN and STDIN in {flags.text("identity"), flags.text("passphrase-file")}:
-        raise CommandError("standard input cannot bring both the backup and its key: name a file")
+        raise CommandError(
+            "cannot read both the backup and its key from standard input: specify a file"
+        )
     query = {
         "ListenAddr": flags.get("listen-addr", LISTEN_DEFAULT),
         "AdvertiseAddr": flags.text("advertise-addr"),
@@ -136,18 +148,18 @@ def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _rejoin(console: Console, _flags: Flags, arguments: list[str]) -> None:
     console.engine.post("/backup/v1/rejoin", query={"address": arguments[0]})
-    console.line("This node is back in its swarm.")
+    console.line("This node rejoined its swarm.")
 
 
 _PASSPHRASE = Flag(
-    "passphrase-file", "file", "Read the passphrase from a file (- for STDIN) instead of asking"
+    "passphrase-file", "file", "Read the passphrase from a file (- for STDIN) instead of prompting"
 )
 BACKUP = Spec(
     _backup,
     (
         _PASSPHRASE,
-        Flag("recipient", "file", "Encrypt for this public key (see swarm backup-key)"),
-        Flag("stale", "", "Save this manager's state even if it reaches no majority"),
+        Flag("recipient", "file", "Encrypt with this public key (see swarm backup-key)"),
+        Flag("stale", "", "Back up this manager's state even if it has no quorum"),
     ),
     "[OPTIONS] FILE",
     least=1,
@@ -159,7 +171,12 @@ RESTORE = Spec(
     (
         *ADDRESSES,
         Flag("identity", "file", "Decrypt with this private key"),
-        Flag("ignore", "list", "Go on although something answers at this IP:PORT", many=True),
+        Flag(
+            "ignore",
+            "list",
+            "Continue even if a former manager responds at this IP:PORT",
+            many=True,
+        ),
         _PASSPHRASE,
     ),
     "[OPTIONS] FILE",

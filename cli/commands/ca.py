@@ -47,7 +47,7 @@ def _warn_of_clients(console: Console) -> None:
         return  # The daemon issues no such certificates.
     if names:
         console.warn(
-            f"The certificates of these clients end with the rotation: {', '.join(names)}. "
+            f"The rotation invalidates the certificates of these clients: {', '.join(names)}. "
             "Issue new ones with: swarm client create --renew NAME"
         )
 
@@ -101,7 +101,9 @@ def _wait(console: Console, *, quiet: bool) -> bool:
             if is_rotated(cluster, nodes):
                 over_at = console.monotonic if over_at is None else over_at
                 if console.monotonic - over_at >= TRUST_SECONDS_MAX:
-                    console.warn("some nodes have not said yet that they trust the new root alone")
+                    console.warn(
+                        "some nodes have not yet confirmed that they trust only the new root CA"
+                    )
                     return True
             time.sleep(common.POLL_SECONDS)
     except KeyboardInterrupt:

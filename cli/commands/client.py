@@ -109,7 +109,7 @@ def _make_folder(folder: Path, *, is_renewal: bool) -> None:
             "the client's certificate with --renew"
         ) from None
     except OSError as error:
-        raise CommandError(f"cannot make {folder}: {error.strerror}") from error
+        raise CommandError(f"cannot create {folder}: {error.strerror}") from error
 
 
 def _save(folder: Path, files: Mapping[str, bytes]) -> None:
@@ -130,8 +130,8 @@ def _advice(name: str, host: str, context: str, folder: str) -> str:
         places.append(f'in the context "{context}"')
         uses += [f"swarm --context {context} node ls", f"docker --context {context} node ls"]
     lines = [
-        f"The certificate and the private key of client {name} are {' and '.join(places)}.",
-        "Whoever has them controls this swarm and its managers. To use them:",
+        f"The certificate and private key of client {name} are {' and '.join(places)}.",
+        "Anyone who has them has full control of this swarm and its managers. To use them:",
         "",
         *(f"    {use}" for use in uses),
     ]
@@ -168,18 +168,21 @@ def _revoke(console: Console, _flags: Flags, arguments: list[str]) -> None:
 CREATE = Spec(
     _create,
     (
-        Flag("context", "string", "Also make a context of this name, which docker knows as well"),
+        Flag("context", "string", "Also create a context with this name, which docker can use too"),
         Flag(
             "expiry",
             "duration",
-            f'Validity of the certificate, such as 12h or 30d (default "{EXPIRY_DEFAULT}")',
+            f'Validity period of the certificate, such as 12h or 30d (default "{EXPIRY_DEFAULT}")',
             parse=expiry,
         ),
         Flag(
-            "output", "string", "Directory for the files (default: one named after the client)", "o"
+            "output",
+            "string",
+            "Output directory (default: a directory named after the client)",
+            "o",
         ),
         Flag("quiet", "", "Only display the ID", "q"),
-        Flag("renew", "", "Replace the certificate that the client has, and its files"),
+        Flag("renew", "", "Replace the client's existing certificate and files"),
     ),
     "[OPTIONS] CLIENT",
     least=1,

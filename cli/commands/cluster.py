@@ -121,7 +121,7 @@ def _leave(console: Console, flags: Flags, _arguments: list[str]) -> None:
 def _update(console: Console, flags: Flags, _arguments: list[str]) -> None:
     if not flags:
         raise CommandError(
-            "nothing to update: name a setting, such as --autolock=true\n\n"
+            "nothing to update: specify a setting, such as --autolock=true\n\n"
             "Usage:  swarm update [OPTIONS]\n\n"
             "Run 'swarm update --help' for more information"
         )
@@ -259,12 +259,12 @@ _SETTINGS = (
     Flag(
         "placement-strategy",
         "string",
-        "Where tasks go whose service does not choose: spread or binpack (default spread)",
+        "Default placement strategy for services: spread or binpack (default spread)",
     ),
     Flag(
         "preemption",
         "",
-        "Let tasks without room take that of services with a lower priority (true|false)",
+        "Allow pending tasks to preempt tasks of lower-priority services (true|false)",
         "",
         boolean,
     ),
@@ -279,8 +279,8 @@ _SETTINGS = (
     Flag(
         "allow",
         "list",
-        "What services may have of the nodes: privileged, devices, host-ipc, host-pid, host-uts, "
-        "separated by commas; none for nothing (default none)",
+        "Host access that services may request, as a comma-separated list of privileged, devices, "
+        "host-ipc, host-pid, host-uts, or none (default none)",
         "",
         _policy,
     ),
@@ -346,7 +346,7 @@ UPDATE = Spec(
         Flag(
             "rebalance-joined",
             "uint",
-            "How many tasks move to other nodes when a node joins or comes back (default 0)",
+            "Maximum number of tasks to rebalance when a node joins or recovers (default 0)",
             "",
             unsigned,
         ),

@@ -69,7 +69,7 @@ if [ -n "$1" ]; then
 fi
 $apt update >/dev/null
 if [ -z "$1" ] && ! apt-cache show "$package" >/dev/null 2>&1; then
-    echo "apt knows no package $package there; give its file with --package"
+    echo "apt cannot find the package $package on this host; pass its file with --package"
     exit 1
 fi
 $apt install --no-install-recommends "$package" bzip2 wireguard-go wireguard-tools
@@ -98,14 +98,14 @@ class _ClusterSetup:
         """Refuse what is wrong on this machine, before another one is asked."""
         flags = self._flags
         if not flags.many(MANAGER):
-            raise CommandError("name at least one manager: --manager root@HOST")
+            raise CommandError("specify at least one manager: --manager root@HOST")
         if shutil.which("ssh") is None:
-            raise CommandError("the program ssh is missing: apt-get install openssh-client")
+            raise CommandError("ssh is not installed: apt-get install openssh-client")
         contexts.check_name(self._name)
         for name in ("key", "package", "image", "compose-file"):
             for path in flags.many(name):
                 if not Path(path).is_file():
-                    raise CommandError(f"--{name} {path}: there is no such file")
+                    raise CommandError(f"--{name} {path}: no such file")
         if flags.many("compose-file"):
             from cli.commands.stack_deploy import check  # noqa: PLC0415 -- takes 80 ms
 
@@ -141,13 +141,15 @@ class _ClusterSetup:
         console = self._console
         console.line(clusterplan.described(plans))
         for image in self._flags.many("image"):
-            console.line(f"Every machine loads the image in {image}.")
+            console.line(f"The image in {image} will be loaded on every machine.")
         if not contexts.exists(self._name):
-            console.line(f'This machine gets the context "{self._name}", which controls the swarm.')
+            console.line(
+                f'The context "{self._name}" will be created on this machine to manage the swarm.'
+            )
         if files := self._flags.many("compose-file"):
-            console.line(f"The stack {self._stack} is deployed from {', '.join(files)}.")
+            console.line(f"The stack {self._stack} will be deployed from {', '.join(files)}.")
         if not self._flags.is_on("yes"):
-            console.write("Go on? [y/N] ")
+            console.write("Continue? [y/N] ")
             console.flush()
             if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
                 raise CommandError("nothing was changed; answer y, or add --yes")
@@ -164,7 +166,7 @@ class _ClusterSetup:
         manager = self._daemons[first.facts.target]
         if not first.facts.is_member:
             manager.engine.post("/swarm/init", self._addresses(first.facts))
-            self._say(f"{first.facts.target} has created the swarm")
+            self._say(f"{first.facts.target} created the swarm")
         # One at a time, as each new manager changes the majority.
         for one in others:
             if not one.facts.is_member:
@@ -175,9 +177,9 @@ class _ClusterSetup:
             from cli.commands.stack_deploy import deploy  # noqa: PLC0415 -- takes 80 ms
 
             deploy(manager, Flags({**self._flags, "wait": True, "quiet": True}), self._stack)
-            self._say(f"The stack {self._stack} runs")
+            self._say(f"The stack {self._stack} is running")
         self._console.line(
-            f"The swarm is up. Look at it with: swarm --context {self._name} node ls"
+            f"The swarm is up. List its nodes with: swarm --context {self._name} node ls"
         )
 
     def _say(self, line: str) -> None:
@@ -188,7 +190,7 @@ class _ClusterSetup:
         connection = self._connections[one.facts.target]
         if not one.facts.is_installed:
             connection.run(_INSTALL, "file" if one.package else "", stdin=one.package)
-            self._say(f"{one.facts.target} has installed Swarm")
+            self._say(f"Installed Swarm on {one.facts.target}")
         connection.run(_START)
 
     def _connect(self, facts: MachineFacts) -> None:
@@ -201,8 +203,9 @@ class _ClusterSetup:
             daemon.engine.get("/version")
         except CommandError as error:
             raise CommandError(
-                f"the daemon of {facts.target} does not answer through SSH; see that it runs, and "
-                "that sshd allows forwarding there (AllowTcpForwarding, AllowStreamLocalForwarding)"
+                f"the daemon on {facts.target} is not responding over SSH; check that it is "
+                "running and that sshd allows forwarding (AllowTcpForwarding, "
+                "AllowStreamLocalForwarding)"
             ) from error
 
     def _load_images(self, one: MachinePlan) -> None:
@@ -236,9 +239,11 @@ class _ClusterSetup:
             if node["Status"]["State"] == "ready" and (has_vote or facts.role == WORKER):
                 break
             if self._console.monotonic > deadline:
-                raise CommandError(f"{facts.target} does not become ready; run swarm info there")
+                raise CommandError(
+                    f"{facts.target} did not become ready; run swarm info on that host"
+                )
             time.sleep(_POLL_SECONDS)
-        self._say(f"{facts.target} has joined as a {facts.role}")
+        self._say(f"{facts.target} joined as a {facts.role}")
 
     def _make_context(self, first: MachineFacts, manager: Console) -> None:
         # The user's name for the machine may be one that only ssh knows.
@@ -247,11 +252,12 @@ class _ClusterSetup:
         address = join_port(host or hosts[0], MANAGER_PORT)
         if not host:
             self._console.warn(
-                f"{address} cannot be reached from here; the context needs that port"
+                f"{address} is not reachable from this machine; the context needs access to that "
+                "port"
             )
         _, files = issued(manager, f"cluster-up-{secrets.token_hex(3)}")
         contexts.write(contexts.made(self._name, f"tcp://{address}", files))
-        self._say(f'The context "{self._name}" leads to {address}')
+        self._say(f'The context "{self._name}" points to {address}')
 
 
 def _answers(host: str) -> bool:
@@ -287,7 +293,7 @@ def _up(console: Console, flags: Flags, _arguments: list[str]) -> None:
         try:
             setup.carry_out(plans)
         except SwarmError as error:
-            advice = "When that is mended, the same command goes on from here."
+            advice = "Fix this and run the command again; it resumes from here."
             raise CommandError(f"{error.message}\n{advice}") from error
 
 
@@ -295,25 +301,26 @@ UP = Spec(
     _up,
     (
         Flag("compose-file", "file", "Compose file of a stack to deploy", "c", many=True),
-        Flag("image", "file", "Archive of an image that every machine loads", many=True),
+        Flag("image", "file", "Image archive to load on every machine", many=True),
         Flag(
             "interface",
             "string",
-            "Interface by which nodes reach each other (default the one that SSH arrives at)",
+            "Network interface for traffic between nodes (default: the one that SSH connects to)",
         ),
         Flag("key", "file", "Private key for SSH", many=True),
         Flag(MANAGER, "list", "Managers, as [USER@]HOST[:PORT],...", "", clusterplan.targets, True),
-        Flag("name", "string", f'Name of the context to make (default "{NAME_DEFAULT}")'),
+        Flag("name", "string", f'Name of the context to create (default "{NAME_DEFAULT}")'),
         Flag(
             "package",
             "file",
-            "Debian package, one for each release (default that of the machines' apt sources)",
+            "Debian package to install, one per release (default: install from each machine's apt "
+            "sources)",
             many=True,
         ),
         Flag("stack", "string", f'Name of the stack (default "{STACK_DEFAULT}")'),
         Flag("with-registry-auth", "", "Send registry authentication details to Swarm agents"),
         Flag(WORKER, "list", "Workers, as [USER@]HOST[:PORT],...", "", clusterplan.targets, True),
-        Flag("yes", "", "Do not ask after the plan is shown", "y"),
+        Flag("yes", "", "Do not prompt for confirmation", "y"),
     ),
     "[OPTIONS]",
 )

@@ -229,7 +229,7 @@ def await_end(console: Console, query: dict[str, str | None], what: str) -> None
             break
         time.sleep(POLL_SECONDS)
     for name in sorted(down[place] for place in places):
-        console.warn(f"node {name} is down: it stops {what} when it is back")
+        console.warn(f"node {name} is down: it will stop {what} when it reconnects")
 
 
 def _look(console: Console, reference: str) -> Any:

@@ -41,7 +41,7 @@ def _print_script(console: Console, _flags: Flags, arguments: list[str]) -> None
 
 def _checked(shell: str) -> str:
     if shell not in _SHELLS:
-        raise CommandError(f"there is no completion for {shell}: use bash, zsh or fish")
+        raise CommandError(f"unsupported shell {shell}: use bash, zsh or fish")
     return shell
 
 
@@ -50,7 +50,7 @@ def _complete(console: Console, _flags: Flags, arguments: list[str]) -> None:
     shell = _checked(arguments[0])
     parts = sys.stdin.buffer.read().decode(errors="replace").split("\0")[:-1]
     if not parts:
-        raise CommandError("this command is for the scripts of `swarm completion`")
+        raise CommandError("this command is only for use by the `swarm completion` scripts")
     if shell == "bash":
         line = typed.read_line(parts[1], parts[0])
         line = line._replace(words=line.words[1:])
@@ -142,7 +142,7 @@ def _names(console: Console, kind: str, beginning: str) -> list[str]:
     """Return the names of all objects of a kind, or at least of those that begin like this."""
 
     def give_up(*_: object) -> None:
-        raise TimeoutError("the daemon takes too long")
+        raise TimeoutError("timed out waiting for the daemon")
 
     if kind not in SOURCES:
         return []

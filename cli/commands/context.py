@@ -65,7 +65,7 @@ def _certificates(paths: dict[str, Path]) -> dict[str, bytes]:
             context.load_cert_chain(certificate or "", key)
     except OSError as error:
         files = ", ".join(map(str, paths.values()))
-        raise CommandError(f"{files} are no certificate with its key: {error}") from error
+        raise CommandError(f"{files} are not a valid certificate and key pair: {error}") from error
     return found
 
 
@@ -123,7 +123,7 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     _refuse_existing(name)
     own = flags.has_any("host", "cert-path")
     if sum((own, "docker" in flags, "from" in flags)) > 1:
-        raise CommandError("choose one of --docker, --from, and --host with --cert-path")
+        raise CommandError("specify only one of --docker, --from, or --host with --cert-path")
     if "docker" in flags:
         made = _by_docker_flag(name, flags["docker"])
     elif own:
@@ -310,7 +310,7 @@ _ENDPOINT = (
     Flag(
         "docker",
         "map",
-        "Address and certificates in the form of Docker's client: "
+        "Docker endpoint, in the docker CLI's format: "
         "host=tcp://HOST:2377,ca=FILE,cert=FILE,key=FILE",
         parse=_docker,
     ),

@@ -65,7 +65,7 @@ class _ContainerFiles:
             if not (follows and found["mode"] & _LINK):
                 return path, found
             path = posixpath.join(posixpath.dirname(path.rstrip("/")), found["linkTarget"])
-        raise CommandError(f"too many links lead on from {path}")
+        raise CommandError(f"too many levels of symbolic links: {path}")
 
     def read(self, path: str) -> Iterator[bytes]:
         """Yield an archive of a path."""
@@ -101,7 +101,7 @@ class _Archive(io.RawIOBase):
 def _copy_out(files: _ContainerFiles, source: str, destination: str, *, follows: bool) -> None:
     found, status = files.status(source, follows=follows)
     if status is None:
-        raise CommandError(f"there is no {source} in the container")
+        raise CommandError(f"no such file or directory in the container: {source}")
     if destination == "-":
         for data in files.read(found):
             sys.stdout.buffer.write(data)
@@ -112,7 +112,7 @@ def _copy_out(files: _ContainerFiles, source: str, destination: str, *, follows:
     place = place_of(source, destination, is_directory=is_directory, kind=kind)
     placement = CopiedEntries(place.name, is_content=is_content(found))
     if not Path(place.directory).is_dir():
-        raise CommandError(f"there is no directory {place.directory} on this machine")
+        raise CommandError(f"no such directory on this machine: {place.directory}")
     unpack(io.BufferedReader(_Archive(files.read(found))), place.directory, placement)
 
 
@@ -141,7 +141,9 @@ def _remove_link(directory: Path, name: str) -> None:
     *above, last = [directory.joinpath(*parts[:end]) for end in range(1, len(parts) + 1)]
     for path in above:
         if path.is_symlink():
-            raise CommandError(f"the archive writes through the link {path}: remove it first")
+            raise CommandError(
+                f"the archive would write through the symbolic link {path}: remove the link first"
+            )
     if name and last.is_symlink():
         last.unlink()
 

@@ -34,7 +34,9 @@ def _trace(console: Console, flags: Flags, arguments: list[str]) -> None:
     service, target = arguments
     host, _, port = target.rpartition(":")
     if not host or not port.isdigit():
-        raise CommandError(f"swarm: {target} is no host with a port: write web:80 or [fd00::1]:80")
+        raise CommandError(
+            f"swarm: invalid target {target}: use HOST:PORT, such as web:80 or [fd00::1]:80"
+        )
     query = {"service": service, "host": host.strip("[]"), "port": port}
     walks = console.engine.get("/doctor/v1/trace", query)
     console.write(render(TRACE_VIEW, hop_rows(walks), flags.text("format")))
@@ -54,8 +56,12 @@ def _checks(console: Console, *, of_node: bool) -> Any:
         unchecked: dict[str, object] = {
             "Topic": "versions" if is_old else "quorum",
             "Grade": "warning" if is_old else "failure",
-            "What": "Only this node was checked, as the leader "
-            + ("is too old for more." if is_old else f"did not answer: {error.reason}."),
+            "What": "Only this node was checked because the leader "
+            + (
+                "is too old to run cluster checks."
+                if is_old
+                else f"did not respond: {error.reason}."
+            ),
             "Remedy": "Upgrade it." if is_old else "Run swarm doctor --node on the other managers.",
             "Nodes": [],
         }

@@ -25,7 +25,7 @@ def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
     if command[0] == "--":
         del command[0]
     if not command:
-        raise CommandError(f"no command is named: swarm exec {reference} COMMAND")
+        raise CommandError(f"no command specified: swarm exec {reference} COMMAND")
     is_detached = flags.is_on("detach")
     has_terminal, has_input = (False, False) if is_detached else _streams(console, flags)
     files = [variable for path in flags.many("env-file") for variable in values.read_env_file(path)]
@@ -110,7 +110,7 @@ def _finish(ended: Any, *, has_terminal: bool) -> None:
     if ended["Running"]:
         if has_terminal:
             return  # The user has pressed the keys to leave it.
-        raise CommandError("the connection with the command broke; it may still be running")
+        raise CommandError("lost the connection to the command; it may still be running")
     if ended["ExitCode"]:
         raise CommandError("", ended["ExitCode"])
 
@@ -125,11 +125,11 @@ EXEC = Spec(
         Flag(
             "interactive",
             "",
-            "Send the input to the command (default: if nobody types it, or with a terminal)",
+            "Keep STDIN open (default: true with a TTY, or if STDIN is not a terminal)",
             "i",
         ),
         Flag("privileged", "", "Give extended privileges to the command"),
-        Flag("tty", "", "Allocate a pseudo-TTY (default: if the user has one)", "t"),
+        Flag("tty", "", "Allocate a pseudo-TTY (default: true when run from a terminal)", "t"),
         Flag("user", "string", 'Username or UID (format: "<name|uid>[:<group|gid>]")', "u"),
         Flag("workdir", "string", "Working directory inside the container", "w"),
     ),

@@ -43,7 +43,9 @@ def _create(noun: str) -> Run:
         name, *sources = arguments
         driver, template = flags.text("driver"), flags.text("template-driver")
         if not sources and not driver:
-            raise CommandError(f"give the file with the {noun}, or - for standard input")
+            raise CommandError(
+                f"specify the file that contains the {noun}, or - for standard input"
+            )
         labels = as_mapping(flags.many("label")) | _kept(flags)
         body: dict[str, object] = {"Name": name, "Labels": labels}
         if sources:
@@ -102,7 +104,9 @@ def _update(noun: str) -> Run:
         if sources:
             spec["Data"] = base64.b64encode(_content(noun, sources[0])).decode()
         elif not flags.has_any("label-add", "label-rm", "keep-versions"):
-            raise CommandError(f"give the file with the {noun}, or - for standard input")
+            raise CommandError(
+                f"specify the file that contains the {noun}, or - for standard input"
+            )
         labels = (spec.get("Labels") or {}) | as_mapping(flags.many("label-add")) | _kept(flags)
         removed = set(flags.many("label-rm"))
         spec["Labels"] = {key: value for key, value in labels.items() if key not in removed}
@@ -134,10 +138,10 @@ def _remove(noun: str) -> Run:
     return remove
 
 
-_LABEL = Flag("label", "list", "Set metadata on it", "l", label, many=True)
-_TEMPLATE = Flag("template-driver", "string", "Expand the content as a template: golang")
-_DRIVER = Flag("driver", "string", "Who keeps the secret", "d")
-_KEEP = Flag("keep-versions", "int", "How many contents to keep for a rollback (default 5)")
+_LABEL = Flag("label", "list", "Set labels", "l", label, many=True)
+_TEMPLATE = Flag("template-driver", "string", "Template driver (golang)")
+_DRIVER = Flag("driver", "string", "Secret driver", "d")
+_KEEP = Flag("keep-versions", "int", "Number of versions to keep for rollback (default 5)")
 _QUIET = Flag("quiet", "", "Only display IDs", "q")
 
 

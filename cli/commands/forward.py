@@ -121,7 +121,7 @@ def _send(client: socket.socket, stream: DuplexStream) -> None:
 
 PORT_FORWARD = Spec(
     _forward,
-    (Flag("address", "ip", "Address of this machine to listen on (default 127.0.0.1)"),),
+    (Flag("address", "ip", "Local address to listen on (default 127.0.0.1)"),),
     "[OPTIONS] SERVICE[.SLOT]|TASK|CONTAINER [LOCAL_PORT:]PORT...",
     least=2,
     most=None,

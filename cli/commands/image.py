@@ -60,7 +60,7 @@ def _check_platform(console: Console, flags: Flags, references: list[str]) -> No
         platform = [image["Os"], image["Architecture"], image.get("Variant", "")]
         if platform[: wanted.count("/") + 1] != wanted.split("/"):
             own = "/".join(filter(None, platform))
-            raise CommandError(f"{reference} is an image for {own}, and not for {wanted}")
+            raise CommandError(f"{reference} is an image for {own}, not {wanted}")
 
 
 def _history(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -154,7 +154,7 @@ def _named(console: Console, flags: Flags, text: str) -> Reference:
 
 def _check_trust(flags: Flags) -> None:
     if not flags.get("disable-content-trust", True):
-        raise CommandError("images are not signed here: leave out --disable-content-trust=false")
+        raise CommandError("image signing is not supported: omit --disable-content-trust=false")
 
 
 def _pull(console: Console, flags: Flags, arguments: list[str]) -> None:

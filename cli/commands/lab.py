@@ -21,7 +21,7 @@ from lab.vm.host import VmHost
 from lab.vm.options import MEMORY_MIB, SUITES, VmOptions
 
 DEFAULT_NAME = "lab"
-NAME = Flag("name", "string", "Name of the lab (default the only one there is)")
+NAME = Flag("name", "string", "Name of the lab (default: the only existing lab)")
 OUTSIDE = "outside"
 """In the place of a host: this machine's files, on the network of the lab."""
 _SBIN = "/usr/sbin:/sbin"
@@ -29,13 +29,13 @@ _VM_FLAGS = (
     Flag(
         "suite",
         "string",
-        "Debian release of the VMs: bookworm (default) or trixie; hosts take several in turn",
+        "Debian release of the VMs: bookworm (default) or trixie; several are assigned round-robin",
         many=True,
     ),
     Flag(
         "package",
         "path",
-        "Swarm's package for the VMs, one for each release (default built from the checkout)",
+        "Swarm package for the VMs, one per release (default: built from the checkout)",
         many=True,
     ),
     Flag("accel", "string", 'Accelerator of the VMs: auto, kvm or tcg (default "auto")'),
@@ -56,7 +56,7 @@ def _chosen(flags: Flags) -> Lab:
 
 def _need_root() -> None:
     if os.geteuid() != 0:
-        raise CommandError("only root can enter or change the lab's hosts; run it as root (sudo)")
+        raise CommandError("only root can enter or change the lab's hosts; use sudo")
     _find_tools()
 
 
@@ -95,7 +95,7 @@ def _up(console: Console, flags: Flags, _arguments: list[str]) -> None:
     vm = _vm_options(flags)
     if packages and system is None and vm is None:
         raise CommandError(
-            "only hosts with a system of their own install --packages; add --root or --vm"
+            "--packages requires hosts with their own root filesystem; add --root or --vm"
         )
     if system is not None and (beside := Path(f"{system}.packages")).is_dir():
         packages.insert(0, beside)
@@ -112,10 +112,12 @@ def _up(console: Console, flags: Flags, _arguments: list[str]) -> None:
     )
     if not flags.is_on("quiet"):
         option = "" if name == DEFAULT_NAME else f" --name {name}"
-        console.line(f"Lab {name} is up. Look around with: swarm lab shell m1{option}")
+        console.line(f"Lab {name} is up. Open a shell with: swarm lab shell m1{option}")
         if system is not None:
-            console.line(f"Reach its bare machines by SSH from: swarm lab shell {OUTSIDE}{option}")
-        console.line(f"End it with: swarm lab down --name {name}")
+            console.line(
+                f"Connect to its machines over SSH from: swarm lab shell {OUTSIDE}{option}"
+            )
+        console.line(f"Remove it with: swarm lab down --name {name}")
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
@@ -176,7 +178,7 @@ def _exec(_console: Console, flags: Flags, arguments: list[str]) -> None:
         more, command = parse(command, (NAME,), interspersed=False)
         flags.update(more)
     if not command:
-        raise CommandError("say what to run: swarm lab exec HOST -- COMMAND [ARG...]")
+        raise CommandError("no command specified: swarm lab exec HOST -- COMMAND [ARG...]")
     _enter(_chosen(flags), host, command)
 
 
@@ -189,7 +191,7 @@ def _shell(console: Console, flags: Flags, arguments: list[str]) -> None:
         if host.is_whole:
             shell = "/bin/bash"  # The user's own may not be installed there.
         elif console.is_terminal:
-            console.line(f"Host {name} ({host.address}); swarm and docker speak to its daemon.")
+            console.line(f"Host {name} ({host.address}); swarm and docker connect to its daemon.")
     # A simple shell gives the terminal back to the process group that had it before. That group is
     # not in the host's PID namespace, so the shell cannot name it.
     has_jobs = os.path.basename(shell) not in {"sh", "dash", "ash"}  # noqa: PTH119 -- no pathlib here
@@ -267,24 +269,33 @@ UP = Spec(
             parse=unsigned,
         ),
         Flag("name", "string", f'Name of the lab (default "{DEFAULT_NAME}")'),
-        Flag("image", "file", "Archive of an image for every host, besides web:1", many=True),
-        Flag("root", "dir", "Tree of a Debian: hosts are bare machines made of it, with SSH"),
+        Flag(
+            "image", "file", "Image archive to load on every host, in addition to web:1", many=True
+        ),
+        Flag(
+            "root",
+            "dir",
+            "Debian root filesystem; hosts boot from it with SSH and without Swarm installed",
+        ),
         Flag(
             "packages",
             "path",
-            "Package, or directory of them, for the mirror of such machines, besides ROOT.packages",
+            "Package, or directory of packages, to add to these hosts' apt mirror, in addition to "
+            "ROOT.packages",
             many=True,
         ),
-        Flag("vm", "", "Hosts are qemu VMs with Debian's kernel and systemd"),
+        Flag("vm", "", "Run hosts as QEMU VMs with Debian's kernel and systemd"),
         *_VM_FLAGS,
-        Flag("no-form", "", "Start the daemons, but make no swarm of them"),
-        Flag("quiet", "", "Print nothing", "q"),
+        Flag("no-form", "", "Start the daemons without creating a swarm"),
+        Flag("quiet", "", "Suppress output", "q"),
     ),
     "[OPTIONS]",
 )
-LIST = Spec(_list, (NAME, Flag("quiet", "", "Only display names of hosts", "q")), "[OPTIONS]")
+LIST = Spec(_list, (NAME, Flag("quiet", "", "Only display host names", "q")), "[OPTIONS]")
 DOWN = Spec(
-    _down, (NAME, Flag("all", "", "End all labs, and what crashed ones left", "a")), "[OPTIONS]"
+    _down,
+    (NAME, Flag("all", "", "Remove all labs, including leftovers of crashed labs", "a")),
+    "[OPTIONS]",
 )
 EXEC = Spec(
     _exec, (NAME,), "[OPTIONS] HOST [--] COMMAND [ARG...]", least=2, most=None, interspersed=False
@@ -294,7 +305,7 @@ CUT = Spec(_cut, (NAME,), "[OPTIONS] HOST [HOST...]", least=1, most=None)
 HEAL = Spec(_heal, (NAME,), "[OPTIONS] [HOST [HOST...]]", most=None)
 KILL = Spec(
     _kill,
-    (NAME, Flag("daemon", "", "End swarmd alone; containers run on")),
+    (NAME, Flag("daemon", "", "Kill only swarmd; containers keep running")),
     "[OPTIONS] HOST [HOST...]",
     least=1,
     most=None,

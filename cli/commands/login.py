@@ -50,7 +50,7 @@ def _given_password(console: Console, flags: Flags) -> str:
         raise CommandError("the --password-stdin option requires --username to be set")
     password = given_text(STDIN).removesuffix("\n").removesuffix("\r")
     if not password:
-        raise CommandError("password is empty: standard input has none")
+        raise CommandError("password is empty: nothing was read from standard input")
     return password
 
 

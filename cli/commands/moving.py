@@ -18,7 +18,7 @@ def _rebalance(console: Console, flags: Flags, arguments: list[str]) -> None:
     from cli.format_moves import VIEW, move_rows  # noqa: PLC0415 -- only here
 
     if bool(arguments) is flags.is_on("all"):
-        raise CommandError("name the service whose tasks are to move, or give --all")
+        raise CommandError("specify the services to rebalance, or use --all")
     query = {"service": fetch(console, arguments[0])["ID"]} if arguments else {}
     if "max-moves" in flags:
         query["moves"] = str(flags["max-moves"])
@@ -27,7 +27,7 @@ def _rebalance(console: Console, flags: Flags, arguments: list[str]) -> None:
     else:
         moves = console.engine.post("/services/rebalance", query=query)
     if not moves and not flags.text("format"):
-        console.line("No task would be better off on another node.")
+        console.line("No task needs to move to another node.")
         return
     common.show(console, flags, VIEW, move_rows(moves))
     if not flags.is_on("dry-run") and not flags.is_on("detach"):
@@ -120,7 +120,7 @@ def _replicated(spec: Any, reference: str) -> Any:
         return {"Replicas": 0}
     if modes.get("ReplicatedJob") is not None or modes.get("GlobalJob") is not None:
         raise CommandError(
-            f"service {reference} is a job, which ends by itself: to end it now, remove it with "
+            f"service {reference} is a job and runs to completion: to stop it now, remove it with "
             f"swarm service rm {reference}"
         )
     if modes.get("Replicated") is None:
@@ -131,11 +131,11 @@ def _replicated(spec: Any, reference: str) -> Any:
 REBALANCE = Spec(
     _rebalance,
     (
-        Flag("all", "", "Move tasks of all services", "a"),
+        Flag("all", "", "Rebalance all services", "a"),
         common.DETACH,
-        Flag("dry-run", "", "Only say which tasks would move"),
+        Flag("dry-run", "", "Only show which tasks would move"),
         common.FORMAT,
-        Flag("max-moves", "uint", "Move so many tasks at most (default 1000)", "", unsigned),
+        Flag("max-moves", "uint", "Maximum number of tasks to move (default 1000)", "", unsigned),
     ),
     "[OPTIONS] [SERVICE]",
     most=1,

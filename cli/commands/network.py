@@ -139,7 +139,7 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
     if not flags.is_on("force"):
-        common.confirm(console, "all networks that no service uses", "network prune")
+        common.confirm(console, "all networks not used by at least one service", "network prune")
     wanted = filters(grouped(flags.many("filter")))
     answer = console.engine.call("POST", "/networks/prune", {"filters": wanted})
     deleted = answer.get("NetworksDeleted") or []
@@ -171,9 +171,14 @@ CREATE = Spec(
     _create,
     (
         Flag("attachable", "", "Enable manual container attachment"),
-        Flag("aux-address", "map", "Addresses that no container gets (name=address)", many=True),
-        Flag("config-from", "string", "The network of this node from which to copy the settings"),
-        Flag("config-only", "", "Only keep settings for other networks of this node"),
+        Flag(
+            "aux-address",
+            "map",
+            "Auxiliary addresses that are not assigned to containers (name=address)",
+            many=True,
+        ),
+        Flag("config-from", "string", "Local network from which to copy the configuration"),
+        Flag("config-only", "", "Create a configuration-only network"),
         Flag("driver", "string", 'Driver to manage the Network (default "overlay")', "d"),
         Flag("gateway", "strings", "IPv4 or IPv6 Gateway for the subnet", many=True),
         Flag("ingress", "", "Create swarm routing-mesh network"),
@@ -200,7 +205,7 @@ CONNECT = Spec(
         Flag(
             "gw-priority",
             "int",
-            "The network with the highest one provides the default gateway",
+            "Gateway priority; the network with the highest priority provides the default gateway",
             parse=signed,
         ),
         Flag("ip", "string", 'IPv4 address (e.g., "172.30.100.104")'),

@@ -26,8 +26,8 @@ def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
 
         names = missing(swarm["Cluster"], nodes)
         console.warn(
-            f"the root certificate is being rotated; it waits for: {names or 'nobody'}. A node "
-            "that does not come back keeps the old root until it is removed (swarm node rm)"
+            f"root CA rotation is in progress and is waiting for: {names or 'no node'}. An "
+            "unreachable node blocks the rotation until it is removed (swarm node rm)"
         )
     rows = node_rows(nodes, swarm)
     common.show(console, flags, VIEW, rows)
@@ -135,8 +135,9 @@ def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
             moving.extend(tasks if is_late else ())
         if is_late and flags.is_on("wait") and "start-first" not in flags:
             console.warn(
-                f"node {node['Description']['Hostname']} has the label {DRAIN_ORDER.label}, so a "
-                "task stays until another runs in its place; --start-first=false stops it at once"
+                f"node {node['Description']['Hostname']} has the label {DRAIN_ORDER.label}, so "
+                "each task keeps running until its replacement is running; use "
+                "--start-first=false to stop tasks immediately"
             )
         drained.append(node["ID"])
         return True
@@ -165,11 +166,10 @@ def _promote(console: Console, _flags: Flags, arguments: list[str]) -> None:
 
 
 _OLD_KEYS = (
-    "Its certificate of a manager does not count from the moment it is a worker (MANAGER STATUS of "
-    "`swarm node ls` is empty then). Its disk had the key of the cluster's root, the join tokens "
-    "and the unlock key: if somebody may have read it, revoke them with `swarm ca --rotate`, "
-    "`swarm join-token --rotate worker`, `swarm join-token --rotate manager` and `swarm unlock-key "
-    "--rotate`."
+    "Its manager certificate is no longer accepted once it is a worker (MANAGER STATUS in `swarm "
+    "node ls` is then empty). Its disk held the root CA key, the join tokens and the unlock key: "
+    "if they may have been compromised, rotate them with `swarm ca --rotate`, `swarm join-token "
+    "--rotate worker`, `swarm join-token --rotate manager` and `swarm unlock-key --rotate`."
 )
 
 
@@ -234,10 +234,10 @@ DRAIN = Spec(
         Flag(
             "start-first",
             "",
-            "Stop a task when another runs in its place, unless a local volume binds it to the "
-            "node; the node's label swarm.drain.order keeps this for later",
+            "Start each replacement before stopping the old task, unless the task uses a local "
+            "volume; saved in the node label swarm.drain.order",
         ),
-        Flag("wait", "", "Return when no task runs on the nodes any more"),
+        Flag("wait", "", "Wait until no tasks are running on the nodes"),
     ),
     "[OPTIONS] NODE [NODE...]",
     least=1,

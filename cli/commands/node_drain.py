@@ -56,7 +56,7 @@ def refuse_stranded(console: Console, stopped: Sequence[Any]) -> None:
     raise CommandError(
         "\n".join(
             (
-                "these tasks were stopped, and their successors cannot start:",
+                "these tasks were stopped, and their replacements cannot start:",
                 *lines,
                 "To run them again: swarm node update --availability active NODE",
             )

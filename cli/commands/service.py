@@ -256,8 +256,7 @@ SCALE = Spec(_scale, (common.DETACH,), "SERVICE=REPLICAS [SERVICE=REPLICAS...]",
 _TO = Flag(
     "to",
     "version",
-    "Number of the version to bring back, of those in `swarm service history` (default the "
-    "previous one)",
+    "Version to roll back to, from `swarm service history` (default: the previous version)",
     "",
     unsigned,
 )

@@ -47,7 +47,7 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
     reference = arguments[0]
     orders = [name for name in ("rollback", *PROGRESS) if flags.is_on(name)]
     if flags.is_on("back") and orders != ["cancel"]:
-        raise CommandError("--back is for --cancel only")
+        raise CommandError("--back can only be used with --cancel")
     if orders:
         if set(flags) - NOT_AN_UPDATE or len(orders) > 1:
             raise CommandError(f"other flags may not be combined with --{orders[0]}")
@@ -82,8 +82,8 @@ def _refuse_without_update(service: Any) -> None:
     if (service.get("UpdateStatus") or {}).get("State") not in {"updating", "paused"}:
         name = service["Spec"]["Name"]
         raise CommandError(
-            f"service {name} has no update to take back: for its previous version, use "
-            f"swarm service rollback {name}"
+            f"service {name} has no update to revert: to restore its previous version, use swarm "
+            f"service rollback {name}"
         )
 
 

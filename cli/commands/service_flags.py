@@ -73,7 +73,7 @@ COMMON: tuple[Flag, ...] = (
     Flag(
         "autoscale",
         "string",
-        "Scale the service by what its tasks use, as in min=2,max=10,cpu=70% (or off)",
+        "Autoscale the service on resource usage, such as min=2,max=10,cpu=70% (or off)",
     ),
     Flag("cap-add", "list", "Add Linux capabilities", many=True),
     Flag("cap-drop", "list", "Drop Linux capabilities", many=True),
@@ -88,20 +88,22 @@ COMMON: tuple[Flag, ...] = (
     Flag(
         "depends-on",
         "string",
-        "Services to wait for before the first task starts, as in db=healthy,cache=started",
+        "Services to wait for before the first task starts, such as db=healthy,cache=started",
     ),
     Flag(
         "drain-delay",
         "duration",
-        "Time a task runs on for its open connections before it is stopped (default 0s)",
+        "Time to let open connections drain before a task is stopped (default 0s)",
     ),
     Flag(
         "drain-timeout",
         "duration",
-        "Time to wait for nodes that may still send clients to a task (default 5s)",
+        "Time to wait for all nodes to stop routing to a task before it is stopped (default 5s)",
     ),
     Flag(
-        "endpoint-affinity", "string", "Send connections of one address to one task (none, source)"
+        "endpoint-affinity",
+        "string",
+        "Session affinity: route connections from one source IP to the same task (none, source)",
     ),
     Flag("endpoint-mode", "string", "Endpoint mode (vip or dnsrr)"),
     Flag(
@@ -114,13 +116,13 @@ COMMON: tuple[Flag, ...] = (
     Flag(
         "file-signal",
         "string",
-        "Signal to the container after its secrets and configs were swapped",
+        "Signal to send to the container after its secrets or configs are swapped",
     ),
     Flag(
         "file-update",
         "string",
-        'What a new content of a secret or config does: "roll" replaces the tasks, "swap" only the '
-        "file in their containers (default roll)",
+        'Action when a secret or config is updated: "roll" replaces the tasks, "swap" replaces '
+        "the file in running containers (default roll)",
     ),
     Flag("health-cmd", "string", "Command to run to check health"),
     *(
@@ -148,7 +150,7 @@ COMMON: tuple[Flag, ...] = (
     Flag(
         "limit-pids",
         "int",
-        "Limit maximum number of processes (default that of the node, 0 = unlimited)",
+        "Limit maximum number of processes (default: the node's limit, 0 = unlimited)",
         "",
         process_count,
     ),
@@ -161,7 +163,7 @@ COMMON: tuple[Flag, ...] = (
         "",
         unsigned,
     ),
-    Flag("memory-swap", "bytes", "Limit swap beside memory (-1 for no limit)", "", _swap),
+    Flag("memory-swap", "bytes", "Limit swap, in addition to memory (-1 for unlimited)", "", _swap),
     Flag("memory-swappiness", "int", "Tune memory swappiness (0 to 100)", "", signed),
     Flag("no-healthcheck", "", "Disable any container-specified HEALTHCHECK"),
     Flag(
@@ -181,7 +183,7 @@ COMMON: tuple[Flag, ...] = (
     ),
     Flag("reserve-cpu", "decimal", "Reserve CPUs", "", parse_nano_cpus),
     Flag("reserve-memory", "bytes", "Reserve Memory", "", parse_bytes),
-    Flag("reserve-swap", "bytes", "Reserve swap of the node", "", parse_bytes),
+    Flag("reserve-swap", "bytes", "Reserve swap", "", parse_bytes),
     Flag(
         "restart-condition",
         "string",
@@ -213,58 +215,59 @@ COMMON: tuple[Flag, ...] = (
     Flag(
         "placement-strategy",
         "string",
-        "Spread tasks, or fill one node after the other with reservations (spread, binpack)",
+        "Placement strategy: spread tasks across nodes, or pack them by reservations (spread, "
+        "binpack)",
     ),
     Flag(
         "priority",
         "int",
-        "How important the service is beside others, from 1 to 100 (default 50)",
+        "Scheduling priority relative to other services, from 1 to 100 (default 50)",
     ),
     Flag(
         "publish-address",
         "string",
-        "The only address of nodes at which published ports answer, such as 127.0.0.1",
+        "Node IP address to bind published ports to, such as 127.0.0.1",
     ),
     Flag(
         "publish-source",
         "string",
-        "Whom tasks see behind published ports (source, masquerade, local)",
+        "Source IP that tasks see on published ports (source, masquerade, local)",
     ),
     Flag(
         "keep-versions",
         "int",
-        "How many versions of the service to keep for a rollback (default 10)",
+        "Number of service versions to keep for rollback (default 10)",
     ),
     Flag(
         "update-canary",
         "",
-        "Observe the first tasks of an update before others are updated (default true)",
+        "Monitor the first updated tasks as a canary before updating the rest (default true)",
     ),
     Flag(
         "schedule",
         "string",
-        "Times at which the job runs, as a cron line such as '*/5 * * * *', or @daily",
+        "Cron schedule of the job, such as '*/5 * * * *' or @daily",
     ),
     Flag(
         "schedule-deadline",
         "duration",
-        "How late a run may begin that was due while no manager was there (default: any time)",
+        "Deadline for starting a run that was missed while no manager was available (default: no "
+        "deadline)",
     ),
     Flag(
         "schedule-overlap",
         "string",
-        "What becomes of a run that is due while the one before has not ended (forbid, replace, "
-        "allow)",
+        "Action when a run is due while the previous run is still active (forbid, replace, allow)",
     ),
     Flag(
         "update-steps",
         "steps",
-        "Tasks to update first, each step after its proof, as in 1,pause,10%,10m,50%",
+        "Canary steps of an update, each monitored before the next, such as 1,pause,10%,10m,50%",
     ),
     Flag(
         "update-timeout",
         "duration",
-        "Time after which an updated task that does not run has failed (default 10m)",
+        "Time after which an updated task that is not running counts as failed (default 10m)",
     ),
     Flag(
         "stop-grace-period",
@@ -357,9 +360,9 @@ UPDATE: tuple[Flag, ...] = (
     Flag("image", "string", "Service image tag"),
     Flag("rollback", "", "Rollback to previous specification"),
     Flag("pause", "", "Pause the update or rollback that is in progress"),
-    Flag("resume", "", "Go on with a paused update or rollback"),
-    Flag("cancel", "", "Stop the update, and keep the tasks that are new"),
-    Flag("back", "", "With --cancel: return to the previous specification"),
+    Flag("resume", "", "Resume a paused update or rollback"),
+    Flag("cancel", "", "Cancel the update and keep the tasks that were already updated"),
+    Flag("back", "", "With --cancel: roll back to the previous specification"),
     _add("config", "config", "Add or update a config file on a service", parse=values.config),
     _rm("config", "Remove a configuration file"),
     _add("constraint", "list", "Add or update a placement constraint"),

@@ -18,7 +18,7 @@ def _history(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 HISTORY = Spec(
     _history,
-    (common.FORMAT, common.QUIET_IDS._replace(help="Only display the numbers of the versions")),
+    (common.FORMAT, common.QUIET_IDS._replace(help="Only display version numbers")),
     "[OPTIONS] SERVICE",
     least=1,
     most=1,

@@ -16,7 +16,7 @@ def _simulate(console: Console, flags: Flags, _arguments: list[str]) -> None:
 
     pairs = [f"{name}={quoted(value)}" for name in _WHAT for value in flags.many(name)]
     if not pairs:
-        raise CommandError("say what is to be simulated: --kill, --drain, --scale or --image")
+        raise CommandError("specify what to simulate: --kill, --drain, --scale or --image")
     forecast = console.engine.get(f"/doctor/v1/simulation?{'&'.join(pairs)}")
     if forecast["Tasks"] or flags.text("format"):
         common.show(console, flags, VIEW, arrival_rows(forecast["Tasks"]))
@@ -30,8 +30,8 @@ SIMULATE = Spec(
         Flag("drain", "list", "Drain a node", many=True),
         common.FORMAT,
         Flag("image", "list", "Update a service to an image (SERVICE=IMAGE)", many=True),
-        Flag("kill", "list", "Let a node die", many=True),
-        Flag("scale", "list", "Give a service other replicas (SERVICE=REPLICAS)", many=True),
+        Flag("kill", "list", "Simulate the failure of a node", many=True),
+        Flag("scale", "list", "Scale a service (SERVICE=REPLICAS)", many=True),
     ),
     "[OPTIONS]",
 )

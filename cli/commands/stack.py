@@ -122,8 +122,10 @@ def _name_of(one: Mapping[str, Any]) -> str:
 _FILES = Flag(
     "compose-file", "strings", 'Path to a Compose file, or "-" to read from stdin', "c", many=True
 )
-_ENV_FILE = Flag("env-file", "string", 'File of variables, or "none" (default ".env")')
-_PROFILE = Flag("profile", "strings", "Take the services of a profile as well", many=True)
+_ENV_FILE = Flag(
+    "env-file", "string", 'Environment file for variable interpolation, or "none" (default ".env")'
+)
+_PROFILE = Flag("profile", "strings", "Enable the services of a profile", many=True)
 DEPLOY = Spec(
     _deploy,
     (
@@ -131,10 +133,14 @@ DEPLOY = Spec(
         _ENV_FILE,
         _PROFILE,
         Flag("detach", "", "Exit immediately instead of waiting (default true)", "d"),
-        Flag("dry-run", "", "Say what would change, and exit with 2 if anything would"),
+        Flag("dry-run", "", "Show what would change; exit with status 2 if there are changes"),
         Flag("prune", "", "Prune services that are no longer referenced"),
         Flag("quiet", "", "Suppress progress output", "q"),
-        Flag("wait", "", "Return when all tasks run, or say what fails; same as --detach=false"),
+        Flag(
+            "wait",
+            "",
+            "Wait until all tasks are running, or report failures; same as --detach=false",
+        ),
         Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
         Flag("with-registry-auth", "", "Send registry authentication details to Swarm agents"),
     ),
@@ -148,13 +154,11 @@ CONFIG = Spec(
         _FILES,
         _ENV_FILE,
         _PROFILE,
-        Flag("skip-interpolation", "", "Leave variables as they are, and print the merged files"),
+        Flag("skip-interpolation", "", "Print the merged files without interpolating variables"),
     ),
     "[OPTIONS]",
 )
-LIST = Spec(
-    _list, (common.FORMAT, Flag("quiet", "", "Only display names of stacks", "q")), "[OPTIONS]"
-)
+LIST = Spec(_list, (common.FORMAT, Flag("quiet", "", "Only display stack names", "q")), "[OPTIONS]")
 SERVICES = Spec(
     _services,
     (common.FILTER, common.FORMAT, common.QUIET_IDS),
@@ -166,8 +170,8 @@ TASKS = Spec(_tasks, common.TASKS, "[OPTIONS] STACK", least=1, most=1)
 REMOVE = Spec(
     _remove,
     (
-        Flag("detach", "", "Do not wait for the end of the containers (default true)", "d"),
-        Flag("wait", "", "Return when no container runs any more; same as --detach=false"),
+        Flag("detach", "", "Do not wait for the containers to stop (default true)", "d"),
+        Flag("wait", "", "Wait until all containers have stopped; same as --detach=false"),
     ),
     "[OPTIONS] STACK [STACK...]",
     least=1,

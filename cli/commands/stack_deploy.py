@@ -42,7 +42,7 @@ CHANGES_EXIT_CODE = 2
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
 KEPT_VERSION_WARNING = """\
 image {image} could not be accessed on a registry to look for
-a newer version. Service {name} keeps the version that it has.
+a newer version. Service {name} keeps its current version.
 """
 
 
@@ -74,7 +74,7 @@ def _manifest(console: Console, flags: Flags) -> tuple[Manifest, Variables]:
     manifest = load([(path, given_text(path)) for path in paths], settings)
     if variables.used:
         source = flags.text("env-file") or DOT_ENV
-        console.warn(f"Taken from {source}: {', '.join(sorted(variables.used))}\n")
+        console.warn(f"Variables from {source}: {', '.join(sorted(variables.used))}\n")
     return manifest, variables
 
 
@@ -149,7 +149,7 @@ class _Deployment:
             ids[network["Name"]] = network["Id"]
         for wanted in networks:
             if wanted.name not in ids:
-                yield f"network {wanted.name}: is created"
+                yield f"network {wanted.name}: will be created"
         services = {one["Spec"]["Name"]: one["Spec"] for one in self._existing("/services")}
         identifiers: dict[str, dict[str, str]] = {}
         yield from self._file_differences(identifiers, services)
@@ -158,7 +158,8 @@ class _Deployment:
             yield from self._service_differences(name, services.get(name), body, ids)
         if self._flags.is_on("prune"):
             yield from (
-                f"service {name}: is removed" for name in sorted(services.keys() - found.keys())
+                f"service {name}: will be removed"
+                for name in sorted(services.keys() - found.keys())
             )
 
     def _file_differences(
@@ -173,14 +174,14 @@ class _Deployment:
             for name, data in self._contents(section, files):
                 kept = known.get(name)
                 if kept is None:
-                    yield f"{noun} {name}: is created"
+                    yield f"{noun} {name}: will be created"
                 elif not self._has_content(section, kept, data):
                     changed.add(kept["ID"])
-                    yield f"{noun} {name}: gets another content"
+                    yield f"{noun} {name}: will be updated"
         for name, service in services.items():
             if changed.intersection(_files_of(service)):
-                effect = "stay" if has_swap(service["Labels"]) else "are replaced"
-                yield f"service {name}: gets the new content, its tasks {effect}"
+                effect = "will keep running" if has_swap(service["Labels"]) else "will be replaced"
+                yield f"service {name}: will get the new content, its tasks {effect}"
 
     def _has_content(self, section: str, file: Mapping[str, Any], data: bytes) -> bool:
         """Tell whether a secret or config has a content; only managers know that of a secret."""
@@ -193,7 +194,7 @@ class _Deployment:
         self, name: str, former: dict[str, Any] | None, body: dict[str, Any], ids: dict[str, str]
     ) -> Iterator[str]:
         if former is None:
-            yield f"service {name}: is created"
+            yield f"service {name}: will be created"
             return
         task = body["TaskTemplate"]
         for network in task.get("Networks", ()):
@@ -202,8 +203,12 @@ class _Deployment:
         keep_replicas(body, former)
         changes = changes_of(former, body)
         if changes:
-            effect = "its tasks are replaced" if restarts_tasks(changes) else "its tasks stay"
-            yield f"service {name}: is updated, {effect}"
+            effect = (
+                "its tasks will be replaced"
+                if restarts_tasks(changes)
+                else "its tasks will keep running"
+            )
+            yield f"service {name}: will be updated, {effect}"
             yield from (f"  {line}" for line in lines_of(changes))
 
     def _existing(self, path: str) -> list[Any]:

@@ -30,11 +30,11 @@ class _Watch:
         advice = f"Use `swarm service ps --no-trunc {self._name}` to see its tasks."
         reason = self._failures.observe(view)
         if reason:
-            raise CommandError(f"service {self._name} does not run: {reason}\n{advice}")
+            raise CommandError(f"service {self._name} failed to start: {reason}\n{advice}")
         reason = rollback_reason(view.service, self._earlier)
         if reason:
             raise CommandError(
-                f"service {self._name} goes back to its former version: {reason}\n{advice}"
+                f"service {self._name} is rolling back to its previous version: {reason}\n{advice}"
             )
         try:
             self.step = self._convergence.observe(view, now)
@@ -87,6 +87,6 @@ def _observe(console: Console, stack: str, watches: dict[str, _Watch]) -> None:
     found = {service["Spec"]["Name"]: service for service in services}
     for name, watch in watches.items():
         if name not in found:
-            raise CommandError(f"service {name} was removed meanwhile")
+            raise CommandError(f"service {name} was removed during the deployment")
         own = [task for task in tasks if task["ServiceID"] == found[name]["ID"]]
         watch.observe(ServiceSnapshot(found[name], own, active), console.monotonic)

@@ -80,7 +80,7 @@ def _dial_stdio(console: Console, _flags: Flags, _arguments: list[str]) -> None:
             sys.stdout.buffer.write(data)
             sys.stdout.buffer.flush()
     except ConnectionResetError as error:
-        raise CommandError(f"the connection to the swarm daemon broke: {error}") from error
+        raise CommandError(f"lost the connection to the swarm daemon: {error}") from error
     finally:
         connection.close()
 

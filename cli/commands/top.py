@@ -11,12 +11,14 @@ from cli.program import Console, Spec
 
 def _top(console: Console, _flags: Flags, _arguments: list[str]) -> None:
     if not (sys.stdin.isatty() and console.is_terminal):
-        raise CommandError("swarm top needs a terminal: for scripts there are service ls and ps")
+        raise CommandError(
+            "swarm top requires a terminal: in scripts, use swarm service ls and swarm service ps"
+        )
     try:
         import textual  # noqa: F401, PLC0415 -- an optional extra
     except ImportError:
         raise CommandError(
-            "swarm top needs the library textual: install it with `pip install "
+            "swarm top requires the textual library: install it with `pip install "
             "'swarm-orchestrator[top]'`, or `pip install textual`"
         ) from None
     from cli.top.feed import QuietConsole  # noqa: PLC0415 -- only here

@@ -212,7 +212,7 @@ class Board:
             status.get("RunningTasks", 0) < status.get("DesiredTasks", 0)
             for status in (one.get("ServiceStatus") or {} for one in lasting)
         )
-        missing = f", {wanting} without all their tasks" if wanting else ""
+        missing = f", {wanting} with missing tasks" if wanting else ""
         return f"{ready} of {len(self._nodes)} nodes ready, {len(self._services)} services{missing}"
 
     def _node_names(self) -> dict[str, str]:

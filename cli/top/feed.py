@@ -88,10 +88,10 @@ def read_log(stream: DuplexStream, lines: deque[TaskLine], *, is_raw: bool) -> N
                 line = parse_line(message, with_timestamp=False)
                 lines.extend(TaskLine(line.origin.task, text) for text in _texts(line.text))
             if reader.problem:
-                lines.append(TaskLine("", printable(f"the log ends: {reader.problem}")))
+                lines.append(TaskLine("", printable(f"log stream ended: {reader.problem}")))
                 return
     except SwarmError as error:
-        lines.append(TaskLine("", printable(f"the log ends: {error.message}")))
+        lines.append(TaskLine("", printable(f"log stream ended: {error.message}")))
 
 
 def _texts(data: bytes) -> list[str]:

@@ -248,11 +248,11 @@ class TopScreen(App[None]):
         if self._is_ending:
             return
         since = self._clock.monotonic - (self._asked_at or self._clock.monotonic)
-        problem = f"NO ANSWER, trying again: {self._problem}" if self._problem else ""
+        problem = f"NO RESPONSE, retrying: {self._problem}" if self._problem else ""
         if since > SILENCE_SECONDS_MAX:
-            problem = f"NO ANSWER for {since:.0f} s"
+            problem = f"NO RESPONSE for {since:.0f} s"
         problem = problem or self._board.warning
-        text = self._board.summary() + (f" | names with {self._part}" if self._part else "")
+        text = self._board.summary() + (f" | filter: {self._part}" if self._part else "")
         status = self.screen_stack[0].query_one("#status", Static)
         status.update(Text(printable(problem or text), style="bold red" if problem else "bold"))
 
@@ -291,7 +291,7 @@ class TopScreen(App[None]):
     @work
     async def action_find(self) -> None:
         """Show the services whose names have a part."""
-        part = await self.push_screen_wait(Question("Part of the service's name:", self._part))
+        part = await self.push_screen_wait(Question("Filter by service name:", self._part))
         if part is not None:
             self._part = part.strip()
             self._show()
@@ -310,9 +310,9 @@ class TopScreen(App[None]):
         """Return the service to its previous version, if the user is sure."""
         service = self._table("services").chosen
         name = self._board.name_of(Selection("service", service))
-        question = Question(f"Type yes to return {name} to its previous version:")
+        question = Question(f"Type yes to roll back {name} to its previous version:")
         if name and await self.push_screen_wait(question) == "yes":
-            await self._change(f"{name} goes back", return_to_previous, service)
+            await self._change(f"{name} is rolling back", return_to_previous, service)
 
     async def _change(self, done: str, act: Callable[..., object], *arguments: str) -> None:
         """Change something in a thread, and say how it went."""
@@ -372,5 +372,5 @@ class TopScreen(App[None]):
         with self.suspend():
             done = subprocess.run([*self._program, "exec", target.id, "sh"], check=False)
             if done.returncode:
-                input(f"The shell ended with exit code {done.returncode}. Press Enter. ")
+                input(f"The shell exited with code {done.returncode}. Press Enter. ")
         self.refresh()

@@ -179,7 +179,7 @@ def test_a_missing_context_and_two_choices_are_refused(tmp_path: Path) -> None:
     both = swarm("-c", "none", "-H", "tcp://a:1", "node", "ls")
 
     assert missing[0] == both[0] == 1
-    assert 'context "none": context not found; see those that exist' in missing[2]
+    assert 'context "none": context not found; list contexts' in missing[2]
     assert "cannot specify both --host and --context" in both[2]
 
 
@@ -197,16 +197,19 @@ def packed(*members: tuple[str, bytes]) -> bytes:
 @pytest.mark.parametrize(
     ("data", "sentence"),
     [
-        (b"nonsense", "not the archive of a context"),
-        (b"", "not the archive of a context"),
-        (b"PK\x03\x04nonsense", "not the archive of a context"),
+        (b"nonsense", "not a valid context archive"),
+        (b"", "not a valid context archive"),
+        (b"PK\x03\x04nonsense", "not a valid context archive"),
         (packed(), "no meta.json"),
         (packed(("meta.json", b"[]")), "no meta.json"),
-        (packed(("meta.json", b"{")), "not the archive of a context"),
-        (packed(("meta.json", b"{}"), ("tls/../../x", b"")), "has an unexpected file"),
-        (packed(("meta.json", b"{}"), ("tls/docker/..", b"")), "has an unexpected file"),
-        (packed(("meta.json", b"{}"), ("/etc/passwd", b"")), "has an unexpected file"),
-        (packed(("meta.json", b" " * (11 << 20))), "more than 10 MiB"),
+        (packed(("meta.json", b"{")), "not a valid context archive"),
+        (packed(("meta.json", b"{}"), ("tls/../../x", b"")), "unexpected file in context archive"),
+        (
+            packed(("meta.json", b"{}"), ("tls/docker/..", b"")),
+            "unexpected file in context archive",
+        ),
+        (packed(("meta.json", b"{}"), ("/etc/passwd", b"")), "unexpected file in context archive"),
+        (packed(("meta.json", b" " * (11 << 20))), "larger than 10 MiB"),
     ],
 )
 def test_hostile_archives_are_refused(tmp_path: Path, data: bytes, sentence: str) -> None:

@@ -20,7 +20,7 @@ def test_from_bare_machines_to_a_stack(tmp_path):
         assert "create the swarm" in declined
         assert "nothing was changed" in declined
         lab.on("m1", "test ! -e /usr/bin/swarm")
-        assert "give its file with --package" in lab.outside(*named, "--yes", fails=True)
+        assert "pass its file with --package" in lab.outside(*named, "--yes", fails=True)
 
         said = lab.outside(*command, input="y\n")
         print(said)
@@ -42,7 +42,7 @@ def test_a_user_with_sudo_and_a_key_adds_machines(tmp_path):
         key = shutil.move(lab.lab.data / "ssh/key", tmp_path)
         lab.on("m1", "useradd -m ada; cp -r /root/.ssh /home/ada; chown -R ada /home/ada")
         command = (*UP, "--yes", "--manager", "ada@m1:22")
-        assert "no SSH connection with ada@m1" in lab.outside(
+        assert "cannot connect to ada@m1 over SSH" in lab.outside(
             "setsid", "--wait", *command, fails=True
         )
         command += ("--key", key)

@@ -119,15 +119,15 @@ def test_the_plan_comes_first(cluster, source):
     done = cluster.swarm("m1", "adopt", "--from", source, data="n\n", check=False)
     plan = " ".join(done.stdout.split())
     assert "make service shop_web the data in shop_data is not copied" in plan, done.stderr
-    assert "cannot service shop_vault it needs the secret password" in plan
-    assert "cannot service migrate a job would run again" in plan
+    assert "cannot service shop_vault it depends on the secret password" in plan
+    assert "cannot service migrate the job would run again" in plan
     assert (done.returncode, running(cluster)) == (1, {})
 
 
 def test_a_second_run_makes_what_the_first_could_not(cluster, source, eventually, tmp_path):
     """In the end the stack runs, with its names, addresses, ports and files."""
     done = cluster.swarm("m1", "adopt", "--from", source, "--yes", check=False)
-    assert done.stderr.startswith("3 of 8 objects were left behind")
+    assert done.stderr.startswith("3 of 8 objects were not migrated")
     (tmp_path / "password").write_text("sesame")
     cluster.swarm("m1", "adopt", "--from", source, "--yes", "--jobs", "--secrets", tmp_path)
     eventually(

@@ -219,7 +219,7 @@ def test_the_watch_of_a_rotation_has_an_end(
     engine.nodes[0]["Description"]["TLSInfo"]["TrustRoot"] = "both"
     result = swarm("ca", "--rotate")
     assert result.code == 0
-    assert result.err == "some nodes have not said yet that they trust the new root alone\n"
+    assert result.err == "some nodes have not yet confirmed that they trust only the new root CA\n"
     assert result.out.endswith("-----END CERTIFICATE-----\n")
 
 
@@ -230,8 +230,9 @@ def test_a_rebalancing_is_followed_to_its_end(swarm: Callable[..., Any], engine:
     moves = [{"ServiceID": web["ID"], "Name": "web2.1", "From": "mgr01", "To": "wkr01"}]
     engine.routes["POST /services/rebalance"] = lambda _request: Reply(moves)
     assert swarm("service", "rebalance", "web2").out == (
-        "TASK      FROM      TO\nweb2.1    mgr01     wkr01\n"
-        "web2: 1 task moved; ended, since task x failed on its new node\n"
+        "TASK      FROM      TO\n"
+        "web2.1    mgr01     wkr01\n"
+        "web2: 1 task moved; stopped because task x failed on its new node\n"
     )
 
 
@@ -278,8 +279,8 @@ def test_a_stale_answer_is_announced_once_on_standard_error(
     stale = swarm("service", "ls")
     assert (stale.out, stale.code) == (fresh.out, 0)
     assert fresh.err == ""
-    assert stale.err.count("may be out of date") == 1
-    assert swarm("service", "ps", "web2").err.count("may be out of date") == 1
+    assert stale.err.count("may be stale") == 1
+    assert swarm("service", "ps", "web2").err.count("may be stale") == 1
 
 
 @pytest.mark.parametrize("command", [["demote"], ["update", "--role", "worker"]])

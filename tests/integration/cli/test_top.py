@@ -101,7 +101,7 @@ async def test_a_manager_is_lost_and_comes_back(
     async with opened(swarm) as (app, _pilot):
         await until(app, lambda: bool(texts(app, "services")))
         await asyncio.to_thread(node.kill_daemon)
-        await until(app, lambda: "NO ANSWER" in status(app))
+        await until(app, lambda: "NO RESPONSE" in status(app))
         assert texts(app, "services")
         await asyncio.to_thread(node.start_daemon)
         await until(app, lambda: "1 of 1 nodes ready" in status(app))
@@ -138,7 +138,7 @@ def test_a_daemon_that_hangs_holds_nobody(swarm: Client, node: Host) -> None:
     try:
         terminal.read_until("nodes ready")
         daemon.kill(signal.SIGSTOP)
-        terminal.read_until("NO ANSWER")
+        terminal.read_until("NO RESPONSE")
         terminal.type("q")
         assert terminal.exit_code() == 0
     finally:

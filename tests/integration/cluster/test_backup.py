@@ -83,7 +83,7 @@ def test_a_backup_replaces_no_other_file(cluster, saved):
     """The name of the private key is only a slip of the hand away."""
     key = saved["folder"] / "key"
     before = key.read_bytes()
-    assert "is no backup" in refusal(cluster, "m2", "backup", "--recipient", f"{key}.pub", key)
+    assert "is not a backup" in refusal(cluster, "m2", "backup", "--recipient", f"{key}.pub", key)
     assert key.read_bytes() == before
 
 

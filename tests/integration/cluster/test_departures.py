@@ -173,7 +173,7 @@ def test_start_first_drain_warns_and_fails_for_a_task_with_a_local_volume(cluste
     finally:
         cluster.swarm("m1", "node", "update", "--availability", "active", node)
     assert done.returncode == 1
-    warning, _, error = done.stderr.partition("were stopped, and their successors cannot start")
+    warning, _, error = done.stderr.partition("were stopped, and their replacements cannot start")
     assert "service db: 1 task cannot move" in warning
     assert "db.1: no suitable node (the data of its volume db" in error
 

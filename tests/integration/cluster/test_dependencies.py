@@ -76,7 +76,7 @@ def test_a_deployment_says_which_service_fails(cluster, tmp_path):
         check=False,
     )
     assert done.returncode == 1
-    assert "service bad_db does not run: task: unhealthy container" in done.stderr
+    assert "service bad_db failed to start: task: unhealthy container" in done.stderr
     (web,) = tasks(cluster, "m1", "bad_web")
     assert (web["Status"]["State"], web["Status"]["Err"]) == WAITS
     cluster.docker("m1", "stack", "rm", "bad")
@@ -96,7 +96,10 @@ def test_a_deployment_says_which_service_is_rolled_back(cluster, tmp_path):
     assert deploy("sleep 1000").returncode == 0
     done = deploy("'false'")
     assert done.returncode == 1
-    assert "service rb_web goes back to its former version: update rolled back due" in done.stderr
+    assert (
+        "service rb_web is rolling back to its previous version: update rolled back due"
+        in done.stderr
+    )
     assert deploy("sleep 1000").returncode == 0
     cluster.docker("m1", "stack", "rm", "rb")
 

@@ -9,7 +9,7 @@ import threading
 
 import pytest
 
-WELL = "3 nodes that reach one another, nothing is wrong\n"
+WELL = "3 nodes that can reach each other, no problems found\n"
 ROWS = "--format={{.Networks}}|{{.Nodes}}|{{.Kind}}"
 
 
@@ -314,7 +314,7 @@ def test_rules_in_a_container_that_somebody_deletes(cluster, failures, inside, e
 def test_who_cannot_ask(swarm):
     """The exit code is 1, as nothing was tested."""
     code, said = swarm("trace", "web", "web")
-    assert (code, "write web:80" in said) == (1, True)
+    assert (code, "use HOST:PORT, such as web:80" in said) == (1, True)
     code, said = swarm("trace", "nobody", "web:80")
     assert (code, "service nobody not found" in said) == (1, True)
     code, said = swarm("trace", "db", "web:80")

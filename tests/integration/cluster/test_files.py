@@ -302,8 +302,8 @@ def test_the_stock_client_deploys_a_stack_again_and_again(cluster, tmp_path, eve
     (tmp_path / "text").write_text("level: 4")
     said = cluster.host("m1").exec(*again, check=False).stdout
     (tmp_path / "text").write_text("level: 3")
-    assert "secret app_password: gets another content" in said
-    assert "service app_db: gets the new content, its tasks are replaced" in said
+    assert "secret app_password: will be updated" in said
+    assert "service app_db: will get the new content, its tasks will be replaced" in said
     cluster.docker("m1", *deploy)
     assert cluster.pids("m1") == before
     cluster.docker("m1", "stack", "rm", "app")

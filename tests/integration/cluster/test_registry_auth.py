@@ -190,7 +190,7 @@ def test_a_stack_keeps_its_tasks_if_its_registry_tells_nothing(cluster, image, t
     assert host.exec(*deploy, "--with-registry-auth", "--dry-run").stdout == ""
 
     said = host.exec(*deploy).stderr
-    assert ("Service kept_web keeps the version that it has" in said) == (not mode)
+    assert ("Service kept_web keeps its current version" in said) == (not mode)
     cluster.end_registry()
     try:
         assert host.exec(*deploy, "--dry-run").stdout == ""
@@ -216,6 +216,6 @@ def test_a_dry_run_tells_of_a_new_version_of_an_image(cluster, image, rootfs, tm
 
     said = host.exec(*deploy, "--dry-run", "moved", check=False).stdout
 
-    assert "service moved_web: is updated, its tasks are replaced" in said
+    assert "service moved_web: will be updated, its tasks will be replaced" in said
     assert "ContainerSpec.Image" in said
     cluster.docker("m1", "stack", "rm", "moved")

@@ -278,7 +278,7 @@ def test_misuse_is_told(hosts):
     assert "has no host x9; it has m1, m2, w1" in hosts.refused("kill", "x9")
     assert "has no host x9" in hosts.refused("cut", "m1", "x9")
     assert "cannot be cut from itself" in hosts.refused("cut", "m1", "m1")
-    assert "say what to run" in hosts.refused("exec", "m1", "--")
+    assert "no command specified" in hosts.refused("exec", "m1", "--")
     assert "at least one manager" in hosts.refused("up", "--managers", "0")
     assert set(hosts.rows()) == {"m1", "m2", "w1"}
 

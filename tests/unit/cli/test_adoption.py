@@ -33,7 +33,7 @@ def test_a_service_waits_for_all_that_it_needs():
         "service": [{"Spec": {"Name": "web", "TaskTemplate": task}}],
     }
     last = plan_adoption(there, EMPTY, {})[-1]
-    assert last.notes == ("it needs the network lan", "it needs the secret key")
+    assert last.notes == ("it depends on the network lan", "it depends on the secret key")
     plan = plan_adoption(there, {**EMPTY, "network": [lan]}, {"key": b"sesame"})
     assert [one.action for one in plan] == ["keep", "make", "make"]
     assert plan[1].body["Data"] not in repr(plan)
@@ -63,7 +63,7 @@ def test_what_would_surprise_is_in_the_plan():
     step = adopted({"ContainerSpec": {"Mounts": mounts}}, UpdateStatus={"State": "paused"})
     made = step.body["TaskTemplate"]["ContainerSpec"]["Mounts"]
     assert made == [{"Source": "/run/swarm/docker.sock"}, nfs]
-    for words, note in zip(("in the place", "both swarms", "unfinished"), step.notes, strict=True):
+    for words, note in zip(("instead of", "both swarms", "incomplete"), step.notes, strict=True):
         assert words in note
 
 

@@ -21,19 +21,23 @@ def test_only_the_recipients_private_key_opens_it():
     private, public = (pem.decode() for pem in backupfile.new_key_pair())
     header = backupfile.read_header(backupfile.for_recipient(KEY, public).line())
     assert backupfile.by_identity(header, private) == KEY
-    with pytest.raises(CommandError, match="another key"):
+    with pytest.raises(CommandError, match="a different key"):
         backupfile.by_identity(header, backupfile.new_key_pair()[0].decode())
-    with pytest.raises(CommandError, match="damaged"):
+    with pytest.raises(CommandError, match="corrupt"):
         backupfile.by_identity(header._replace(wrapped=b"x"), private)
-    with pytest.raises(CommandError, match="needs the private key"):
+    with pytest.raises(CommandError, match="requires the private key"):
         backupfile.by_identity(header, public)
-    with pytest.raises(CommandError, match="needs the public key"):
+    with pytest.raises(CommandError, match="requires the public key"):
         backupfile.for_recipient(KEY, private)
 
 
 @pytest.mark.parametrize(
     ("line", "sentence"),
-    [(b"", "no backup"), (b"a b c \xff", "no backup"), (b"swarm-backup 2 x25519 eA==", "newer")],
+    [
+        (b"", "not a backup"),
+        (b"a b c \xff", "not a backup"),
+        (b"swarm-backup 2 x25519 eA==", "newer"),
+    ],
 )
 def test_other_files_are_refused(line, sentence):
     """Before anybody is asked for a passphrase."""

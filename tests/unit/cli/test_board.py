@@ -114,7 +114,7 @@ def test_tables_are_short_and_harmless() -> None:
 def test_the_summary_counts_what_is_wrong() -> None:
     """One line says whether to look further."""
     assert board_with(service(1), service(2, running=0)).summary() == (
-        "1 of 1 nodes ready, 2 services, 1 without all their tasks"
+        "1 of 1 nodes ready, 2 services, 1 with missing tasks"
     )
 
 
@@ -139,4 +139,4 @@ def test_names_are_sorted_as_people_count() -> None:
 def test_a_job_that_has_completed_lacks_no_task() -> None:
     """Its counts say 0 of 1, as those of a service whose task is missing."""
     job = service(1, running=0) | {"JobStatus": {}}
-    assert board_with(job, service(2, running=0)).summary().endswith("1 without all their tasks")
+    assert board_with(job, service(2, running=0)).summary().endswith("1 with missing tasks")

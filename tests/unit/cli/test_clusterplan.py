@@ -42,11 +42,11 @@ def test_a_new_first_manager_joins_the_swarm_of_the_others():
 @pytest.mark.parametrize(
     ("machines", "sentence"),
     [
-        (lambda: [member("a"), member("b", of="y")], "b is in a swarm that a is not in"),
-        (lambda: [member("a"), member("b", "worker")], "b is a manager already"),
+        (lambda: [member("a"), member("b", of="y")], "b is in a different swarm than a"),
+        (lambda: [member("a"), member("b", "worker")], "b is already a manager"),
         (lambda: [member("a", state="locked")], "swarm unlock"),
-        (lambda: [machine("a"), machine("b", address="a")], "name each machine once"),
-        (lambda: [machine("a", address="::1"), machine("b")], "no other node would find it"),
+        (lambda: [machine("a"), machine("b", address="a")], "specify each machine only once"),
+        (lambda: [machine("a", address="::1"), machine("b")], "which other nodes cannot reach"),
         (lambda: [machine("a", interface="eth9", interface_address="")], "no interface eth9"),
         (lambda: [machine("a", architecture="arm64")], "bookworm_arm64.deb"),
         (lambda: [machine("a", architecture="")], "has no dpkg"),
@@ -77,5 +77,5 @@ def test_machines_may_have_a_user_and_a_port():
 @pytest.mark.parametrize("text", ["", "a,", "-oProxyCommand=x", "me@-x", "a b", "a;b", "a:port"])
 def test_nothing_else_reaches_ssh(text):
     """It could be taken for an option."""
-    with pytest.raises(SwarmError, match="names no machine"):
+    with pytest.raises(SwarmError, match="is not a valid host"):
         targets(text)

@@ -23,13 +23,13 @@ def test_a_file_that_changes_while_it_is_read_is_read_again(tmp_path, monkeypatc
     monkeypatch.setattr(contentfile, "read_stream", read_slowly)
     assert contentfile.read_content(str(path)) == b"acdbc"
     changes += [b"x"] * 100
-    with pytest.raises(OSError, match="the file changes while it is read"):
+    with pytest.raises(OSError, match="the file changed while it was being read"):
         contentfile.read_content(str(path))
 
 
 def test_a_file_without_an_end_is_refused():
     """It would fill the memory."""
-    with pytest.raises(OSError, match="more than 4 MiB"):
+    with pytest.raises(OSError, match="larger than 4 MiB"):
         read_content("/dev/zero")
 
 

@@ -220,7 +220,7 @@ def test_a_job_that_has_failed_for_good_ends_the_watch(policy: Any, attempts: in
     failed = [task(1, "failed", "shutdown", error="exit 3", ID=str(n)) for n in range(attempts)]
     watch = Convergence("job")
     assert not watch.observe(ServiceSnapshot(asked, failed[1:], NODES), 0).is_done
-    with pytest.raises(UpdateStoppedError, match="allows no other attempt: exit 3"):
+    with pytest.raises(UpdateStoppedError, match="allows no more attempts: exit 3"):
         watch.observe(ServiceSnapshot(asked, failed, NODES), 1)
 
 

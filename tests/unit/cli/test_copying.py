@@ -118,7 +118,7 @@ def test_a_link_of_an_earlier_copy_is_not_followed(tmp_path: Path) -> None:
     to_file = entry("old/f", tarfile.SYMTYPE, str(secret))
     to_directory = entry("old/d", tarfile.SYMTYPE, str(secret.parent))
     unpack(tmp_path, top, to_file, to_directory)
-    with pytest.raises(CommandError, match="writes through the link"):
+    with pytest.raises(CommandError, match="would write through the symbolic link"):
         unpack(tmp_path, top, entry("old/d/secret"))
     unpack(tmp_path, top, entry("old/f"), entry("old/d", tarfile.DIRTYPE), entry("old/d/secret"))
     assert secret.read_text() == "mine"

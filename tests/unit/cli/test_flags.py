@@ -62,7 +62,7 @@ def test_the_container_keeps_its_own_flags() -> None:
         (["--detach=x"], 'invalid argument "x" for "-d, --detach" flag: must be true or false'),
         (
             ["--replicas=-1"],
-            'invalid argument "-1" for "--replicas" flag: must be a whole number of 0 or more',
+            'invalid argument "-1" for "--replicas" flag: must be a non-negative integer',
         ),
     ],
 )

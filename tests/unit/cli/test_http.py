@@ -99,5 +99,5 @@ def test_no_answer_is_told_from_a_bad_one() -> None:
 def test_an_address_cannot_end_the_line(address: str) -> None:
     """A name that the user typed never becomes another header or request."""
     near, far = socket.socketpair()
-    with near, far, pytest.raises(HttpError, match="cannot be sent"):
+    with near, far, pytest.raises(HttpError, match="cannot send a request"):
         Connection(lambda: near, "docker").send("GET", address, None, {})

@@ -20,6 +20,6 @@ def test_parts_of_the_address_become_arguments():
 )
 def test_malformed_address_is_rejected(host):
     """A password is not repeated in the message."""
-    with pytest.raises(CommandError, match=r"write ssh://\[USER@\]HOST") as raised:
+    with pytest.raises(CommandError, match=r"use ssh://\[USER@\]HOST") as raised:
         ssh_command(host)
     assert ":word" not in raised.value.message

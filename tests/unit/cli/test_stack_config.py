@@ -40,10 +40,10 @@ def test_variables_of_a_file_are_named(
     assert run(["stack", "config", "-c", str(path)]) == 0
     out, err = capfd.readouterr()
     assert "image: i:1\n" in out
-    assert err == "Taken from .env: KEY, LISTED, OWN, TAG\n\n"
+    assert err == "Variables from .env: KEY, LISTED, OWN, TAG\n\n"
 
 
 def test_a_file_without_an_end_is_refused(capfd: pytest.CaptureFixture[str]) -> None:
     """Before it fills the memory."""
     assert run(["stack", "config", "-c", "/dev/zero"]) == 1
-    assert capfd.readouterr().err == "open /dev/zero: it has more than 16 MiB\n"
+    assert capfd.readouterr().err == "open /dev/zero: it is larger than 16 MiB\n"

@@ -49,7 +49,7 @@ def test_the_daemons_own_error_ends_the_stream() -> None:
 @pytest.mark.parametrize("data", [b"\x07" + b"\0" * 7, b"\x01\0\0\0\xff\xff\xff\xff"])
 def test_a_damaged_stream_is_refused(data: bytes) -> None:
     """A wrong kind or an absurd length is not waited for."""
-    with pytest.raises(InvalidError, match="damaged"):
+    with pytest.raises(InvalidError, match="corrupt"):
         FrameReader().feed(data)
 
 

@@ -99,7 +99,7 @@ def test_a_write_is_not_repeated(serve: Callable[..., str]) -> None:
     """Whether a write was taken is not known, so the user is told."""
     engine = Engine(serve(replying(b"[1]")))
     engine.get("/a")
-    with pytest.raises(CommandError, match="broke"):
+    with pytest.raises(CommandError, match="lost the connection"):
         engine.post("/b", {})
     engine.close()
 
@@ -129,7 +129,7 @@ def test_a_stream_that_breaks_is_told(serve: Callable[..., str]) -> None:
 
     stream = Engine(serve(broken)).stream("GET", "/logs", {})
     assert next(stream) == b"abc"
-    with pytest.raises(CommandError, match=r"the connection to the swarm daemon at unix:.* broke"):
+    with pytest.raises(CommandError, match=r"lost the connection to the swarm daemon at unix:"):
         next(stream)
 
 
