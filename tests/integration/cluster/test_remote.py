@@ -121,10 +121,11 @@ def test_only_tasks_are_reached(cluster):
 
 
 def resident_bytes(cluster, name):
-    """Return the memory of a node's daemon."""
+    """Return the private memory of a node's daemon, without the pages of libraries."""
     pid = cluster.host(name).daemon.pid
     with open(f"/proc/{pid}/statm") as statm:  # noqa: PTH123 -- the kernel's
-        return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        _, resident, shared, *_ = map(int, statm.read().split())
+    return (resident - shared) * os.sysconf("SC_PAGE_SIZE")
 
 
 def test_a_client_that_does_not_read_makes_its_command_wait(cluster):

@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from overlay.firewall_rules import MEMBER_CONNECTIONS_MAX
 
 CROWD = 15_000
-MEMORY_MIB_MAX = 150
+MEMORY_MIB_MAX = 130
 MEMORY_MIB_LEFT_MAX = 20
 
 # Opens connections and holds those that it gets until its input ends: half say nothing, half begin
@@ -52,16 +53,12 @@ def pair(make_cluster):
 
 
 def memory_mib(host):
-    """Return what a host's daemon has in memory."""
-    for process in Path("/proc").glob("[0-9]*"):
-        try:
-            words = (process / "cmdline").read_bytes().split(b"\0")
-            status = (process / "status").read_text()
-        except OSError:
-            continue  # it has ended
-        if any(word.endswith(b"/swarmd") for word in words) and str(host.state).encode() in words:
-            return int(re.search(r"VmRSS:\s+(\d+) kB", status)[1]) / 1024
-    raise AssertionError(f"{host.state} has no daemon")
+    """Return the private memory of a host's daemon.
+
+    VmRSS would also count library code, which grows whenever the daemon first runs a part of it.
+    """
+    status = Path(f"/proc/{host.daemon.pid}/status").read_text()
+    return int(re.search(r"RssAnon:\s+(\d+) kB", status)[1]) / 1024
 
 
 def leader_of(cluster):
@@ -71,7 +68,7 @@ def leader_of(cluster):
 
 
 @pytest.mark.parametrize("port", [2377, 2378])
-def test_fifteen_thousand_connections(pair, port, eventually):
+def test_fifteen_thousand_connections(pair, port):
     """Few of them come about, also of a node of the cluster; memory and leader stay what they were.
 
     Meanwhile managers talk, users are answered, and a node may join.
@@ -99,7 +96,10 @@ def test_fifteen_thousand_connections(pair, port, eventually):
         assert leader_of(pair) == leader
         crowd.stdin.close()
         crowd.wait(30)
-    eventually(lambda: memory_mib(pair.host("m1")) <= before + MEMORY_MIB_LEFT_MAX, within=60)
+    deadline = time.monotonic() + 60
+    while (after := memory_mib(pair.host("m1"))) > before + MEMORY_MIB_LEFT_MAX:
+        assert time.monotonic() < deadline, f"RssAnon grew from {before:.1f} to {after:.1f} MiB"
+        time.sleep(0.1)
     pair.docker("w2", "swarm", "leave")
     pair.docker("m1", "node", "rm", pair.nodes("m1")["w2"]["ID"])
     leaders = [n for n, node in pair.nodes("m2").items() if node.get("ManagerStatus")]
