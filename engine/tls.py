@@ -205,6 +205,9 @@ class _Room:
         except OSError as error:
             log.debug("handshake_failed", error=reason_of(error))
             accepted.close()
+            # The traceback forms a cycle that holds asyncio's 256 KiB buffer for the connection
+            # until the next garbage collection, which an idle daemon may not run for hours.
+            error.__traceback__ = None
         finally:
             if not connection.is_made:
                 self._on_ended(connection)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import resource
 import socket
 import ssl
+import struct
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -231,6 +233,41 @@ async def test_thousands_that_only_hold_connections_keep_nobody_out(managers: Ma
             connection.close()
         await listener.close()
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+@pytest.mark.parametrize("ending", ["closed", "reset", "timeout", "garbage"])
+async def test_a_failed_handshake_frees_its_buffer_without_the_garbage_collector(
+    managers: Managers, ending: str
+) -> None:
+    """Each takes 256 KiB, and an idle daemon may not collect cycles for hours."""
+
+    def count_buffers() -> int:
+        return sum(isinstance(item, asyncio.sslproto.SSLProtocol) for item in gc.get_objects())
+
+    listener = await serve(managers, head_seconds_max=1.0 if ending == "timeout" else 30.0)
+    gc.collect()
+    gc.disable()
+    try:
+        before = count_buffers()
+        async with asyncio.timeout(30):
+            with connect(listener.address) as client:
+                client.sendall(bytes.fromhex("160301"))
+                while count_buffers() == before:  # noqa: ASYNC110 -- there is no event for it
+                    await asyncio.sleep(0.01)
+                if ending == "reset":
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                elif ending == "garbage":
+                    client.sendall(b"\x00\x04" + b"x" * 100)
+                if ending in {"timeout", "garbage"}:
+                    assert await is_closed(client)
+            while listener.connection_count:  # noqa: ASYNC110 -- the same
+                await asyncio.sleep(0.01)
+        for _ in range(10):  # The transport closes in later iterations of the event loop.
+            await asyncio.sleep(0)
+        assert count_buffers() == before
+    finally:
+        gc.enable()
+        await listener.close()
 
 
 async def test_new_credentials_count_from_the_next_handshake_without_a_gap(
