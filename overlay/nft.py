@@ -169,6 +169,8 @@ class NftLibrary:
     def run(self, text: str) -> None:
         """Carry out the text as one transaction."""
         self._command(text, 0)
+        # The transaction has made the copy stale, so the next command reads the tables anyway.
+        self._forget()
 
     def list_json(self, command: str) -> str:
         """Give the JSON answer of a listing command."""
