@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Literal, Protocol
 import msgspec
 from typing_extensions import override
 
-from manager.control import Control
 from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
@@ -50,6 +49,7 @@ from worker.summary import ContainerSummary
 from worker.volumes import VolumeStore
 
 if TYPE_CHECKING:
+    from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
 
 NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from engine.backend import NodeInfo
-from manager.control.service_changes import statuses_of
 from manager.store import View
 from proto.metrics import Family, Histogram, Kind, Sample, by_label, single
 from proto.objects import NodeState
@@ -350,6 +349,8 @@ def cluster(view: View) -> list[Family]:
 
 
 def _services(view: View) -> Iterable[Family]:
+    from manager.control.service_changes import statuses_of  # noqa: PLC0415 -- managers only
+
     found = [(one.spec.name, status) for one, status in statuses_of(view)]
     return (
         by_label(

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from engine.backend import InitRequest
-from manager.store import Transaction
 from node.identity import Identity
 from node.machine import Machine, describe
 from proto.address import node_port_address
 
 if TYPE_CHECKING:
+    from manager.store import Transaction
     from node.manager import Manager
     from node.membership import NewCluster
 

@@ -27,7 +27,6 @@ from engine.backend import (
     LocalNodeState,
     NodeInfo,
 )
-from manager.control import Control
 from manager.store import Watch
 from node import events as on
 from node.config import DaemonConfig
@@ -89,6 +88,7 @@ from worker.volumeplugins import plugin_names
 from worker.volumes import VolumeStore
 
 if TYPE_CHECKING:
+    from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
 
 if TYPE_CHECKING:

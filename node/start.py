@@ -65,6 +65,11 @@ def _run_daemon() -> None:
     from node.memory import use_one_arena  # noqa: PLC0415 -- it needs ctypes, which may be missing
 
     use_one_arena()
+    # aiohttp's server loads the machine's list of media types, but the daemon serves no file by
+    # its extension.
+    import mimetypes  # noqa: PLC0415 -- only for the daemon
+
+    mimetypes.knownfiles.clear()
     # aiohttp's client reads the machine's root certificates, twice, for contexts that the daemon
     # never uses: each of its connections has a context of its own. That is another 3 MiB.
     chosen = os.environ.get(_ROOTS_FILE)

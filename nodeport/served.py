@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from manager.store import Store
 from nodeport.admission import Admission
 from nodeport.relay.api import Offers
 from proto.assignments import AgentState, Outgoing, StatusUpdate
@@ -19,6 +18,9 @@ from proto.ids import NodeID
 from proto.logs import LogRecord, LogRequest
 from proto.objects import AttachmentRequest, NodeDescription
 from proto.usage import TaskUsage
+
+if TYPE_CHECKING:
+    from manager.store import Store
 
 Answer = Callable[[str], None]
 """Called with the reason why a task's output is not available now, or with "" when the task's node

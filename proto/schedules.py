@@ -9,9 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
-from zoneinfo import ZoneInfo
-
-from cronsim import CronSim, CronSimError
 
 from proto.choices import SCHEDULE, TIME_ZONE
 from proto.errors import InvalidError
@@ -31,7 +28,6 @@ NICKNAMES = {
 
 
 _NO_ZONE = (KeyError, OSError, ValueError)
-_UNKNOWN = (*_NO_ZONE, CronSimError)
 
 
 class Schedule(NamedTuple):
@@ -62,10 +58,14 @@ class Schedule(NamedTuple):
         `check` refuses such a schedule. But another manager may have a newer list of time zones, or
         the label may be older than its meaning, and a leader has to go on with all other services.
         """
+        from zoneinfo import ZoneInfo  # noqa: PLC0415 -- few services have a schedule
+
+        from cronsim import CronSim, CronSimError  # noqa: PLC0415 -- the same
+
         try:
             at = datetime.fromtimestamp(int(start), UTC).astimezone(ZoneInfo(self.zone))
             times = CronSim(self._line(), at, is_reverse)
-        except _UNKNOWN:
+        except (*_NO_ZONE, CronSimError):
             return iter(())
         return (due.timestamp() for due in times)
 
@@ -78,6 +78,10 @@ class Schedule(NamedTuple):
         Raises:
             InvalidError: the message has an example.
         """
+        from zoneinfo import ZoneInfo  # noqa: PLC0415 -- few services have a schedule
+
+        from cronsim import CronSim, CronSimError  # noqa: PLC0415 -- the same
+
         try:
             ZoneInfo(self.zone)
         except _NO_ZONE as error:

@@ -1,7 +1,6 @@
 """The version of Swarm, and the commit that it was built from.
 
-The version stands in `pyproject.toml` alone. A package has the commit in a file, which the build
-writes beside this module; a checkout asks git.
+A package has the commit in a file, which the build writes beside this module; a checkout asks git.
 """
 
 from __future__ import annotations
@@ -9,7 +8,8 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-_DISTRIBUTION = "swarm-orchestrator"
+# A test keeps this equal to `pyproject.toml`; `importlib.metadata` would cost each daemon 1 MiB.
+_VERSION = "0.1.0"
 COMMIT_FILE = Path(__file__).with_name("commit.txt")
 _CHECKOUT = Path(__file__).parent.parent / ".git"
 _GIT_SECONDS_MAX = 5
@@ -17,12 +17,7 @@ _GIT_SECONDS_MAX = 5
 
 def swarm_version() -> str:
     """Return the version, such as `0.1.0`."""
-    from importlib.metadata import PackageNotFoundError, version  # noqa: PLC0415 -- costs time
-
-    try:
-        return version(_DISTRIBUTION)
-    except PackageNotFoundError:
-        return "0.0.0+uninstalled"
+    return _VERSION
 
 
 def built_from() -> str:

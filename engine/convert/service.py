@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -11,7 +11,6 @@ from engine.convert.wire import decoded
 from engine.schema.sent import as_sent, left_out
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
-from manager.control import ServiceStatus
 from proto.objects import (
     NANOSECONDS,
     ReplicatedJobMode,
@@ -23,6 +22,9 @@ from proto.objects import (
     is_job,
 )
 from proto.schedules import schedule_of
+
+if TYPE_CHECKING:
+    from manager.control import ServiceStatus
 
 STOP_GRACE_PERIOD_NS_DEFAULT = 10 * NANOSECONDS
 

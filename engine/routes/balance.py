@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import msgspec
 from aiohttp import web
 
 from engine.requests import backend_of, json_response
-from manager.control.balance import PlannedMove
 from proto.errors import InvalidError
 from proto.objects import Node
 from proto.text import quoted, whole_number
+
+if TYPE_CHECKING:
+    from manager.control.balance import PlannedMove
 
 MOVES_MAX = 1000
 

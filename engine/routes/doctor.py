@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from typing import TYPE_CHECKING
 
 import msgspec
 from aiohttp import web
 
 from engine.requests import CLOCK, backend_of, json_response
-from manager.doctor.findings import Finding
-from manager.doctor.tracing import Walk
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.objects import OVERLAY
 from proto.text import quoted, whole_number
-from scheduler import NodeAnswer
+
+if TYPE_CHECKING:
+    from manager.doctor.findings import Finding
+    from manager.doctor.tracing import Walk
+    from scheduler import NodeAnswer
 
 _HOST_LETTERS_MAX = 253
 

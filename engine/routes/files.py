@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from aiohttp import web
@@ -15,9 +15,11 @@ from engine.repeats import is_gone, settle_removal, settle_update
 from engine.requests import attempt_of, backend_of, flag, json_body, json_response, version_of
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
-from manager.control.files import FileControl
 from proto.errors import NotFoundError, SequenceConflictError
 from proto.objects import Config, File, FileSpec, Secret
+
+if TYPE_CHECKING:
+    from manager.control.files import FileControl
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -43,7 +45,7 @@ def _configs(request: web.Request) -> FileControl[Config]:
     return backend_of(request).control().configs
 
 
-Part = Callable[[web.Request], FileControl[Secret] | FileControl[Config]]
+Part = Callable[[web.Request], "FileControl[Secret] | FileControl[Config]"]
 
 
 def _list(part: Part) -> Handler:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 from aiohttp import web
@@ -48,7 +49,6 @@ from engine.requests import (
 )
 from engine.routes.containers import found_container
 from engine.schema.exceptions import LOCAL_SCOPE
-from manager.control import Control
 from manager.control.networks import check_network_spec, note_on
 from overlay.parents import MODES
 from proto.errors import (
@@ -62,6 +62,9 @@ from proto.names import check_own_network_name
 from proto.objects import GWBRIDGE_NAME, NODE_NETWORKS, OVERLAY, Network
 from proto.states import TaskState
 from worker.standalone.addressing import BRIDGE_NAME, place_request
+
+if TYPE_CHECKING:
+    from manager.control import Control
 
 _PREDEFINED = frozenset({BRIDGE_NAME, GWBRIDGE_NAME, *NODE_NETWORKS})
 

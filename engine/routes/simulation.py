@@ -12,7 +12,6 @@ import msgspec
 from aiohttp import web
 
 from engine.requests import CLOCK, backend_of, json_response
-from manager.control.supposing import Supposition
 from manager.store import View
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.ids import NodeID
@@ -57,6 +56,8 @@ class _WireForecast(msgspec.Struct, frozen=True, rename="pascal"):
 
 async def simulate(request: web.Request) -> web.StreamResponse:
     """Say what `kill`, `drain`, `scale` (web=5) and `image` (web=web:2) would lead to."""
+    from manager.control.supposing import Supposition  # noqa: PLC0415 -- managers only
+
     control = backend_of(request).control()
     query = request.query
     what = Supposition(

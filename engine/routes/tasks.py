@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from aiohttp import web
@@ -19,10 +19,12 @@ from engine.filters import (
 from engine.lists import list_response
 from engine.requests import backend_of, json_response
 from manager.allocator.collisions import TaskCollisions
-from manager.control import Control
 from proto.ids import ServiceID
 from proto.objects import ReplicatedJobMode, ServiceSpec, Task, is_job
 from proto.states import TaskState
+
+if TYPE_CHECKING:
+    from manager.control import Control
 
 
 def task_facts(control: Control, filters: Filters) -> TaskFacts:

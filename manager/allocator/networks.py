@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
 from manager.allocator.subnets import allocate_subnets, allocate_vni
-from manager.store import Transaction
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NetworkID
 from proto.objects import Network, NetworkSpec
+
+if TYPE_CHECKING:
+    from manager.store import Transaction
 
 
 def create_network(tx: Transaction, network_id: NetworkID, spec: NetworkSpec) -> Network:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import random
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from manager.authority.clients import client_signer, issue_client_certificate
 from manager.control.references import find_client
-from manager.store import Store, Transaction
 from pki.tokens import root_digest
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.ids import ClientID, new_id
 from proto.names import check_name
 from proto.objects import ClientCertificate, Cluster, root_certificates_pem
+
+if TYPE_CHECKING:
+    from manager.store import Store, Transaction
 
 EXPIRY_SECONDS_DEFAULT = 90 * 86_400.0
 EXPIRY_SECONDS_MAX = 10 * 365 * 86_400.0

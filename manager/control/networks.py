@@ -6,13 +6,14 @@ import asyncio
 import contextlib
 import random
 import re
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from manager.allocator.networks import create_network
 from manager.allocator.subnets import is_waiting_for_removal
 from manager.control.references import find_network
-from manager.store import Store, Transaction, View
+from manager.store import View
 from overlay.parents import MODES
 from proto.errors import (
     DeniedError,
@@ -32,6 +33,9 @@ from proto.objects import (
     NetworkSpec,
     Service,
 )
+
+if TYPE_CHECKING:
+    from manager.store import Store, Transaction
 
 # Source: moby daemon/names (RestrictedNameChars).
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")

@@ -22,13 +22,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from enum import StrEnum
 from typing import assert_never
 
 import msgspec
 
 from manager.allocator.endpoints import allocate_endpoint, with_network_ids
 from manager.control.file_references import with_file_ids
+from manager.control.registry_auth import AuthSource as AuthSource  # noqa: PLC0414 -- exported
 from manager.store import View
 from manager.store.history import present_version
 from manager.store.left_data import left_data_for
@@ -73,13 +73,6 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     desired_tasks: int = 0
     completed_tasks: int = 0
     retry_at: float = 0.0
-
-
-class AuthSource(StrEnum):
-    """Where an updated service takes its credentials for the registry from; the API's words."""
-
-    SPEC = "spec"
-    PREVIOUS_SPEC = "previous-spec"
 
 
 def created(

@@ -1,78 +1,86 @@
-"""What the daemon gives back to the kernel."""
+"""The daemon's memory: what it returns to the kernel, and which modules it loads."""
 
+import importlib
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
-from node.memory import clean_areas, outlive_containers
+from node.memory import outlive_containers
+from proto.version import swarm_version
+from tests.packages import ROOT
 
-MAPS = """\
-55d0c4a00000-55d0c4a01000 r--p 00000000 08:01 131 /usr/bin/python3.11
-55d0c4a01000-55d0c4a02000 r-xp 00001000 08:01 131 /usr/bin/python3.11
-55d0c4a03000-55d0c4a04000 rw-p 00003000 08:01 131 /usr/bin/python3.11
-55d0c5000000-55d0c6000000 rw-p 00000000 00:00 0 [heap]
-7f10a0000000-7f10a0010000 r-xp 00000000 00:00 0
-7f10b0000000-7f10b0020000 r-xp 00021000 08:01 77 /srv/a directory/lib.so (deleted)
-7f10b0020000-7f10b0021000 r--p 00041000 08:01 77 /srv/a directory/lib.so (deleted)
-Anonymous:             4 kB
-VmFlags: rd mr mw me ac
-7f10b0021000-7f10b0022000 r--p 00042000 08:01 77 /srv/a directory/lib.so (deleted)
-Anonymous:             0 kB
-Swap:                  4 kB
-7f10b0022000-7f10b0023000 rw-p 00043000 08:01 77 /srv/a directory/lib.so (deleted)
-7f10c0000000-7f10c0090000 r--p 00000000 08:01 78 /srv/being-loaded.so
-7f10c0090000-7f10c00a0000 rw-p 00000000 00:00 0
-7ffd1e7f0000-7ffd1e7f2000 r-xp 00000000 00:00 0 [vdso]
-"""
-
-PROGRAM = """
-import cryptography.x509, re, sqlite3, ssl
+# Frees 40 MB in the middle of the heap, where the allocator does not return it by itself.
+TRIM = r"""
+import re
 from pathlib import Path
 from node.memory import give_back
 
-def mapped_kib():
-    return int(re.search(r"RssFile:\\s+(\\d+)", Path("/proc/self/status").read_text())[1])
+def kib(field):
+    return int(re.search(field + r":\s+(\d+)", Path("/proc/self/status").read_text())[1])
 
-before = mapped_kib()
+blocks = [b"x" * 40_000 for _ in range(1_000)]
+del blocks[:-1]
+anon, file = kib("RssAnon"), kib("RssFile")
 give_back()
-after = mapped_kib()
-ssl.create_default_context()
-assert sqlite3.connect(":memory:").execute("SELECT 6 * 7").fetchone() == (42,)
-cryptography.x509.Name([])
-print(before, after)
+print(anon - kib("RssAnon"), file - kib("RssFile"))
+"""
+
+# Imports what a worker imports, and calls what would import more.
+WORKER = """
+import sys, node.main, node.metrics, nodeport.connections, engine.joinclient, proto.version
+proto.version.swarm_version()
+print(*sys.modules)
 """
 
 
-def test_only_what_files_hold_is_given_back():
-    """All else may hold what no file has: data, relocated tables, code made by a compiler."""
-    assert list(clean_areas(MAPS.splitlines())) == [
-        (0x55D0C4A00000, 0x55D0C4A01000),
-        (0x55D0C4A01000, 0x55D0C4A02000),
-        (0x7F10B0000000, 0x7F10B0020000),
-    ]
-
-
-def test_a_program_goes_on_after_it_gave_its_code_back():
-    """Libraries that have run already run again."""
-    done = subprocess.run(
-        [sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True, timeout=60
-    )
-    before, after = map(int, done.stdout.split())
-    assert after < before
-
-
-def test_a_worker_loads_nothing_that_only_a_manager_runs():
-    """What the routes of the API need of `manager` is loaded: they are the same on all nodes."""
-    program = "import sys, node.main, node.metrics, nodeport.connections; print(*sys.modules)"
+def output_of(program):
+    """Run a program in a new interpreter, and return the words that it prints."""
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60
     )
-    parts = (
-        *("node.manager", "node.membership", "raft.node", "nodeport.server"),
-        *("manager.orchestrator", "manager.dispatcher.loop", "manager.logbroker"),
-    )
-    assert set(parts).isdisjoint(done.stdout.split())
+    return done.stdout.split()
+
+
+def test_give_back_returns_freed_memory_and_keeps_libraries_mapped():
+    """Unmapping shared pages would lower the RSS and save nothing."""
+    anon_kib, file_kib = map(int, output_of(TRIM))
+    assert anon_kib > 20_000
+    assert file_kib <= 0
+
+
+def test_a_worker_loads_nothing_that_only_a_manager_runs():
+    """The API's routes are the same on all nodes, but need only types and checks of `manager`."""
+    unwanted = {
+        *("node.manager", "node.membership", "nodeport.server", "scheduler"),
+        *("raft.node", "raft.core.node", "raft.core.messages"),
+        *("manager.orchestrator", "manager.dispatcher.loop", "manager.logbroker", "manager.doctor"),
+        *("manager.control.control", "manager.control.validation", "manager.authority.external"),
+        *("manager.store.store", "manager.store.transaction", "manager.store.codec"),
+    }
+    assert unwanted & set(output_of(WORKER)) == set()
+
+
+def test_libraries_for_rare_features_are_loaded_on_first_use():
+    """Not even a manager loads them when it starts."""
+    loaded = set(output_of(f"import node.manager{WORKER}"))
+    assert {"cronsim", "zoneinfo", "re2", "yaml", "importlib.metadata"} & loaded == set()
+
+
+@pytest.mark.parametrize("name", ["manager.control", "manager.store", "raft.core"])
+def test_lazy_exports_resolve(name):
+    """The type checker sees other imports than the interpreter, so it cannot check this."""
+    package = importlib.import_module(name)
+    assert [export for export in package.__all__ if not hasattr(package, export)] == []
+    with pytest.raises(AttributeError, match=f"module '{name}' has no attribute 'Missing'"):
+        _ = package.Missing
+
+
+def test_the_version_is_that_of_the_project():
+    """It is a constant, so that the daemon does not load `importlib.metadata`."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert swarm_version() == project["version"]
 
 
 @pytest.mark.parametrize(("before", "after"), [(0, -500), (-900, -900), (100, 100)])
