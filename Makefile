@@ -50,16 +50,20 @@ sim: setup
 mutants: setup
 	PYTHONHASHSEED=0 $(PY) tests/mutation/run.py --sample $(MUTANTS)
 
-# One JSON line of figures; NAME=raft is tests/bench/measure_raft.py.
+# One benchmark, as a line of JSON; NAME=raft runs tests/bench/measure_raft.py with OPTIONS.
 bench: setup
-	@$(PY) tests/bench/measure_$(NAME).py
+	@$(PY) tests/bench/measure_$(NAME).py $(OPTIONS)
 
-# The same measurements of Swarm and of Docker Swarm, in turns: tests/bench/README.md. Half an hour.
-PEER ?= ../shared/peers/docker_swarm
-.PHONY: bench-peer
+# Compares Swarm with Debian 13's Docker Swarm, which it downloads once: tests/bench/README.md.
+PEER ?= tests/peers/docker_swarm
+.PHONY: bench-peer peers
 bench-peer: setup
-	@command -v iptables >/dev/null || apt-get install -y -q --no-install-recommends iptables
+	@test ! -e $(PEER)/up.sh || tools/need iptables
 	@$(PY) tests/bench/measure_peer.py $(PEER) $(OPTIONS)
+
+# The tests that run that Docker: tests/peers/docker_swarm/README.md.
+peers: setup
+	$(PY) -m pytest -rs tests/peers
 
 # Real members of the replicated log under faults; PySyncObj is the control that must lose writes.
 torture: setup

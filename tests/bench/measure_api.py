@@ -1,4 +1,4 @@
-"""How many writes a second the API takes: `api.py [--peer DIR]`.
+"""How many writes a second the API takes: `measure_api.py [--peer [DIR]]`.
 
 Prints one JSON line. `w3_c1`, `w3_c32`: `service create` (no replicas) a second at the leader of
 three managers, with 1 and 32 callers, each on one connection to the daemon's socket;
@@ -6,11 +6,12 @@ three managers, with 1 and 32 callers, each on one connection to the daemon's so
 `w3_follower_c32` through a manager that does not lead, and `w3_update_c32` updates, for each of
 which the service is read first. Each is the median of ROUNDS runs of TOTAL requests; after each run
 the services are removed. Callers are threads of a process of its own on the same cores, as those of
-the peer's measure.py are. `docker_swarm` has what Docker Swarm 20.10.24 did on such a machine; with
---peer, DIR has its up.sh, measure.py and down.sh, and it is measured in the same run.
+the peer's measure.py are. With --peer, `docker_swarm_now` has the same for Debian 13's Docker, or
+for the cluster that DIR's up.sh starts and its down.sh removes.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import socket
@@ -20,19 +21,13 @@ import sys
 import tempfile
 import threading
 import time
+from functools import partial
 from pathlib import Path
 
 TOTAL = int(os.environ.get("TOTAL", "1000"))
 ROUNDS = int(os.environ.get("ROUNDS", "3"))
 API = "/v1.41"
-# Source: what the peer's measure.py found, two shared cores.
-DOCKER_SWARM = {
-    "w3_c1": 286,
-    "w3_c32": 359,
-    "w3_c32_p99_ms": 108,
-    "w3_secret_c32": 317,
-    "w1_c32": "846-1146",
-}
+PEER = Path(__file__).parents[1] / "peers" / "docker_swarm"
 
 
 class Caller:
@@ -186,52 +181,51 @@ def measure(managers):
     return {f"w{managers}_{name}": figure for name, figure in json.loads(done.stdout).items()}
 
 
-def measure_peer(directory):
-    """Pound on Docker Swarm's leader in the same way."""
+@contextlib.contextmanager
+def peer_sockets(directory, managers):
+    """Run Docker's managers, and yield their sockets, the leader's first."""
+    if not (directory / "up.sh").is_file():
+        from tests.peers.docker_swarm.engines import docker_engines
+
+        with docker_engines(managers) as engines:
+            yield [str(engine.socket) for engine in engines]
+        return
     with tempfile.TemporaryDirectory(prefix="swarm-bench-") as scratch:
-        environment = {**os.environ, "TMPDIR": scratch}
-        figures = {}
-        for managers in (3, 1):
-            try:
-                subprocess.run(
-                    [str(directory / "up.sh"), str(managers), "0"],
-                    env=environment,
-                    stdout=sys.stderr,
-                    check=True,
-                    timeout=300,
-                )
-                cluster = json.loads(
-                    Path(scratch, "docker-swarm-peer/swarm/cluster.json").read_text()
-                )
-                sockets = [node["sock"] for node in cluster["nodes"]]  # the first has begun it
-                done = subprocess.run(
-                    [
-                        *(sys.executable, __file__, "--inside", sockets[0]),
-                        sockets[1] if managers > 1 else "",
-                    ],
-                    stdout=subprocess.PIPE,
-                    text=True,
-                    check=True,
-                    timeout=900,
-                )
-                found = json.loads(done.stdout)
-                figures |= {f"w{managers}_{name}": figure for name, figure in found.items()}
-            finally:
-                subprocess.run(
-                    [str(directory / "down.sh")], env=environment, stdout=sys.stderr, check=False
-                )
-        return figures
+        run = partial(subprocess.run, env={**os.environ, "TMPDIR": scratch}, stdout=sys.stderr)
+        try:
+            run([directory / "up.sh", str(managers), "0"], check=True, timeout=300)
+            cluster = json.loads(Path(scratch, "docker-swarm-peer/swarm/cluster.json").read_text())
+            yield [node["sock"] for node in cluster["nodes"]]
+        finally:
+            run([directory / "down.sh"], check=False)
+
+
+def measure_peer(directory):
+    """Put the same load on Docker Swarm's leader."""
+    figures = {}
+    for managers in (3, 1):
+        with peer_sockets(directory, managers) as sockets:
+            follower = sockets[1] if managers > 1 else ""
+            done = subprocess.run(
+                [sys.executable, __file__, "--inside", sockets[0], follower],
+                stdout=subprocess.PIPE,
+                text=True,
+                check=True,
+                timeout=900,
+            )
+        figures |= {f"w{managers}_{name}": value for name, value in json.loads(done.stdout).items()}
+    return figures
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--peer", type=Path, metavar="DIR")
+    parser.add_argument("--peer", type=Path, metavar="DIR", nargs="?", const=PEER)
     parser.add_argument("--inside", nargs=2, metavar="SOCKET", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.inside:
         inside(*options.inside)
         return
-    figures = {"name": "api", **measure(3), **measure(1), "docker_swarm": DOCKER_SWARM}
+    figures = {"name": "api", **measure(3), **measure(1)}
     if options.peer:
         figures["docker_swarm_now"] = measure_peer(options.peer.resolve())
     figures["load"] = round(os.getloadavg()[0], 2)

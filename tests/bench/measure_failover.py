@@ -1,4 +1,4 @@
-"""How quickly a cluster forms, and goes on without a leader or a worker: `[--peer DIR]`.
+"""How quickly a cluster forms, and goes on without a leader or a worker: `[--peer [DIR]]`.
 
 Prints one JSON line. `init_s`, `worker_join_s`, `manager_join_s`: from the call to the node being
 Ready, and a voter if it is a manager; medians. `leader_s`: from kill -9 of the leader's daemon to
@@ -11,8 +11,8 @@ turns. `killed_s` and `power_s`: to the first `service create` that another mana
 success; `task_s`: until its task runs, after a kill; `reachable_s`: from the start of a killed
 daemon until the leader shows it as reachable. `stopped_ms`: the longest of the writes that a client
 makes through another manager all the while, and `failed` how many of them were refused.
-`docker_swarm` has what Docker Swarm 20.10.24 took on this kind of machine; with --peer, DIR
-has its up.sh, measure.py and down.sh, and it is measured in the same run. REPS, SLOW_REPS.
+With --peer, `docker_swarm_now` has formation and both losses for Debian 13's Docker, or for the
+cluster of DIR's up.sh, measure.py and down.sh. The variables REPS and SLOW_REPS set repetitions.
 """
 
 import argparse
@@ -46,13 +46,7 @@ CREATE_SECONDS_MAX = 30.0
 WRITES_BEFORE = 20
 STOP_SECONDS = 2.0
 # Source: medians, minima and maxima that the peer's measure.py found, two shared cores.
-DOCKER_SWARM = {
-    "init_s": 0.58,
-    "manager_join_s": 0.55,
-    "worker_join_s": 0.39,
-    "leader_s": {"p50": 15.0, "min": 9.5, "max": 25.5},
-    "worker_s": {"p50": 18.6, "min": 15.7, "max": 20.3},
-}
+PEER = Path(__file__).parents[1] / "peers" / "docker_swarm"
 SWARM_SPEC = {"Dispatcher": {"HeartbeatPeriod": 5 * 10**9}}
 SWARM_OPTIONS = ("--raft-tick", "1")
 
@@ -333,6 +327,13 @@ def summary(times):
 
 def measure_peer(directory):
     """Run Docker Swarm on this machine, with the programs in the directory."""
+    if not (directory / "up.sh").is_file():
+        from tests.bench.measure_peer import load_measure, packaged_cluster
+
+        measure = load_measure(directory)
+        with packaged_cluster(measure) as cluster:
+            steps = ("kill_leader", "kill_worker", "formation")
+            return {step: measure.STEPS[step](cluster, SLOW_REPS) for step in steps}
     with tempfile.TemporaryDirectory(prefix="swarm-bench-") as scratch:
         environment = {**os.environ, "TMPDIR": scratch}
         out = Path(scratch, "out.json")
@@ -361,7 +362,7 @@ def measure_peer(directory):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--peer", type=Path, metavar="DIR")
+    parser.add_argument("--peer", type=Path, metavar="DIR", nargs="?", const=PEER)
     parser.add_argument("--only", choices=("formation", "losses", "takeover", "swarm_timeouts"))
     options = parser.parse_args()
     figures = {"name": "failover"}
@@ -376,7 +377,6 @@ def main():
     for name, part in parts.items():
         if options.only in (None, name):
             part()
-    figures["docker_swarm"] = DOCKER_SWARM
     if options.peer:
         figures["docker_swarm_now"] = measure_peer(options.peer.resolve())
     figures["load"] = round(os.getloadavg()[0], 2)

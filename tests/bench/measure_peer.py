@@ -1,10 +1,11 @@
-"""Swarm beside Docker Swarm: three managers and two workers of each, measured in turns.
+"""Compares Swarm with Docker Swarm: three managers and two workers of each, measured in turns.
 
-    measure_peer.py DIRECTORY [--rounds 2] [--repetitions 3] [--only one,drain] [--out FILE]
+    measure_peer.py [DIRECTORY] [--rounds 2] [--repetitions 3] [--only one,drain] [--out FILE]
 
-The directory has `up.sh`, which starts Docker's cluster, and `measure.py`, which speaks the Engine
-API alone and does not know whom it asks. Each step runs against ours, then against Docker's, and so
-on for each round. Prints a table in Markdown; `README.md` beside this file explains its rows.
+The steps are those of `tests/peers/docker_swarm/measure.py`, which uses only the Engine API and
+does not know which server it talks to. Each step runs against Swarm, then against Docker, once per
+round. Prints a Markdown table. Docker is Debian 13's, unless DIRECTORY has an `up.sh` that starts
+another cluster; see `README.md` beside this file.
 """
 
 import argparse
@@ -26,46 +27,51 @@ from lab.cgroups import hierarchies
 from lab.host import Host
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
-from lab.processes import outer
+from lab.processes import command_name, outer
 from tests import debian
+from tests.bench.measure_memory import memory_kib
 from tests.bench.measure_run import pss_kib
+from tests.peers.docker_swarm.engines import docker_engines
 
 MANAGERS, WORKERS = 3, 2
 MANY = 100
 REST_SECONDS = 40.0
 FINE_POLL_SECONDS = 0.005
 SIDES = ("Swarm", "Docker")
-# The step, the name of its figure, what that is, and the ratio that is wanted at most.
+PEER = Path(__file__).parents[1] / "peers" / "docker_swarm"
+# The step, the name of its result, and the row's title.
 ROWS = (
-    ("one", "create_to_running_s", "1 replica to RUNNING, asked every 50 ms", 0.10),
-    ("one_finely", "create_to_running_s", "the same, asked every 5 ms", 0.10),
-    ("many", "running_s", "100 replicas to RUNNING", 0.14),
-    ("many", "gone_s", "100 removed, their mounts and control groups gone", 0.25),
-    ("scale", "20_to_100_all_running_s", "scaled from 20 to 100", 0.12),
-    ("update", "20_replicas_par5_all_new_running_s", "update of 20, all are new", 0.70),
-    ("update", "update_status_completed_s", "update of 20, completed", 0.85),
-    ("unobserved", "20_replicas_par5_all_new_running_s", "no observed batch, all are new", 0.08),
-    ("unobserved", "update_status_completed_s", "no observed batch, completed", 0.42),
-    ("drain", "drain_to_all_20_running_elsewhere_s", "a node drained", 0.08),
-    ("kill_leader", "first_create_ok_s", "leader killed, to the first write", 0.06),
-    ("kill_leader", "first_task_running_s", "leader killed, to that task RUNNING", 0.11),
-    ("kill_worker", "replaced_running_s", "worker killed, to its tasks RUNNING elsewhere", 0.13),
-    ("idle", "manager_MiB", "an idle manager (RSS)", 0.45),
-    ("idle", "worker_MiB", "an idle worker (RSS)", 0.45),
-    ("used", "manager_MiB", "an idle manager after these tasks", 0.45),
-    ("used", "worker_MiB", "an idle worker after these tasks", 0.45),
-    ("many", "task_MiB", "a task, beside its own processes (PSS)", 0.05),
+    ("one", "create_to_running_s", "Start 1 replica, polled every 50 ms"),
+    ("one_finely", "create_to_running_s", "Start 1 replica, polled every 5 ms"),
+    ("many", "running_s", "Start 100 replicas"),
+    ("many", "gone_s", "Remove 100 replicas, with mounts and cgroups"),
+    ("scale", "20_to_100_all_running_s", "Scale from 20 to 100 replicas"),
+    ("update", "20_replicas_par5_all_new_running_s", "Update 20 replicas: all new tasks run"),
+    ("update", "update_status_completed_s", "Update 20 replicas: completed"),
+    (
+        "unobserved",
+        "20_replicas_par5_all_new_running_s",
+        "Update without canary: all new tasks run",
+    ),
+    ("unobserved", "update_status_completed_s", "Update without canary: completed"),
+    ("drain", "drain_to_all_20_running_elsewhere_s", "Drain a node"),
+    ("kill_leader", "first_create_ok_s", "Leader killed: first write succeeds"),
+    ("kill_leader", "first_task_running_s", "Leader killed: first new task runs"),
+    ("kill_worker", "replaced_running_s", "Worker killed: its tasks run elsewhere"),
+    *(
+        (step, f"{role}_{field}_MiB", f"Idle {role}{when}: {title}")
+        for step, when in (("idle", ""), ("used", " after the tasks"))
+        for role in ("manager", "worker")
+        for field, title in (("VmRSS", "RSS"), ("RssAnon", "private (RssAnon)"))
+    ),
+    ("many", "task_MiB", "Overhead per running task (PSS)"),
 )
 
 
 def load_measure(directory):
     """Import the peer's `measure.py`."""
-    missing = [name for name in ("measure.py", "up.sh") if not (directory / name).is_file()]
-    if missing:
-        raise SystemExit(
-            f"{directory} has no {' and no '.join(missing)}; "
-            "name the peer's directory: make bench-peer PEER=DIRECTORY"
-        )
+    if not (directory / "measure.py").is_file():
+        raise SystemExit(f"{directory} has no measure.py; leave PEER unset to use {PEER}")
     spec = importlib.util.spec_from_file_location("measure", directory / "measure.py")
     module = importlib.util.module_from_spec(spec)
     with mock.patch.object(sys, "dont_write_bytecode", new=True):  # The directory is not ours.
@@ -108,8 +114,31 @@ def our_cluster(measure, scratch):
 
 
 @contextlib.contextmanager
+def packaged_cluster(measure, managers=MANAGERS, workers=WORKERS):
+    """Run Debian 13's Docker, and yield it in the form that `measure.py` knows."""
+
+    class Packaged(measure.Cluster):
+        def __init__(self, engines):
+            self.engines = engines
+            self.hosts = [engine.host for engine in engines]
+            self.nodes = [
+                {"i": number, "ip": one.host.address, "role": one.role, "sock": str(one.socket)}
+                for number, one in enumerate(engines)
+            ]
+
+        def pid(self, number):
+            return self.engines[number].daemon.pid
+
+        def start(self, number):
+            self.engines[number].start()
+
+    with docker_engines(managers, workers) as engines:
+        yield Packaged(engines)
+
+
+@contextlib.contextmanager
 def docker_cluster(measure, scratch, directory):
-    """Run the peer's cluster inside of one host, with which all its namespaces and mounts end."""
+    """Run a directory's `up.sh` inside one host, with which all its namespaces and mounts end."""
     host = Host("docker", scratch / "d")
     environment = {
         **os.environ,
@@ -141,16 +170,35 @@ def docker_cluster(measure, scratch, directory):
         host.stop()
 
 
+def node_processes(daemon):
+    """Return a daemon and all its helpers, such as containerd, shims, conmon and DNS servers.
+
+    These are the processes in its PID and UTS namespaces, except the init process of the simulated
+    host and the `sleep` that keeps it alive. Containers have namespaces of their own.
+    """
+
+    def namespaces(pid):
+        return [Path(f"/proc/{pid}/ns/{kind}").readlink() for kind in ("pid", "uts")]
+
+    own, found = namespaces(daemon), []
+    for entry in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+            pid = int(entry.name)
+            if namespaces(pid) == own and command_name(pid) not in {"tini", "sleep"}:
+                found.append(pid)
+    assert daemon in found
+    return found
+
+
 def idle(measure, cluster, _repetitions):
-    """Measure the daemons with their children, as Docker's has containerd."""
-    time.sleep(REST_SECONDS)
+    """Measure the memory of each node: its daemon and all helper processes."""
     found = defaultdict(list)
     for number, node in enumerate(cluster.nodes):
-        pid = cluster.pid(number)
-        lists = Path(f"/proc/{pid}/task").glob("*/children")
-        children = [int(child) for file in lists for child in file.read_text().split()]
-        mib = sum(measure.rss_of(each) or 0 for each in (pid, *children))
-        found[f"{node['role']}_MiB"].append(mib)
+        pids = node_processes(cluster.pid(number))
+        print(f"# {node['role']}: {' '.join(map(command_name, pids))}", file=sys.stderr)
+        for field in ("VmRSS", "RssAnon"):
+            kib = sum(memory_kib(pid, field) for pid in pids)
+            found[f"{node['role']}_{field}_MiB"].append(kib / 1024)
     return {name: measure.summ(values) for name, values in found.items()}
 
 
@@ -205,6 +253,7 @@ def unobserved(measure, cluster, repetitions):
 
 
 OWN_STEPS = {step.__name__: step for step in (idle, many, one_finely, unobserved)} | {"used": idle}
+MEMORY_STEPS = ("idle", "used")
 # What kills comes last, since the memory is to be that of daemons which have done all the rest.
 STEPS = (
     *("idle", "one", "one_finely", "many", "scale", "update", "unobserved", "drain", "used"),
@@ -241,29 +290,22 @@ def recover(measure, cluster):
 
 
 def table(runs):
-    """Write the medians of all rounds in Markdown; a ratio above the wanted one is bold."""
-    lines = [
-        "| | Swarm | Docker Swarm | ratio | wanted | load | time-outs |",
-        "|---|---|---|---|---|---|---|",
-    ]
-    for step, name, text, wanted in ROWS:
+    """Write the medians of all rounds in Markdown, and below them each failed run."""
+    lines = ["| | Swarm | Docker Swarm | ratio |", "|---|---|---|---|"]
+    for step, name, text in ROWS:
         of_step = [run for run in runs if run["step"] == step]
         if not of_step:
             continue
-        medians, timeouts = [], []
+        medians = []
         for side in SIDES:
             own = [run for run in of_step if run["side"] == side]
             values = [run["medians"][name] for run in own if "medians" in run]
             medians.append(statistics.median(values) if values else None)
-            timeouts.append(str(sum(run.get("is_timeout", False) for run in own)))
         unit, ratio = name.rpartition("_")[2], "none"
         if None not in medians:
-            part = round(medians[0] / medians[1], 3)
-            ratio = f"{part:.3f}" if part <= wanted else f"**{part:.3f}**"
+            ratio = f"{medians[0] / medians[1]:.2f}"
         shown = ["failed" if one is None else f"{one:.3g} {unit}" for one in medians]
-        load = statistics.median(run["load"] for run in of_step)
-        cells = (text, *shown, ratio, f"{wanted:.2f}", f"{load:.1f}", " : ".join(timeouts))
-        lines.append(f"| {' | '.join(cells)} |")
+        lines.append(f"| {' | '.join((text, *shown, ratio))} |")
     failures = [
         f"\n{run['side']}, {run['step']}: {run['failed']}" for run in runs if "failed" in run
     ]
@@ -272,7 +314,7 @@ def table(runs):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("directory", type=Path)
+    parser.add_argument("directory", type=Path, nargs="?", default=PEER)
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--repetitions", type=int, default=3)
     parser.add_argument("--only", type=lambda text: text.split(","), default=STEPS)
@@ -285,15 +327,25 @@ def main():
     with contextlib.ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="peer-")))
         make_rootfs_tar(scratch / "rootfs.tar")
-        theirs = stack.enter_context(docker_cluster(measure, scratch, directory))
+        theirs = stack.enter_context(
+            docker_cluster(measure, scratch, directory)
+            if (directory / "up.sh").is_file()
+            else packaged_cluster(measure)
+        )
         ours = stack.enter_context(our_cluster(measure, scratch))
+        docker_version = theirs.api()("GET", "/version")["Version"]
         for step in options.only:
-            for side, cluster in options.rounds * list(zip(SIDES, (ours, theirs), strict=True)):
+            rounds = options.rounds
+            if step in MEMORY_STEPS:
+                time.sleep(REST_SECONDS)
+                rounds = 1
+            for side, cluster in rounds * list(zip(SIDES, (ours, theirs), strict=True)):
                 run = {"step": step, "side": side, "load": round(os.getloadavg()[0], 2)}
                 runs.append(run | run_step(measure, cluster, step, options.repetitions))
                 print(json.dumps(runs[-1]), file=sys.stderr, flush=True)
                 if options.out:
                     options.out.write_text(json.dumps(runs, indent=1))
+    print(f"Docker {docker_version}, Linux {os.uname().release}, {os.cpu_count()} CPUs\n")
     print(table(runs))
 
 

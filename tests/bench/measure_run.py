@@ -1,4 +1,4 @@
-"""How fast single containers are, beside Debian's Docker Engine, which runs at the same time.
+"""How fast single containers are, beside Debian 13's Docker Engine, which runs at the same time.
 
 Prints one JSON line. Both engines are asked in turns, and times are medians.
 
@@ -33,7 +33,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from tests.bench.measure_memory import memory_kib
-from tests.bench.measure_start import Api, wait
+from tests.bench.measure_start import Api
 
 ROUNDS = int(os.environ.get("ROUNDS", "30"))
 CONTAINERS = int(os.environ.get("CONTAINERS", "500"))
@@ -315,46 +315,10 @@ def watched_sizes(files):
     return sizes, sum(map(sum, all_files.values()))
 
 
-@contextlib.contextmanager
-def docker_engine(scratch):
-    """Run Debian's Docker Engine on a host of its own; yield its socket."""
-    from lab.host import Host
-    from tests import debian
-
-    host = Host("docker", scratch / "d")
-    try:
-        host.start()
-        command = [
-            *("dockerd", "--data-root", f"{host.root}/data", "--exec-root", f"{host.root}/exec"),
-            *("--host", f"unix://{host.root}/sock", "--pidfile", f"{host.root}/pid"),
-            *("--storage-driver", "overlay2", "--cgroup-parent", host.cgroup_parent),
-            *("--exec-opt", "native.cgroupdriver=cgroupfs"),
-        ]
-        with (scratch / "dockerd.log").open("wb") as log:
-            process = subprocess.Popen(
-                host.enter(command),
-                env={**os.environ, "PATH": debian.engine_path(scratch)},
-                stdout=log,
-                stderr=log,
-            )
-
-        def answers():
-            if process.poll() is not None:
-                raise SystemExit((scratch / "dockerd.log").read_text()[-1000:])
-            with contextlib.suppress(OSError):
-                return Api(f"{host.root}/sock")("GET", "/info")
-
-        wait(answers, 0.1)
-        yield host.root / "sock"
-        process.terminate()
-        process.wait(30)
-    finally:
-        host.stop()
-
-
 def main():
     from lab.host import Host
     from lab.image import make_rootfs_tar
+    from tests.peers.docker_swarm.engines import docker_engines
 
     found = []
     with contextlib.ExitStack() as stack:
@@ -367,8 +331,8 @@ def main():
         host.start_daemon()
         host.exec("swarm", "image", "import", str(archive), IMAGE)
         if {"run", "exec", "attach", "cp"} & set(ONLY):
-            with docker_engine(scratch) as path:
-                ours, theirs = Engine(host.socket), Engine(path)
+            with docker_engines(swarm=False) as (engine,):
+                ours, theirs = Engine(host.socket), Engine(engine.socket)
                 theirs.docker("import", str(archive), IMAGE)
                 if "run" in ONLY:
                     found.append(measure_run(ours, theirs))
