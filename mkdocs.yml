@@ -11,9 +11,26 @@ theme:
 markdown_extensions: [pymdownx.highlight, pymdownx.superfences, {toc: {permalink: true}}]
 hooks: [tools/reference.py]
 nav:
-  - index.md
-  - Begin: [tutorial.md, install.md, hosts.md, ansible.md, migration.md, lab.md]
-  - Use: [features.md, services.md, defaults.md]
-  - Operate: [operations.md, failures.md, daemon.md, upgrade.md, security.md]
-  - Understand: [architecture.md, figures.md, scale.md]
-  - Reference: [commands.md, options.md, labels.md, api.md]
+  - Overview: index.md
+  - Getting started: [tutorial.md, features.md, install.md, hosts.md, ansible.md, lab.md]
+  - Migration: [migration.md, defaults.md]
+  - User guide:
+      - services.md
+      - stacks.md
+      - networking.md
+      - secrets.md
+      - volumes.md
+      - images.md
+      - placement.md
+      - containers.md
+      - cli.md
+  - Administration:
+      - operations.md
+      - monitoring.md
+      - troubleshooting.md
+      - failures.md
+      - daemon.md
+      - upgrade.md
+      - security.md
+  - Reference: [commands.md, options.md, labels.md, limits.md, api.md]
+  - Design and performance: [architecture.md, figures.md, scale.md]

@@ -1,4 +1,4 @@
-"""`stack/KEYS.md` says what becomes of each key of compose files; SWARM_REWRITE=1 writes it anew.
+"""`docs/stacks.md` ends with a table of all compose file keys; SWARM_REWRITE=1 rewrites it.
 
 What it says is tried out: a key is honoured if it changes the requests to the cluster. The lists of
 keys beside this file are those of two schemas, without anything else that these contain: that of
@@ -25,33 +25,16 @@ from stack.warnings import warnings_of
 from tests.packages import ROOT
 
 HERE = Path(__file__).parent
-PAGE = ROOT / "stack" / "KEYS.md"
+PAGE = ROOT / "docs" / "stacks.md"
 KEYS = sorted({*(HERE / "stack-3.13.txt").read_text().split()}
     | {*(HERE / "compose-specification.txt").read_text().split()})  # fmt: skip
 EFFECTS = HONOURED, WARNED, IGNORED, REFUSED = (
-    "honoured",
-    "ignored with a warning",
-    "ignored",
-    "refused",
+    "Supported",
+    "Ignored with a warning",
+    "Ignored",
+    "Rejected",
 )
-HEAD = """\
-# What becomes of the keys of compose files
-
-These are the keys of stack files 3.13 and of the Compose specification. `*` is a name that you
-choose, and `#` an item of a list. What is said of a mapping that is not honoured is said of all its
-keys. Keys that begin with `x-` are ignored, but for `x-file-update`, `x-file-signal`,
-`x-priority` and `x-update-steps` of a service. `tests/golden/stack/test_keys.py` tries each key and
-writes this page.
-"""
-TABLE_HEAD = f"| keys of | {' | '.join(EFFECTS)} |\n|{5 * '---|'}"
-FOOT = """\
-What is ignored without a warning is ignored by Docker's client as well, or means nothing in a
-cluster.
-
-`privileged`, `devices`, reserved devices with `capabilities: [gpu]`, `ipc: host` and `pid: host`
-are honoured in clusters that allow them to services, for example after
-`swarm update --allow privileged,devices`.
-"""
+TABLE_HEAD = f"| Keys of | {' | '.join(EFFECTS)} |\n|{5 * '---|'}\n"
 
 BASE = """
 services:
@@ -228,8 +211,8 @@ def effect_of(key: str) -> str:
     return found[0]
 
 
-def page() -> str:
-    """Return the text of the page."""
+def table_rows() -> str:
+    """Return the table without its head."""
     effects: dict[str, str] = {}
     rows: dict[str, dict[str, list[str]]] = {}
     for key in KEYS:
@@ -246,12 +229,14 @@ def page() -> str:
         + " |"
         for parent, row in sorted(rows.items())
     ]
-    return "\n".join((HEAD + "\n" + TABLE_HEAD, *lines, "", FOOT))
+    return "\n".join(lines) + "\n"
 
 
 def test_the_page_says_what_becomes_of_each_key() -> None:
     """None of either schema is missing."""
-    found = page()
+    prose, head, _ = PAGE.read_text().partition(TABLE_HEAD)
+    assert head, "the page has lost the head of its table"
+    found = prose + head + table_rows()
     if os.environ.get("SWARM_REWRITE") == "1":
         PAGE.write_text(found)
     assert PAGE.read_text() == found
