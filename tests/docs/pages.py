@@ -2,21 +2,27 @@
 
 Commands stand in blocks of the language `console`, after `$ ` for the reader's machine or `HOST# `
 for a host of the lab. What the reader does not type, such as a failure, stands in a comment. Each
-line that is shown below a command has to be part of its output; `…` stands for anything.
+line that is shown below a command has to be part of its output; `…` stands for anything. A
+backslash at the end of a line continues the command.
 """
 
+import os
 import re
 import shlex
+import subprocess
 import time
 from typing import NamedTuple
 
+from lab.host import path_inside
 from tests.packages import ROOT
 
 WITHIN_SECONDS = 120
 _PARTS = re.compile(r"^```console\n(.*?)^```|^<!-- (.*?) -->", re.MULTILINE | re.DOTALL)
 _PROMPT = re.compile(r"^(?:\$|(\w+)#) ", re.MULTILINE)
 # A person repeats these until the cluster has settled. All others have one attempt.
-_LOOKS = re.compile(r"curl|swarm (doctor|info|exec|\w+ (ls|logs))")
+_LOOKS = re.compile(r"curl|swarm (doctor|info|exec|trace|\w+ (ls|logs|ps|explain|services))")
+# These exit with 2 when they have something to report.
+_FINDINGS = re.compile(r"swarm (doctor$|stack deploy --dry-run)")
 
 
 class Step(NamedTuple):
@@ -33,7 +39,7 @@ def steps_of(page):
         before, *pairs = _PROMPT.split(block or comment)
         assert not before, f"{page}: this has no prompt: {before}"
         for host, text in zip(pairs[::2], pairs[1::2], strict=True):
-            command, *shown = [text] if "<<END" in text else text.splitlines()
+            command, *shown = [text] if "<<END" in text else text.replace("\\\n", "").splitlines()
             yield Step(host, command, shown)
 
 
@@ -41,6 +47,24 @@ def is_shown(line, output):
     """Tell whether a line of a page is in an output, whatever the widths of its columns."""
     pattern = ".*".join(re.escape(" ".join(part.split())) for part in line.split("…"))
     return any(re.search(pattern, " ".join(found.split())) for found in output.splitlines())
+
+
+def shell_in(directory):
+    """Return a `run` for `follow` that works in a directory of this machine."""
+
+    def run(line):
+        return subprocess.run(
+            ["sh", "-c", line],
+            cwd=directory,
+            env={**os.environ, "PATH": path_inside(), "SHELL": "/bin/sh", "no_proxy": "*"},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=300,
+            check=False,
+        )
+
+    return run
 
 
 def follow(steps, run, lab="lab"):
@@ -54,7 +78,7 @@ def follow(steps, run, lab="lab"):
         line = re.sub(r"^swarm lab \w+", rf"\g<0> --name {lab}", line)
         print(time.strftime("%X"), line)
         deadline = time.monotonic() + (WITHIN_SECONDS if _LOOKS.match(command) else 0)
-        codes = {0, 2} if command == "swarm doctor" else {0}
+        codes = {0, 2} if _FINDINGS.match(command) else {0}
         while True:
             done = run(line)
             if done.returncode in codes and all(is_shown(one, done.stdout) for one in shown):

@@ -1,0 +1,45 @@
+"""The examples of the user guide work as they are shown, one page after another in one lab."""
+
+import pytest
+
+from lab.lab import Lab, known_names
+from tests import needs
+from tests.docs.pages import Step, follow, shell_in, steps_of
+from tests.labnames import own_name, remove_leftovers
+
+PAGES = (
+    *("services", "stacks", "networking", "secrets", "volumes", "images", "placement"),
+    *("containers", "cli", "monitoring", "troubleshooting"),
+)
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory):
+    """The name of a lab like the one that `docs/index.md` tells the reader to start."""
+    needs.root()
+    remove_leftovers()
+    name = own_name("guide")
+    up = Step(None, "swarm lab up --managers 1 --workers 1", [])
+    try:
+        follow([up], shell_in(tmp_path_factory.mktemp("lab")), name)
+        yield name
+    finally:
+        if name in known_names():
+            Lab(name).down()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("page", PAGES)
+def test_examples_work(page, lab, tmp_path):
+    """Each page removes its services, so that a reader can go on with any other."""
+    run = shell_in(tmp_path)
+    steps = list(steps_of(f"{page}.md"))
+    assert steps
+    services = f"swarm lab exec --name {lab} m1 -- swarm service"
+    try:
+        follow(steps, run, lab)
+    finally:
+        left = run(f"{services} ls --format '{{{{.Name}}}}'").stdout.split()
+        if left:
+            run(f"{services} rm {' '.join(left)}")
+    assert left == []
