@@ -20,7 +20,7 @@ WITHIN_SECONDS = 120
 _PARTS = re.compile(r"^```console\n(.*?)^```|^<!-- (.*?) -->", re.MULTILINE | re.DOTALL)
 _PROMPT = re.compile(r"^(?:\$|(\w+)#) ", re.MULTILINE)
 # A person repeats these until the cluster has settled. All others have one attempt.
-_LOOKS = re.compile(r"curl|swarm (doctor|info|exec|trace|\w+ (ls|logs|ps|explain|services))")
+_LOOKS = re.compile(r"curl|swarm (doctor|info|exec|trace|\w+ (ls|logs|ps|runs|explain|services))")
 # These exit with 2 when they have something to report.
 _FINDINGS = re.compile(r"swarm (doctor$|stack deploy --dry-run)")
 
