@@ -1,6 +1,6 @@
 """Options and credentials of gRPC for clients and servers of the node port.
 
-`raft/DESIGN.md` has measurements, and the options that were tried and not taken. All services of
+`nodeport/raft/DESIGN.md` has the reasons, and the options that make no difference. All services of
 the node port are added to one server, made by `secure_server`.
 """
 

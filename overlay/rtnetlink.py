@@ -1,7 +1,7 @@
 """Route netlink messages as bytes: links, addresses, routes.
 
 Pure: packs requests and parses replies, opens nothing. Only what the node needs is here, on
-purpose; `DESIGN.md` has the figures for not using pyroute2. Numbers are those of linux/netlink.h,
+purpose; `DESIGN.md` has the reasons for not using pyroute2. Numbers are those of linux/netlink.h,
 linux/rtnetlink.h, linux/if_link.h and linux/if_addr.h. `neighbours` has the messages of VXLAN.
 """
 

@@ -1,6 +1,7 @@
 """What a node costs in memory, and what a large store costs at a restart.
 
-Prints one JSON line. `daemon_mib`: resident memory of an idle swarmd after `swarm init`.
+Prints one JSON line. `daemon_mib`: resident memory of an idle swarmd after `swarm init`;
+`daemon_private_mib`: the part of it that is private (RssAnon).
 `per_task_mib`: for a hundred running containers, the growth of swarmd plus the proportional share
 (PSS) of every process that is neither swarmd nor inside a container, a container. `restore_s`:
 opening the store with 10,000 services and 100,000 running tasks, key ring, snapshot, log and
@@ -59,7 +60,7 @@ def inside(path, pid):
 
     api = Api(path)
     time.sleep(2)
-    idle = memory_kib(pid, "RSS")
+    idle, private = memory_kib(pid, "RSS"), memory_kib(pid, "RssAnon")
     api("POST", "/services/create", spec("many", TASKS))
     wait(lambda: running(api, "many") == TASKS, 0.1)
     time.sleep(2)
@@ -71,6 +72,7 @@ def inside(path, pid):
         json.dumps(
             {
                 "daemon_mib": round(idle / 1024, 1),
+                "daemon_private_mib": round(private / 1024, 1),
                 "per_task_mib": round((grown - idle + beside) / 1024 / TASKS, 2),
                 "daemon_growth_mib": round((grown - idle) / 1024, 1),
             }
