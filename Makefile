@@ -1,6 +1,6 @@
 # The newcomer's two commands: `make demo` and `make test`. Both do all their set-up.
 .PHONY: setup demo test check fmt sim bench torture floods traffic engine cycles mutants gen clean unit integration application deb machines
-.PHONY: migration docs vm-test pythons traefik stalls
+.PHONY: test-all test-slow migration docs vm-test pythons traefik stalls
 
 PY := .venv/bin/python
 # The docker client that `setup` may have put there, behind one that the machine has.
@@ -22,9 +22,17 @@ setup:
 demo: setup
 	@$(PY) -m lab.demo
 
-# Everything that a change must pass.
-test: check
-	@tools/test
+# Lint, types, unit, property and golden tests, and one end-to-end test for each capability.
+test: setup
+	@tools/test quick
+
+# The same, plus all other integration tests and the seeded simulations.
+test-all: setup
+	@tools/test all
+
+# What `test-all` has beyond `test`.
+test-slow: setup
+	@tools/test slow
 
 unit: setup
 	$(PY) -m pytest tests/unit tests/property tests/golden tests/tidy
@@ -87,7 +95,7 @@ traffic: setup
 application: setup
 	$(PY) -m pytest -rs tests/application/test_$(SIZE).py
 
-# That many containers are made and removed, after which nothing has grown. `make test` runs 300.
+# That many containers are made and removed, after which nothing has grown. `make test-all` runs 300.
 cycles: setup
 	SWARM_CYCLES=$(CYCLES) $(PY) -m pytest -rs tests/integration/node/test_cycles.py
 

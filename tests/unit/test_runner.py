@@ -1,0 +1,55 @@
+"""The runner behind `make test` loses no test, no output and no failure."""
+
+import os
+import sys
+
+from tests.run import Part, lanes_of, lines_of, run
+
+
+def python(name, code):
+    """Return a part that runs some Python."""
+    return Part(name, (sys.executable, "-c", code))
+
+
+def selections(suite):
+    """List each test folder of a suite with the marker expression that it is run with."""
+    found = []
+    for part in (part for lane in lanes_of(suite) for part in lane):
+        arguments = part.command[3:]
+        marker = arguments[arguments.index("-m") + 1] if "-m" in arguments else ""
+        found += [(path, marker) for path in arguments if path.startswith("tests/")]
+    return sorted(found)
+
+
+def test_quick_and_slow_together_run_each_test_once():
+    """A folder is in one of them, or is split by the marker."""
+    both = selections("quick") + selections("slow")
+    everything = [path for path, _ in selections("all")]
+    assert len(everything) == len(set(everything))
+    assert {path for path, _ in both} == set(everything)
+    for folder in everything:
+        markers = sorted(marker for path, marker in both if path == folder)
+        assert markers in ([""], ["capability", "not capability"]), folder
+
+
+def test_a_failure_fails_the_run_and_later_parts_still_run(capsys):
+    """Its output is repeated at the end, where it is not mixed with that of other lanes."""
+    failing = python("first", "print('the reason', end=''); raise SystemExit(3)")
+    assert run([[failing, python("second", "print('two')")], [python("third", "")]]) == 1
+    output = capsys.readouterr().out
+    assert "second     two\n" in output
+    assert "first failed:\nthe reason\n" in output
+    assert "third      passed" in output
+    assert run([[python("third", "")]]) == 0
+
+
+def test_an_unfinished_line_is_shown_as_progress():
+    """Pytest ends a line only after the last test of a file."""
+    reading, writing = os.pipe()
+    with open(reading, "rb") as pipe:  # noqa: PTH123 -- a descriptor
+        lines = lines_of(pipe, silence_seconds=0.01)
+        os.write(writing, b"done\ntest_a.py ..")
+        assert [next(lines), next(lines)] == ["done", "test_a.py .. (running)"]
+        os.write(writing, b".\n")
+        os.close(writing)
+        assert list(lines) == ["test_a.py ..."]
