@@ -6,12 +6,12 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Check that hosts are named, and that a manager stays
+    - name: Check that hosts are specified and that a manager remains
       ansible.builtin.assert:
         that:
           - swarm_remove is defined and query('inventory_hostnames', swarm_remove) | length > 0
           - groups.managers | difference(query('inventory_hostnames', swarm_remove)) | length > 0
-        fail_msg: Set swarm_remove to hosts of the inventory. One manager has to stay.
+        fail_msg: Set swarm_remove to hosts of the inventory. At least one manager must remain.
         quiet: true
 
 - name: Remove one node at a time

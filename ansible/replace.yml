@@ -1,7 +1,7 @@
 ---
 # Replaces the lost node whose host name or ID is swarm_lost. The inventory has the new machine in
 # its place, under the same name or another.
-- name: Forget the lost node
+- name: Remove the lost node
   hosts: managers[0]  # It need not answer: whichever manager does is asked.
   gather_facts: false
   any_errors_fatal: true
@@ -19,7 +19,7 @@
         that: swarm_lost is defined and lost | length > 0
         fail_msg: >-
           Set swarm_lost to a node that is down ({{ down | map(attribute='Hostname') | join(', ') or 'none is' }}).
-          remove.yml takes out a node that works, and site.yml adds machines.
+          remove.yml removes a running node, and site.yml adds machines.
         quiet: true
 
     - name: Remove it
@@ -29,5 +29,5 @@
       vars:
         common_forgotten: "{{ lost | map(attribute='ID') }}"
 
-- name: Let the new machine join
+- name: Join the new machine
   ansible.builtin.import_playbook: site.yml

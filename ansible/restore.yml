@@ -12,7 +12,7 @@
           - swarm_backup_file is defined and [inventory_dir, swarm_backup_file] | path_join is file
           - "([inventory_dir, swarm_backup_identity] | path_join is file) if swarm_backup_identity is defined else swarm_backup_passphrase is defined"
           - ansible_limit is undefined
-        fail_msg: Name the files swarm_backup_file and swarm_backup_identity (or set swarm_backup_passphrase), and use no --limit.
+        fail_msg: Set swarm_backup_file and swarm_backup_identity (or swarm_backup_passphrase), and do not use --limit.
         quiet: true
   roles: [common]
   post_tasks:
@@ -21,8 +21,8 @@
       ansible.builtin.assert:
         that: not common_node.ControlAvailable | default(false)
         fail_msg: >-
-          {{ inventory_hostname }} is a manager, so nothing has to be restored: run
-          swarm init --force-new-cluster there if it has no majority, and then site.yml.
+          {{ inventory_hostname }} is a manager, so no restore is needed: run
+          swarm init --force-new-cluster on it if it has no quorum, and then site.yml.
         quiet: true
 
 - name: Restore the state on the first manager
@@ -57,29 +57,29 @@
             state: absent
           when: not ansible_check_mode
 
-- name: Bring back the nodes that have survived
+- name: Reconnect the surviving nodes
   hosts: managers[1:]:workers
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Tell them of the new manager
+    - name: Point them to the new manager
       ansible.builtin.command: swarm --context default rejoin {{ groups.managers[:1] | swarm_addresses(hostvars) | first }}
       when: common_node.LocalNodeState | default('inactive') != 'inactive'
       register: rejoined
       changed_when: true
       failed_when: rejoined.rc | default(0) != 0 and 'run swarm leave on it' not in rejoined.stderr
 
-    - name: Let those leave that the backup does not know, so that they can join anew
+    - name: Make nodes that are not in the backup leave, so that they can join again
       ansible.builtin.command: swarm --context default leave
       when: rejoined.rc | default(0) != 0
       changed_when: true
 
-- name: Forget the nodes that are gone
+- name: Remove the nodes that no longer exist
   hosts: managers[0]
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Stop a check, which has restored nothing
+    - name: End check mode, in which nothing was restored
       ansible.builtin.meta: end_host
       when: ansible_check_mode
 
@@ -88,7 +88,7 @@
         name: common
         tasks_from: nodes
 
-    - name: Remove those that no machine of the inventory is
+    - name: Remove nodes that are not in the inventory
       ansible.builtin.import_role:
         name: common
         tasks_from: forget
@@ -97,5 +97,5 @@
           {{ common_nodes.stdout_lines | map('from_json') | rejectattr('Self') | map(attribute='ID')
              | difference(common_hosts | map('extract', hostvars, ['common_node', 'NodeID'])) }}
 
-- name: Let the new machines join
+- name: Join the new machines
   ansible.builtin.import_playbook: site.yml

@@ -10,7 +10,7 @@
         name: common
         tasks_from: facts
 
-    - name: Read the sources of packages
+    - name: Update the apt cache
       ansible.builtin.apt:
         update_cache: true
       when: not common_packages
@@ -31,7 +31,7 @@
     - name: Refuse a downgrade
       ansible.builtin.assert:
         that: comparison.rc == 0
-        fail_msg: "{{ common_version }} is older than the installed {{ common_installed }}. Offer a newer package."
+        fail_msg: "{{ common_version }} is older than the installed {{ common_installed }}. Provide a newer package."
         quiet: true
 
     - name: Unlock a manager that an interrupted run has left locked

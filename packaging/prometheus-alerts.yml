@@ -13,7 +13,7 @@ groups:
         annotations:
           summary: The managers of {{ $labels.job }} have no leader, so nothing can be changed.
           description: >-
-            Running containers go on. Bring enough managers back for a majority, or begin anew with the
+            Containers keep running. Restore enough managers for a quorum, or recover with the
             survivor: swarm init --force-new-cluster.
 
       - alert: SwarmMajorityAtRisk
@@ -23,8 +23,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: One more manager lost, and the swarm of {{ $labels.instance }} cannot be changed.
-          description: "{{ $value }} managers answer. swarm node ls shows which ones do not."
+          summary: The swarm of {{ $labels.instance }} will lose its quorum if one more manager fails.
+          description: "{{ $value }} managers are reachable. swarm node ls shows which ones are not."
 
       - alert: SwarmNodeDown
         expr: sum by (instance) (swarm_manager_nodes{state!="ready"} and on (instance) swarm_manager_leader == 1) > 0
@@ -32,15 +32,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Nodes that are not ready: {{ $value }}."
-          description: Their tasks run elsewhere where that is allowed. swarm node ls names the nodes.
+          description: Their tasks are rescheduled where possible. swarm node ls lists the nodes.
 
       - alert: SwarmNodeError
         expr: swarm_node_error == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot take part in its swarm."
-          description: Its containers go on. swarm info on that node shows the reason; a locked manager needs swarm unlock.
+          summary: "{{ $labels.instance }} cannot participate in its swarm."
+          description: Its containers keep running. swarm info on that node shows the reason; a locked manager needs swarm unlock.
 
       - alert: SwarmServiceShortOfTasks
         expr: >-
@@ -49,8 +49,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Only {{ $value }} tasks of service {{ $labels.service }} run.
-          description: swarm service ps {{ $labels.service }} shows what the others wait for.
+          summary: Only {{ $value }} tasks of service {{ $labels.service }} are running.
+          description: swarm service ps {{ $labels.service }} shows why the others are not.
 
       - alert: SwarmCommitsSlow
         expr: >-
@@ -60,14 +60,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Changes take {{ $value | humanizeDuration }} on {{ $labels.instance }}.
-          description: A manager needs a disk that syncs within milliseconds, and managers a fast network between them.
+          description: A manager needs a disk that syncs within milliseconds, and managers need a fast network between them.
 
       - alert: SwarmElections
         expr: changes(swarm_raft_term[15m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: The managers elect a new leader again and again.
-          description: The network between them loses packets, or a machine stands still for seconds.
+          summary: The managers keep electing a new leader.
+          description: The network between them loses packets, or a machine stalls for seconds.
 
       - alert: SwarmCertificateEnds
         # Nodes renew it when half to four fifths of its time have passed.
@@ -76,15 +76,15 @@ groups:
           < 0.15 * (swarm_node_certificate_expiry_seconds - swarm_node_certificate_start_seconds)
         labels: {severity: warning}
         annotations:
-          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
-          description: Nodes renew it by themselves. swarm info on that node shows why this one could not.
+          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+          description: Nodes renew it automatically. swarm info on that node shows why this one could not.
 
       - alert: SwarmNetworkChangedByOthers
         expr: increase(swarm_network_repairs_total[30m]) > 10
         labels: {severity: warning}
         annotations:
-          summary: Another program keeps changing links or firewall rules of swarmd on {{ $labels.instance }}.
-          description: The daemon's log names what it restored (network_repaired).
+          summary: Another program keeps changing interfaces or firewall rules of swarmd on {{ $labels.instance }}.
+          description: The daemon's log shows what it restored (network_repaired).
 
       - alert: SwarmApiFails
         expr: increase(swarm_api_crashes_total[15m]) > 0
@@ -99,4 +99,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} uses {{ $value | humanizePercentage }} of its memory."
-          description: Beyond its limit the kernel ends a container.
+          description: The kernel kills a container that exceeds its memory limit.

@@ -265,7 +265,7 @@ def test_a_lost_manager_is_replaced(operator, machines):
 
 def test_a_manager_and_a_worker_are_removed(operator, machines):
     """Their tasks move first."""
-    assert "has to stay" in operator.play("remove.yml", fails=True, swarm_remove="managers")
+    assert "must remain" in operator.play("remove.yml", fails=True, swarm_remove="managers")
     assert changed(operator.play("remove.yml", "--check", swarm_remove="w1")) == ["w1"]
     assert len(machines.nodes("m4")) == 5
     with no_failed_request(machines, ["m3", "m4", "w2"]):
@@ -296,7 +296,7 @@ def test_a_backup_outlives_all_managers(operator, machines):
     assert "m4 is a manager" in operator.play("restore.yml", "--check", fails=True, **backup)
     operator.lose("m4")
     operator.name_hosts("m5", "w1", "w2")
-    assert "No manager answers" in operator.play("site.yml", fails=True)
+    assert "No manager of the swarm is responding" in operator.play("site.yml", fails=True)
     operator.load_image("m5")
     assert "m5" in changed(operator.play("restore.yml", "--check", **backup))
     operator.play("restore.yml", **backup)

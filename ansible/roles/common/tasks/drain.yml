@@ -6,8 +6,8 @@
       vars:
         common_command: node drain --wait --start-first={{ common_drain_order == 'start-first' }} {{ common_node.NodeID }}
   rescue:
-    - name: Say what can be done
+    - name: Report how to continue
       ansible.builtin.fail:
         msg: >-
-          {{ inventory_hostname }} is not drained yet; swarm node ps shows the tasks that stay. If they
-          can run nowhere else and may pause, run the playbook again with -e swarm_drain_order=stop-first.
+          {{ inventory_hostname }} is not drained yet; swarm node ps shows the remaining tasks. If they
+          cannot run elsewhere and may be stopped, run the playbook again with -e swarm_drain_order=stop-first.

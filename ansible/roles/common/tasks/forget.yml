@@ -1,5 +1,5 @@
 ---
-- name: Take the votes from nodes, then remove them
+- name: Demote the nodes, then remove them
   ansible.builtin.include_tasks: change.yml
   vars:
     common_command: node {{ item }} {{ common_forgotten | join(' ') }}

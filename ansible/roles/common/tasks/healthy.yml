@@ -12,8 +12,8 @@
       check_mode: false
       changed_when: false
   rescue:
-    - name: Say what is wrong
+    - name: Report the problems
       ansible.builtin.fail:
         msg: >-
           The swarm is not healthy: {{ (common_health.stdout_lines | swarm_problems + common_health.stderr_lines) | join('; ') }}.
-          Mend that and run the playbook again.
+          Fix this and run the playbook again.

@@ -1,6 +1,6 @@
 ---
 # The recommendations of WireGuard's tools would bring a kernel, so those of Swarm are named here.
-- name: Install what Swarm recommends
+- name: Install the recommended packages
   ansible.builtin.apt:
     name: [bzip2, wireguard-go, wireguard-tools, xz-utils]
     install_recommends: false

@@ -14,5 +14,5 @@
       {{ (common_cluster.RemoteManagers | selectattr('NodeID', 'eq', common_cluster.NodeID) | first).Addr }}
     common_input: "{{ common_token.stdout }}"
 
-- name: Look at the node again
+- name: Inspect the node again
   ansible.builtin.import_tasks: look.yml

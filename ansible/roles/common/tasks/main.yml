@@ -6,11 +6,11 @@
       - common_addresses | unique | length == common_hosts | length
       - common_firewall in ['nftables', 'firewalld', 'none']
     fail_msg: >-
-      The inventory needs a group managers, each host in one group with an address of its own, and
-      nftables, firewalld or none as swarm_firewall.
+      The inventory needs a managers group, each host in exactly one group with a unique address, and
+      swarm_firewall set to nftables, firewalld or none.
     quiet: true
 
-- name: Look for Python, and for the port of this login
+- name: Detect Python and the SSH port
   ansible.builtin.raw: 'echo "port=${SSH_CONNECTION##* }/tcp"; ls -d /usr/lib/python3/dist-packages/apt /usr/bin/swarmd 2>/dev/null; true'
   vars:
     ansible_become: false
@@ -18,7 +18,7 @@
   check_mode: false
   changed_when: false
 
-- name: Stop a check at a machine that lacks what further tasks would ask
+- name: End check mode on a machine that lacks the required packages
   when:
     - ansible_check_mode
     - "'/usr/bin/swarmd' not in common_login.stdout or 'dist-packages/apt' not in common_login.stdout"
@@ -28,7 +28,7 @@
         msg: Missing packages would be installed, and the machine set up as a {{ common_role }}.
       changed_when: true
 
-    - name: Leave the machine out
+    - name: Skip the machine
       ansible.builtin.meta: end_host
 
 - name: Install Python
@@ -46,7 +46,7 @@
   ansible.builtin.include_tasks: install.yml
   when: "'/usr/bin/swarmd' not in common_login.stdout"
 
-- name: Let users use the daemon
+- name: Grant users access to the daemon
   ansible.builtin.user:
     name: "{{ item }}"
     groups: swarm
@@ -61,7 +61,7 @@
     # The daemon knows the format by the name of the file.
     validate: sh -c 'cp "$0" "$0.toml" && swarmd --check --config-file "$0.toml"' %s
 
-- name: Add to the unit of the daemon
+- name: Extend the daemon's systemd unit
   ansible.builtin.include_tasks: unit.yml
   vars:
     common_unit: swarmd.service

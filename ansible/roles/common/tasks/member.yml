@@ -3,7 +3,7 @@
   ansible.builtin.include_tasks: join.yml
   when: common_node.LocalNodeState == 'inactive'
 
-- name: Bring the node in line with the inventory
+- name: Update the node to match the inventory
   when: common_node.LocalNodeState not in ['inactive', 'locked']
   block:
     - name: Wait for the node

@@ -1,5 +1,5 @@
 ---
-- name: Wait until the node is ready, and a manager has its vote
+- name: Wait until the node is ready and, if a manager, reachable
   ansible.builtin.command: "{{ common_swarm }} node inspect {{ common_node.NodeID }}"
   delegate_to: "{{ common_manager }}"
   register: common_ready

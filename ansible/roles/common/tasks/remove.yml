@@ -4,14 +4,14 @@
     path: /usr/bin/swarmd
   register: common_program
 
-- name: Leave a machine without it alone
+- name: Skip a machine that does not have it
   ansible.builtin.meta: end_host
   when: not common_program.stat.exists
 
-- name: Look at the node
+- name: Inspect the node
   ansible.builtin.import_tasks: unlock.yml
 
-- name: Take the node out of the swarm
+- name: Remove the node from the swarm
   when: common_node.LocalNodeState != 'inactive'
   block:
     - name: List the nodes
@@ -54,7 +54,7 @@
 - name: Purge the package
   when: swarm_purge | default(false) | bool
   block:
-    - name: Answer the question about the node's state
+    - name: Preseed the debconf question about the node's state
       ansible.builtin.debconf:
         name: swarm-orchestrator
         question: swarm-orchestrator/remove-state

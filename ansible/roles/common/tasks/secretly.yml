@@ -6,7 +6,7 @@
       - ansible_pipelining | default(false) | bool
       - not lookup('config', 'DEFAULT_KEEP_REMOTE_FILES')
       - ansible_become_method | default(lookup('config', 'DEFAULT_BECOME_METHOD')) is not search('(su|doas)$')
-    fail_msg: Secrets are sent by pipelining alone. Set ansible_pipelining, unset ANSIBLE_KEEP_REMOTE_FILES, and become root by sudo.
+    fail_msg: Secrets are sent only with pipelining. Set ansible_pipelining, unset ANSIBLE_KEEP_REMOTE_FILES, and become root with sudo.
     quiet: true
 
 - name: Run a command that reads a secret
@@ -19,7 +19,7 @@
   failed_when: false
   when: not ansible_check_mode
 
-- name: Show what the command said
+- name: Show the command's output
   ansible.builtin.debug:
     msg: "{{ ['swarm ' ~ common_command] + common_secretly.stdout_lines | default([]) + common_secretly.stderr_lines | default([]) }}"
   changed_when: ansible_check_mode

@@ -12,7 +12,7 @@
   changed_when: false
   failed_when: false
 
-- name: Note the manager
+- name: Record the manager
   ansible.builtin.set_fact:
     common_standings: "{{ dict(common_survey.results | map(attribute='item') | zip(common_survey.results | map('swarm_standing'))) }}"
     common_manager: "{{ common_survey.results[-1].item if common_is_found else '' }}"

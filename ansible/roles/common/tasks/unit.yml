@@ -1,16 +1,16 @@
 ---
-- name: Make the directory for additions to {{ common_unit }}
+- name: Create the drop-in directory for {{ common_unit }}
   ansible.builtin.file:
     path: /etc/systemd/system/{{ common_unit }}.d
     state: directory
     mode: "0755"
 
-- name: Write the additions to {{ common_unit }}
+- name: Write the drop-in for {{ common_unit }}
   ansible.builtin.copy:
     content: "{{ common_lines | join('\n') }}\n"
     dest: /etc/systemd/system/{{ common_unit }}.d/ansible.conf
     mode: "0644"
   notify: Reload systemd
 
-- name: Let systemd read them
+- name: Reload the systemd units
   ansible.builtin.meta: flush_handlers

@@ -18,11 +18,11 @@
     common_order: "{{ common_spec.Labels['swarm.drain.order'] | default('') }}"
   when: common_version != common_installed or common_is_begun
   block:
-    - name: Begin only in a healthy swarm
+    - name: Check that the swarm is healthy before starting
       ansible.builtin.include_tasks: healthy.yml
       when: not common_is_begun
 
-    - name: Make sure of the key before a manager restarts
+    - name: Verify the unlock key before a manager restarts
       ansible.builtin.include_tasks: vault.yml
       when: common_role == 'manager' and common_cluster.Cluster.Spec.EncryptionConfig.AutoLockManagers
 
@@ -42,7 +42,7 @@
     - name: Restart the daemon
       ansible.builtin.include_tasks: restart.yml
 
-    - name: Give the node its availability back
+    - name: Restore the node's availability
       ansible.builtin.include_tasks: change.yml
       vars:
         common_command: >-
@@ -50,5 +50,5 @@
           --label-add swarm.drain.order={{ common_order | default('stop-first', true) }}
           {{ '' if common_order else '--label-rm swarm.drain.order' }} {{ common_node.NodeID }}
 
-    - name: Go on only in a healthy swarm
+    - name: Check that the swarm is healthy before continuing
       ansible.builtin.include_tasks: healthy.yml

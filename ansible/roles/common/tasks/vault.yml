@@ -10,7 +10,7 @@
   check_mode: false
   changed_when: false
 
-- name: Keep the key in the vault
+- name: Store the key in the vault
   when: common_key_file is not file or lookup('file', common_key_file) != common_key.stdout
   delegate_to: localhost
   vars:

@@ -1,5 +1,5 @@
 ---
-- name: Ask apt for the versions
+- name: Query apt for the versions
   ansible.builtin.command: env LC_ALL=C apt-cache policy swarm-orchestrator
   register: common_policy
   check_mode: false
@@ -10,10 +10,10 @@
     that: (common_package_files | length == 1) if common_packages else (common_policy.stdout is search('Candidate. [0-9]'))
     fail_msg: >-
       Set swarm_packages to a directory with exactly one package for {{ ansible_facts.distribution_release }},
-      which `make deb SUITE={{ ansible_facts.distribution_release }}` builds, or offer it in the node's apt sources.
+      which `make deb SUITE={{ ansible_facts.distribution_release }}` builds, or provide it in the node's apt sources.
     quiet: true
 
-- name: Note the versions
+- name: Record the versions
   ansible.builtin.set_fact:
     common_installed: "{{ common_policy.stdout | regex_search('(?<=Installed: ).*') }}"
     common_version: >-

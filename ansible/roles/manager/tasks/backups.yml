@@ -1,8 +1,8 @@
 ---
-- name: Check that the key is a public one
+- name: Check that the key is a public key
   ansible.builtin.assert:
     that: "'PUBLIC KEY' in lookup('file', [inventory_dir, common_backup_recipient] | path_join)"
-    fail_msg: swarm_backup_recipient has to name the public key, the file that ends in .pub.
+    fail_msg: swarm_backup_recipient must be the public key, the file that ends in .pub.
     quiet: true
 
 - name: Copy the public key for backups
@@ -11,13 +11,13 @@
     dest: /etc/swarm/backup.pub
     mode: "0644"
 
-- name: Say how many backups are kept
+- name: Configure backup retention
   ansible.builtin.lineinfile:
     path: /etc/default/swarm-backup
     regexp: ^SWARM_BACKUP_KEEP=
     line: SWARM_BACKUP_KEEP={{ common_backup_keep }}
 
-- name: Leave daily backups to cron
+- name: Schedule daily backups with cron
   when: not common_has_systemd
   block:
     - name: Install cron
@@ -33,14 +33,14 @@
         enabled: true
       when: not (ansible_check_mode and manager_cron is changed)
 
-    - name: Give it the job
+    - name: Install the cron job
       ansible.builtin.file:
         src: /usr/lib/swarm/bin/scheduled-backup
         dest: /etc/cron.daily/swarm-backup
         state: link
       when: not (ansible_check_mode and manager_cron is changed)
 
-- name: Leave backups to a timer
+- name: Schedule backups with a systemd timer
   when: common_has_systemd
   block:
     - name: Set the schedule

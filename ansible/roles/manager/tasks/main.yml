@@ -17,11 +17,11 @@
   check_mode: false
   changed_when: true
 
-- name: Stop a check that has no swarm to ask
+- name: End check mode if there is no swarm
   ansible.builtin.meta: end_host
   when: ansible_check_mode and (common_node is undefined or not common_manager)
 
-- name: Look again
+- name: Check again
   ansible.builtin.include_role:
     name: common
     tasks_from: "{{ manager_step }}"
@@ -38,18 +38,18 @@
   check_mode: false
   changed_when: true
 
-- name: Keep the unlock key
+- name: Store the unlock key
   ansible.builtin.include_role:
     name: common
     tasks_from: vault
   when: manager_wants_lock and (manager_has_lock or not ansible_check_mode)
 
-- name: Be a member
+- name: Ensure swarm membership
   ansible.builtin.import_role:
     name: common
     tasks_from: member
 
-- name: Take over a new configuration
+- name: Apply a new configuration
   ansible.builtin.include_role:
     name: common
     tasks_from: restart

@@ -6,16 +6,16 @@
   vars:
     common_avoided: "{{ inventory_hostname }}"
 
-- name: Stop a check that has no swarm to ask
+- name: End check mode if there is no swarm
   ansible.builtin.meta: end_host
   when: ansible_check_mode and (common_node is undefined or not common_manager)
 
-- name: Be a member
+- name: Ensure swarm membership
   ansible.builtin.import_role:
     name: common
     tasks_from: member
 
-- name: Take over a new configuration
+- name: Apply a new configuration
   ansible.builtin.include_role:
     name: common
     tasks_from: restart
