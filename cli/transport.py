@@ -312,17 +312,47 @@ class Engine:
             return CommandError(
                 f"Cannot connect to the swarm daemon at {self.host}. Is swarmd running?"
             )
-        if self.endpoint.has_tls and type(error).__name__.startswith("SSL"):
-            return CommandError(
-                f"Cannot connect to the swarm daemon at {self.host}: {error}; the certificates in "
-                f"{self.endpoint.certificates} belong to another swarm, or its root CA has been "
-                "rotated: issue new ones on a manager with: swarm client create --renew NAME"
-            )
+        if self.endpoint.has_tls and (advice := _tls_advice(self.endpoint.certificates, error)):
+            return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {advice}")
         is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HttpError))
         if isinstance(error, OSError) and not is_broken:
             return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {error}")
         detail = str(error) or type(error).__name__
         return CommandError(f"lost the connection to the swarm daemon at {self.host}: {detail}")
+
+
+def _tls_advice(folder: str, error: Exception) -> str:
+    """Explain a failed TLS connection by the certificates in a directory; "" if they do not."""
+    # A manager closes the connection without a message if the handshake rejects the client.
+    if expiry := _expiry_notice(folder):
+        return expiry
+    if type(error).__name__.startswith("SSL"):
+        return (
+            f"{error}; the certificates in {folder} belong to another swarm, or its root CA has "
+            "been rotated: issue new ones on a manager with: swarm client create --renew NAME"
+        )
+    return ""
+
+
+def _expiry_notice(folder: str) -> str:
+    """Say that the client certificate in a directory has expired; "" unless it is known to have."""
+    from pathlib import Path  # noqa: PLC0415 -- only for this message
+
+    from cryptography import x509  # noqa: PLC0415 -- the same
+
+    from proto.clock import SystemClock  # noqa: PLC0415 -- the same
+
+    path = Path(folder, "cert.pem")
+    try:
+        end = x509.load_pem_x509_certificate(path.read_bytes()).not_valid_after_utc
+    except (OSError, ValueError):
+        return ""  # The caller reports the connection's own error.
+    if SystemClock().wall() < end.timestamp():
+        return ""
+    return (
+        f"the client certificate {path} expired on {end:%Y-%m-%d %H:%M} UTC; on a manager, issue "
+        "a new one with: swarm client create --renew NAME"
+    )
 
 
 def _group_advice(path: str) -> str:

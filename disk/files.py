@@ -221,8 +221,8 @@ def disk_error(directory: Path, error: OSError) -> SwarmError:
     reason = error.strerror or str(error)
     if error.errno in _DISK_FULL_ERRNOS:
         return ResourceExhaustedError(
-            f"cannot write to {directory}: {reason}; nothing was stored, "
-            "make room on that file system and repeat"
+            f"cannot write to {directory}: {reason}; nothing was stored, free space on that "
+            "filesystem and try again"
         )
     return UnavailableError(f"cannot write to {directory}: {reason}")
 

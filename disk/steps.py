@@ -61,8 +61,8 @@ class BlockingSteps:
             await asyncio.wait({former}, timeout=former_seconds_max)
             if not former.done():
                 raise RuntimeFailedError(
-                    f"an earlier operation on {what} still waits for {self._other_side}, since "
-                    f"{time_of_day(since)}"
+                    f"an earlier operation on {what} has been waiting for {self._other_side} "
+                    f"since {time_of_day(since)}"
                 )
             self._stuck.pop(what, None)
         started, step = self._clock.wall(), begin()
@@ -76,11 +76,11 @@ class BlockingSteps:
         finally:
             if not step.done() and what:
                 self._stuck[what] = step, started
-                reason = f"the operation has not ended within {seconds_max:g} s"
+                reason = f"the operation timed out after {seconds_max:g} s"
                 log.error("step_not_ended", what=what, doing=doing, error=reason)
         if not step.done():
             raise RuntimeFailedError(
-                f"{self._other_side} did not answer within {seconds_max:g} s while "
+                f"{self._other_side} did not respond within {seconds_max:g} s while "
                 f"{what or 'something'} {doing}"
             )
         return step.result()

@@ -39,6 +39,7 @@ from pki.identity import (
     CertificateIdentity,
     check_identity,
     check_manager,
+    client_renewal_hint,
 )
 from proto.clock import Clock
 from proto.errors import (
@@ -61,8 +62,9 @@ CLIENTS_PATH = "/clients/v1"
 _ONLY_READ = frozenset({"GET", "HEAD"})
 
 _WITHOUT_CERTIFICATE = (
-    "this port only serves whoever has a certificate of this cluster: on a manager, use the "
-    "daemon's socket; for another machine, get a certificate there with: swarm client create NAME"
+    "this port requires a client certificate issued by this cluster: on a manager, use the "
+    "daemon's socket; for remote access, issue a certificate on a manager with: swarm client "
+    "create NAME"
 )
 
 
@@ -86,7 +88,7 @@ def check_caller(
         what = "was removed from" if was_removed else "is not in"
         raise DeniedError(f"node {identity.node_id} {what} this cluster")
     if node.role is not NodeRole.MANAGER:
-        raise DeniedError(f"node {identity.node_id} is not a manager any more")
+        raise DeniedError(f"node {identity.node_id} is no longer a manager")
 
 
 def check_client(
@@ -105,20 +107,22 @@ def check_client(
     """
     if identity.cluster_id != cluster.id:
         raise DeniedError(
-            f"the client's certificate is of cluster {identity.cluster_id}, this is {cluster.id}"
+            f"the client's certificate belongs to cluster {identity.cluster_id}, but this is "
+            f"cluster {cluster.id}"
         )
     if row is None:
-        raise DeniedError(f"the certificate of client {identity.node_id} was revoked; {_ANOTHER}")
+        raise DeniedError(
+            f"the certificate of client {identity.node_id} was revoked; {client_renewal_hint()}"
+        )
     if now >= identity.valid_until:
-        raise DeniedError(f"the certificate of client {row.name} has expired; {_ANOTHER}")
+        raise DeniedError(
+            f"the certificate of client {row.name} has expired; {client_renewal_hint(row.name)}"
+        )
     if not is_trusted(row, cluster):
         raise DeniedError(
-            f"the certificate of client {row.name} was issued by a root certificate that was "
-            f"replaced; {_ANOTHER}"
+            f"the certificate of client {row.name} was issued by a root CA that has since been "
+            f"rotated; {client_renewal_hint(row.name)}"
         )
-
-
-_ANOTHER = "on a manager, get another one with: swarm client create --renew NAME"
 
 
 @web.middleware
@@ -181,7 +185,9 @@ async def _check_own(request: web.Request) -> None:
     cluster = backend_of(request).control().cluster.get()
     check_identity(identity, cluster.id, request.app[CLOCK].wall(), roles=NODES)
     if request.query.get("id") != identity.node_id:
-        what = "withdraw its own join" if request.method == "DELETE" else "speak for itself"
+        what = (
+            "withdraw its own join" if request.method == "DELETE" else "make requests about itself"
+        )
         raise DeniedError(f"node {identity.node_id} may only {what}")
 
 
@@ -277,6 +283,8 @@ async def _check_proven(request: web.Request, identity: CertificateIdentity) -> 
         backend = backend_of(request)
         cluster_id = backend.control().cluster.get().id
         now = request.app[CLOCK].wall()
+        if identity.role in CLIENTS and now >= identity.valid_until:
+            raise  # No newer state can help, and this error has the client's name.
         check_identity(identity, cluster_id, now, roles=MANAGERS | CLIENTS)
         peers = request.app[PEERS] if identity.role in CLIENTS else None
         if peers is not None and peers.is_majority_lost:

@@ -146,13 +146,13 @@ def no_leader(quorum: Quorum) -> str:
         return f"{state}; none was elected in time, try again"
     return (
         f"{state}, but {quorum.majority} are needed. Make sure more than half of the managers are "
-        "online; if the others are lost for good, run on one manager that is left: "
-        "swarm init --force-new-cluster"
+        "online; if the others are permanently lost, run this on one remaining manager: swarm init "
+        "--force-new-cluster"
     )
 
 
 def in_doubt(sentence: str) -> str:
     """Return the message for a change of which nobody knows whether it was made."""
     return (
-        f"{sentence}; the change may or may not have been made: check, and repeat it if it was not"
+        f"{sentence}; the change may or may not have been applied: check, and retry if it was not"
     )

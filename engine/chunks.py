@@ -63,7 +63,9 @@ class ChunkedBody:
             # The end of the chunk before this one.
             start += len(_END)
             if not _END.startswith(data[position:start]):
-                raise InvalidError("the request body has a chunk that is longer than it says")
+                raise InvalidError(
+                    "the request body has a chunk that is longer than its declared size"
+                )
         line = (_TRAILER if self._is_last else _SIZE_LINE).match(data, start)
         if line is None:
             if len(data) - start > LINE_BYTES_MAX or b"\n" in data[start:]:

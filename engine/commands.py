@@ -199,7 +199,7 @@ class Commands:
             idle = (one.id for one in self._records.values() if not one.is_running)
             oldest = next(idle, None)
             if oldest is None:
-                raise ResourceExhaustedError(f"{COMMANDS_MAX} commands are running already")
+                raise ResourceExhaustedError(f"{COMMANDS_MAX} exec commands are already running")
             del self._records[oldest]
         self._records[record.id] = record
 

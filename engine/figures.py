@@ -44,7 +44,7 @@ class ApiFigures:
             Family(
                 "swarm_api_requests_total",
                 "counter",
-                "Requests to the Engine API that were answered; without a path: to an unknown one.",
+                "Completed Engine API requests; the path is empty for unknown routes.",
                 [
                     Sample(count, {"method": method, "path": path, "code": str(status)})
                     for (method, path, status), count in sorted(answers.items())
@@ -53,13 +53,13 @@ class ApiFigures:
             single(
                 "swarm_api_crashes_total",
                 "counter",
-                "Requests that failed because of an error in swarmd, which its log has.",
+                "Requests that failed with an internal error in swarmd; see its log.",
                 self.crashes,
             ),
             single(
                 "swarm_api_request_seconds",
                 "histogram",
-                "How long requests to the Engine API took; streams are not counted.",
+                "Duration of Engine API requests, excluding streams.",
                 self._seconds,
             ),
         ]

@@ -117,7 +117,7 @@ def flag_of(filters: Filters, name: str, *, default: bool) -> bool:
         return default
     given = {_flag(name, value) for value in values}
     if len(given) > 1:
-        raise InvalidError(f"invalid filter '{name}={','.join(values)}': give one value")
+        raise InvalidError(f"invalid filter '{name}={','.join(values)}': specify only one value")
     return given.pop()
 
 

@@ -103,7 +103,7 @@ class Forwarder:
         progress = AttemptHistory()
         if self._waiting >= WAITING_MAX:
             raise ResourceExhaustedError(
-                f"{self._waiting} requests wait for the leader already: try again later"
+                f"{self._waiting} requests are already waiting for the leader: try again later"
             )
         self._waiting += 1
         try:
@@ -133,7 +133,7 @@ class Forwarder:
                     raise self._given_up(step, done.sentence)
                 await self._watch.tick()
                 if self._is_closing:
-                    raise UnavailableError("this daemon is stopping: ask another manager")
+                    raise UnavailableError("this daemon is stopping: use another manager")
         finally:
             self._waiting -= 1
 
@@ -174,7 +174,7 @@ class Forwarder:
         headers |= {FORWARDED_BY: own.node_id, OBJECT_ID: attempt.object_id}
         if attempt.is_repeat:
             headers[REPEAT] = "1"
-        lost = f"the connection to the leader {leader.node_id} ({leader.address}) broke"
+        lost = f"lost the connection to the leader {leader.node_id} ({leader.address})"
         try:
             async with (
                 self._watch.while_leading(leader, ANSWER_SECONDS_MAX),

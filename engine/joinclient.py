@@ -93,8 +93,8 @@ async def fetch_certificate(
                 )
     except TimeoutError as error:
         raise UnavailableError(
-            f"{remote_addr} did not answer within {seconds:.0f} s: check that it is the "
-            "address of a manager, and that this machine can reach it"
+            f"{remote_addr} did not respond within {seconds:.0f} s: check that it is the address "
+            "of a manager, and that this machine can reach it"
         ) from error
     except aiohttp.ClientSSLError as error:
         raise UnavailableError(
@@ -103,7 +103,7 @@ async def fetch_certificate(
     except aiohttp.ClientConnectorError as error:
         raise UnavailableError(_not_reached(remote_addr, error)) from error
     except (aiohttp.ClientError, OSError) as error:
-        raise UnavailableError(f"{remote_addr} broke the connection: {error}") from error
+        raise UnavailableError(f"{remote_addr} closed the connection: {error}") from error
 
 
 async def _await_host(remote_addr: str) -> None:
@@ -128,12 +128,12 @@ def _not_reached(remote_addr: str, error: aiohttp.ClientConnectorError) -> str:
     host = split_port(remote_addr, "remote address")[0]
     if number == errno.ECONNREFUSED and _is_own(host):
         return (
-            f"{remote_addr} is this node itself, which is not a manager of a swarm: give the "
+            f"{remote_addr} is this node itself, which is not a manager of a swarm: specify the "
             "address of a manager, or create a new swarm with: swarm init"
         )
     return (
-        f"{remote_addr} cannot be reached ({reason}): give the address of a manager, "
-        "as workers cannot admit nodes"
+        f"{remote_addr} cannot be reached ({reason}): specify the address of a manager, as workers "
+        "cannot admit nodes"
     )
 
 
@@ -166,9 +166,9 @@ async def _fetch_root(remote_addr: str, token: JoinToken, now: float) -> str:
         roots_pem = body.decode("ascii", errors="replace")
         if not token.is_of(roots_pem):
             raise DeniedError(
-                "remote CA does not match fingerprint: the token belongs to another swarm "
-                f"than {remote_addr}, or the swarm's root certificate was replaced since; get a "
-                "new token with: swarm join-token worker"
+                "remote CA does not match fingerprint: the token belongs to a different swarm "
+                f"than {remote_addr}, or the swarm's root CA has been rotated; get a new token "
+                "with: swarm join-token worker"
             )
         # The digest proves that this is the cluster's root, so its dates can be used to check the
         # clock of this machine.
@@ -201,7 +201,7 @@ async def _ask(
     try:
         wire = decode_json(data, WireJoined)
     except JsonError as error:
-        raise UnavailableError(f"the answer of {remote_addr} {error}") from error
+        raise UnavailableError(f"the response from {remote_addr} {error}") from error
     joined = Joined(
         node_id=NodeID(wire.node_id),
         cluster_id=ClusterID(wire.cluster_id),
@@ -220,7 +220,7 @@ def _refusal(remote_addr: str, status: int, body: bytes) -> SwarmError:
     try:
         message = printable(decode_json(body, dict[str, str])["message"], MESSAGE_CHARACTERS_MAX)
     except (JsonError, KeyError):
-        message = f"{remote_addr} answered with status {status}"
+        message = f"{remote_addr} responded with status {status}"
     if status == HTTPStatus.FORBIDDEN:
         return DeniedError(message)
     if status in _REFUSED:
@@ -267,7 +267,7 @@ async def reach_any(addresses: Sequence[str]) -> None:
             async with asyncio.timeout(REACH_SECONDS_MAX):
                 _, writer = await asyncio.open_connection(host, port)
         except TimeoutError:
-            reasons[address] = "no answer"
+            reasons[address] = "no response"
         except OSError as error:
             reasons[address] = os.strerror(error.errno) if error.errno else str(error)
         else:
@@ -286,7 +286,7 @@ async def reach_any(addresses: Sequence[str]) -> None:
         await asyncio.gather(*attempts, return_exceptions=True)
     told = ", ".join(f"{address}: {reason}" for address, reason in sorted(reasons.items()))
     raise UnavailableError(
-        "the swarm has admitted this node, but this machine cannot reach the managers' node port, "
-        f"which is the one after their API port ({told or 'no address is known'}): open it for TCP "
-        "in the firewall, and join again"
+        "the swarm accepted this node, but this machine cannot reach the managers' node port, "
+        f"which is their API port plus one ({told or 'no address is known'}): open it for TCP in "
+        "the firewall, and join again"
     )

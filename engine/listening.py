@@ -36,7 +36,7 @@ def listen_on(listen_addr: str, option: str) -> socket.socket:
         )[0]
     except socket.gaierror:
         raise InvalidError(
-            f"the listen address {listen_addr!r} is not valid: give HOST:PORT with a numeric host"
+            f"the listen address {listen_addr!r} is not valid: use HOST:PORT with a numeric host"
         ) from None
     listening = socket.socket(family, kind | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK, number)
     try:
@@ -49,8 +49,8 @@ def listen_on(listen_addr: str, option: str) -> socket.socket:
         listening.close()
         if error.errno == errno.EADDRINUSE:
             raise InUseError(
-                f"cannot listen on {listen_addr}: address already in use; stop what listens there, "
-                f"or choose another {option}"
+                f"cannot listen on {listen_addr}: address already in use; stop the program that "
+                f"uses it, or choose another {option}"
             ) from error
         raise UnavailableError(
             f"cannot listen on {listen_addr}: {error.strerror or error}"

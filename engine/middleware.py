@@ -82,7 +82,7 @@ async def errors_as_json(request: web.Request, handler: Handler) -> web.StreamRe
 
 def _check_address(request: web.Request) -> None:
     if "%00" in request.raw_path:
-        raise InvalidError(f"the request's address {NO_NULL}")
+        raise InvalidError(f"the request URL {NO_NULL}")
 
 
 def _http_error(request: web.Request, error: web.HTTPException) -> web.Response:
@@ -92,7 +92,7 @@ def _http_error(request: web.Request, error: web.HTTPException) -> web.Response:
     if isinstance(error, web.HTTPNotFound | web.HTTPMethodNotAllowed):
         what = _UNSERVED.get(_first_part(request.path))
         if what is not None:
-            refusal = NotImplementedYetError(f"{what}: not served by this version of Swarm")
+            refusal = NotImplementedYetError(f"{what}: not supported by this version of Swarm")
             return _refusal_response(refusal.message, refusal.http_status)
         return json_response({"message": "page not found"}, web.HTTPNotFound.status_code)
     return json_response({"message": error.reason}, error.status)

@@ -97,8 +97,8 @@ async def confirm_quorum(
             if now - hopeful_at >= lost_seconds or now - began >= PAUSE_SECONDS_MAX:
                 raise UnavailableError(
                     f"{no_leader(peers.quorum())}. Until then this manager cannot check for "
-                    "revoked certificates, and gives remote clients only lists and inspections: "
-                    "ask another manager, or use the socket on this one"
+                    "revoked certificates, and only serves list and inspect requests to remote "
+                    "clients: use another manager, or the local socket on this one"
                 )
         barrier.result()
     finally:

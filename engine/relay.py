@@ -120,7 +120,7 @@ async def _whole(content: aiohttp.StreamReader) -> bytes:
         await content.readexactly(ANSWER_BYTES_MAX)
     except asyncio.IncompleteReadError as ended:
         return ended.partial
-    raise UnavailableError("the answer of the task's node does not end")
+    raise UnavailableError("the response header from the task's node is too long")
 
 
 class _Connected(aiohttp.BaseConnector):
@@ -169,7 +169,7 @@ async def put(connection: NodeConnection, path: str, body: AsyncIterator[bytes])
                     content_type=answer.content_type,
                 )
         except aiohttp.ClientError as error:
-            raise UnavailableError("the connection with the task's node broke") from error
+            raise UnavailableError("lost the connection to the task's node") from error
         finally:
             relaying.cancel()
             await asyncio.gather(relaying, return_exceptions=True)

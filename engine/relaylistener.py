@@ -105,7 +105,7 @@ class RelayListener:
         async def only_tasks(request: web.Request, handler: Handler) -> web.StreamResponse:
             """Refuse what managers do not relay, and containers that belong to no task."""
             if not is_relayed(request):
-                raise DeniedError("other nodes may only ask for the containers of tasks here")
+                raise DeniedError("other nodes may only access task containers on this port")
             name = request.match_info.get("name")
             if name is not None and not found_container(backend_of(request), name).task_id:
                 raise NotFoundError("container", name, f"No such container: {name}")

@@ -132,7 +132,7 @@ def version_of(request: web.Request, kind: str) -> int:
     version = whole_number(request.query.get("version", ""))
     if version is None:
         raise InvalidError(
-            f"invalid {kind} version: give ?version= with the Version.Index that was read"
+            f"invalid {kind} version: set ?version= to the object's current Version.Index"
         )
     return version
 
@@ -154,7 +154,7 @@ async def body_bytes(request: web.Request) -> bytes:
         ) from None
 
 
-NO_NULL = "has a null character, which no name, path or argument can have: leave it out"
+NO_NULL = "contains a null character, which is not allowed in names, paths or arguments"
 # An escaped backslash before the letter u is none of an escape.
 _NULL = re.compile(rb"(?<!\\)(?:\\\\)*\\u0000")
 

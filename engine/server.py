@@ -210,8 +210,10 @@ def _check_free(path: Path) -> None:
         except OSError as error:
             if error.errno in {errno.ECONNREFUSED, errno.ENOENT}:
                 return  # No daemon listens any more.
-            raise InUseError(f"cannot check who serves {path}: {error.strerror}") from error
-    raise InUseError(f"another daemon serves {path}: stop it, or choose another path")
+            raise InUseError(
+                f"cannot check which process is listening on {path}: {error.strerror}"
+            ) from error
+    raise InUseError(f"another daemon is listening on {path}: stop it, or choose another path")
 
 
 def _inode_of(path: Path) -> int:

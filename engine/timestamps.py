@@ -97,5 +97,5 @@ def parse_moment(text: str, name: str) -> int:
             fraction = (written[3] or "").ljust(9, "0")
             return int(moment.timestamp()) * NANOSECONDS + int(fraction)
     raise InvalidError(
-        f"invalid value {text!r} for {name}: give seconds since the epoch or an RFC 3339 time"
+        f"invalid value {text!r} for {name}: use seconds since the epoch or an RFC 3339 time"
     )

@@ -57,7 +57,7 @@ async def upload_of(request: web.Request) -> AsyncIterator[bytes]:
 
 
 def _paused() -> InvalidError:
-    return InvalidError(f"the upload paused for more than {UPLOAD_PAUSE_SECONDS_MAX:.0f} s")
+    return InvalidError(f"the upload stalled for more than {UPLOAD_PAUSE_SECONDS_MAX:.0f} s")
 
 
 @asynccontextmanager

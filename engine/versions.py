@@ -28,7 +28,7 @@ def negotiated(prefix: str) -> Version:
     major, _, minor = prefix.partition(".")
     numbers = whole_number(major), whole_number(minor)
     if numbers[0] is None or numbers[1] is None:
-        raise InvalidError(f"invalid API version {quoted(prefix)}: write it as in 1.56")
+        raise InvalidError(f"invalid API version {quoted(prefix)}: use a version such as 1.56")
     version = (numbers[0], numbers[1])
     if version < API_VERSION_MIN:
         raise InvalidError(

@@ -27,7 +27,9 @@ async def opened(
     """
     websocket = web.WebSocketResponse(max_msg_size=_MESSAGE_BYTES_MAX)
     if not websocket.can_prepare(request).ok:
-        raise InvalidError("this route needs a WebSocket: send the headers of its handshake")
+        raise InvalidError(
+            "this endpoint requires a WebSocket: send the WebSocket handshake headers"
+        )
     await websocket.prepare(request)
     return websocket, _carried(websocket)
 

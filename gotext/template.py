@@ -153,8 +153,8 @@ def expand(source: str, data: object, budget: Budget) -> str:
     actions = sum(len(part.partition("}}")[0]) for part in source.split("{{")[1:])
     if not budget.spend(actions):
         raise TemplateError(
-            f"the templates of one service may take {budget.steps_max} steps together, "
-            "and reading them takes more",
+            f"the templates of one service are limited to {budget.steps_max} steps in total, and "
+            "parsing them exceeds that",
             1,
             1,
         )
@@ -414,7 +414,7 @@ class _Run:
             raise self.error(f"error calling {name}: {error}", function.at, end) from error
         self._step(function.at, _cost([value]))
         if isinstance(value, str) and len(value) > self._characters_max:
-            message = f"{name} makes more than {self._characters_max} characters"
+            message = f"{name} produces more than {self._characters_max} characters"
             raise self.error(message, function.at, end)
         return value
 

@@ -59,7 +59,7 @@ class Demo:
     def check(self, is_true: bool, claim: str) -> None:  # noqa: FBT001 -- reads as an assertion
         """Print that a claim is true, or end the demo if it is not."""
         if not is_true:
-            raise RuntimeFailedError(f"not true: {claim}")
+            raise RuntimeFailedError(f"check failed: {claim}")
         print(f"  ok: {claim}", flush=True)
 
     # ------------------------------------------------------------ commands
@@ -114,7 +114,7 @@ class Demo:
             except SwarmError as error:
                 what = f"{what} ({error.message})"
             if _now() - started > _CONVERGE_SECONDS_MAX:
-                raise RuntimeFailedError(f"not within {_CONVERGE_SECONDS_MAX:.0f} s: {what}")
+                raise RuntimeFailedError(f"timed out after {_CONVERGE_SECONDS_MAX:.0f} s: {what}")
             time.sleep(_POLL_SECONDS)
 
     def wait_for_replicas(self, on: str, replicas: int, *, not_on: str = "") -> float:
@@ -124,7 +124,7 @@ class Demo:
             running = self.running(on).values()
             return len(running) == replicas and not_on not in dict(running)
 
-        return self.wait_for(f"{replicas} tasks run", is_so)
+        return self.wait_for(f"{replicas} tasks are running", is_so)
 
     def wait_until_ready(self, on: str, name: str) -> None:
         """Wait until a node is ready, and reachable if it is a manager."""
@@ -170,11 +170,11 @@ def form(demo: Demo) -> dict[str, Footprint]:
     Returns:
         The kernel objects on each host, by its name, before any service runs.
     """
-    demo.say("Three managers and two workers", "hosts of namespaces, each with its own swarmd")
+    demo.say("Three managers and two workers", "hosts in namespaces, each with its own swarmd")
     demo.machine("up", "--managers", "3", "--workers", "2")
     demo.swarm("m1", "node", "ls")
 
-    demo.say("An image from the machine's busybox", "no registry is needed, and no dockerd")
+    demo.say("An image from the machine's busybox", "no registry or dockerd is needed")
     demo.swarm("m1", "image", "ls")
     hosts = [member.host for member in demo.lab.members()]
     return {host.name: footprint_of(host) for host in hosts}
@@ -182,7 +182,9 @@ def form(demo: Demo) -> dict[str, Footprint]:
 
 def serve(demo: Demo) -> None:
     """Show a service on all hosts: its published port, its output and an update."""
-    demo.say("A service of ten replicas", "containers are spread over all nodes, managers too")
+    demo.say(
+        "A service of ten replicas", "containers are spread over all nodes, including managers"
+    )
     demo.swarm("m1", "network", "create", "app")
     demo.swarm(
         *("m1", "service", "create", "--name", "web", "--replicas", "10", "--network", "app"),
@@ -195,28 +197,28 @@ def serve(demo: Demo) -> None:
     spread = demo.spread("m1")
     demo.check(set(spread.values()) == {2} and len(spread) == 5, f"two on each: {spread}")  # noqa: PLR2004 -- 10 on 5
 
-    demo.say("The published port and the output", "clients outside of the nodes get an answer")
+    demo.say("The published port and the logs", "external clients get a response")
     clients = set()
     for member in demo.lab.members():
         page = demo.fetch(f"{member.host.address}:{_PORT}")
-        demo.check(page == "hello from swarm\n", f"{member.host.address}:{_PORT} says {page!r}")
+        demo.check(page == "hello from swarm\n", f"{member.host.address}:{_PORT} returns {page!r}")
         client = demo.fetch(f"{member.host.address}:{_PORT}", "cgi-bin/who").strip(" []\n")
         clients.add(client.removeprefix("::ffff:"))
     nodes = {member.host.address for member in demo.lab.members()}
     is_one = len(clients) == 1 and not clients & nodes
-    demo.check(is_one, f"whichever node is asked, the tasks see the client itself: {clients}")
+    demo.check(is_one, f"on every node, tasks see the client's source IP: {clients}")
     said = demo.swarm("w1", "node", "ls", check=False)
-    demo.check("not a swarm manager" in said, "a worker says that managers are to be asked")
+    demo.check("not a swarm manager" in said, "a worker rejects cluster commands")
     logs = demo.swarm("m2", "service", "logs", "web").splitlines()
     hosts = Counter(line.partition("|")[0].strip().rpartition("@")[2] for line in logs)
     said_all = all(line.endswith("web 1 is up") for line in logs)
-    demo.check(said_all and hosts == spread, "m2 shows the output of all tasks on all nodes")
+    demo.check(said_all and hosts == spread, "m2 shows the logs of all tasks on all nodes")
 
 
 def update(demo: Demo) -> None:
     """Replace all tasks of the service by a new version."""
     demo.say(
-        "An update of the service", "five are replaced and watched for a second, then the others"
+        "A rolling update", "five tasks are replaced and monitored for a second, then the rest"
     )
     old = set(demo.running("m1"))
     demo.swarm("m1", "service", "update", "--env-add", "VERSION=2", "--detach", "web")
@@ -224,18 +226,18 @@ def update(demo: Demo) -> None:
         "ten new tasks",
         lambda: len(new := demo.running("m1")) == 10 and not old & set(new),  # noqa: PLR2004 -- all
     )
-    demo.check(is_true=True, claim=f"ten new tasks run, {took:.1f} s after the update")
+    demo.check(is_true=True, claim=f"ten new tasks are running, {took:.1f} s after the update")
 
 
 def ask(demo: Demo) -> None:
     """Let a second service ask the first one for pages, from here to the end."""
-    demo.say("A service that asks web", "services find one another by name, on whichever node")
+    demo.say("A client service that calls web", "service discovery works by name across nodes")
     demo.swarm(
         *("m1", "service", "create", "--name", "client", "--network", "app", "--detach"),
         *("--constraint", "node.hostname==w2", "--stop-grace-period", "1s"),
         *("web:1", "ask", "web"),
     )
-    demo.wait_for("web answers it", lambda: _requests(demo)[0] > 0)
+    demo.wait_for("web responds", lambda: _requests(demo)[0] > 0)
 
 
 def _requests(demo: Demo) -> tuple[int, int]:
@@ -247,7 +249,7 @@ def _requests(demo: Demo) -> tuple[int, int]:
 
 def tally(demo: Demo) -> None:
     """Say how many requests failed while nodes died, moved and were updated."""
-    demo.say("The requests of client", "what a dead node costs, and nothing else does")
+    demo.say("The requests of client", "requests fail only when a node fails")
     counted = (0, 0)
 
     def is_told() -> bool:
@@ -256,7 +258,7 @@ def tally(demo: Demo) -> None:
         return counted[0] > 0
 
     # The node of client may be on its way to the new leader.
-    demo.wait_for("the whole output of client", is_told)
+    demo.wait_for("the complete logs of client", is_told)
     asked, failed = counted
     demo.check(asked > failed, f"{asked} requests since then, of which {failed} failed")
     demo.swarm("m1", "service", "rm", "client")
@@ -264,18 +266,22 @@ def tally(demo: Demo) -> None:
 
 def lose_the_leader(demo: Demo) -> None:
     """Cut the leader's power, and bring it back."""
-    demo.say("The leader loses its power", "another manager leads, and its tasks run elsewhere")
+    demo.say(
+        "The leader loses power", "another manager becomes leader, and the tasks are rescheduled"
+    )
     demo.machine("kill", "m1")
     started = _now()
     demo.swarm("m2", "service", "create", "--name", "after", "--detach", "web:1")
     took = _now() - started
     demo.check(is_true=True, claim=f"the first write succeeded {took:.1f} s after the kill")
     more = demo.wait_for_replicas("m2", 10, not_on="m1")
-    demo.check(is_true=True, claim=f"ten tasks run without m1, {took + more:.1f} s after the kill")
+    demo.check(
+        is_true=True, claim=f"ten tasks are running without m1, {took + more:.1f} s after the kill"
+    )
     demo.swarm("m2", "node", "ls")
     demo.swarm("m2", "service", "rm", "after")
 
-    demo.say("The power of m1 is back", "m1 follows the new leader, and tasks do not move back")
+    demo.say("m1 is powered on again", "m1 follows the new leader, and tasks do not move back")
     demo.machine("start", "m1")
     demo.wait_until_ready("m2", "m1")
     demo.check("m1" not in demo.spread("m2"), f"no task has moved: {demo.spread('m2')}")
@@ -283,13 +289,15 @@ def lose_the_leader(demo: Demo) -> None:
 
 def lose_a_worker(demo: Demo) -> None:
     """Cut a worker's power, and bring it back."""
-    demo.say("A worker loses its power", "its tasks are replaced on the other nodes")
+    demo.say("A worker loses power", "its tasks are replaced on the other nodes")
     lost = demo.spread("m1")["w1"]
     started = _now()
     demo.machine("kill", "w1")
     demo.wait_for_replicas("m1", 10, not_on="w1")
     took = _now() - started
-    demo.check(is_true=True, claim=f"its {lost} tasks run elsewhere, {took:.1f} s after the kill")
+    demo.check(
+        is_true=True, claim=f"its {lost} tasks are running elsewhere, {took:.1f} s after the kill"
+    )
     demo.machine("start", "w1")
     demo.wait_until_ready("m1", "w1")
     demo.swarm("m1", "node", "ls")
@@ -297,7 +305,7 @@ def lose_a_worker(demo: Demo) -> None:
 
 def lose_a_daemon(demo: Demo) -> None:
     """Kill a worker's daemon, and check that the containers go on."""
-    demo.say("kill -9 of a swarmd", "its containers go on, and the next daemon adopts them")
+    demo.say("kill -9 of a swarmd", "its containers keep running, and the next daemon adopts them")
     # A node that misses three heartbeats counts as down. On a busy machine the new daemon may need
     # far longer than the usual 3 s to start.
     demo.swarm("m1", "update", "--dispatcher-heartbeat", "20s")
@@ -308,7 +316,9 @@ def lose_a_daemon(demo: Demo) -> None:
     for _, pid in before.values():
         host.exec("kill", "-0", str(pid))
     page = demo.fetch(f"{host.address}:{_PORT}")
-    demo.check(page == "hello from swarm\n", f"its {len(before)} containers run and answer")
+    demo.check(
+        page == "hello from swarm\n", f"its {len(before)} containers are running and responding"
+    )
     demo.machine("start", "w2")
     demo.wait_for(
         "w2 has adopted its containers",
@@ -323,12 +333,14 @@ def lose_a_daemon(demo: Demo) -> None:
 
 def drain(demo: Demo) -> None:
     """Drain a node, and make it active again."""
-    demo.say("Drain a node", "its tasks move at once; when it is active again it gets new tasks")
+    demo.say(
+        "Drain a node", "its tasks move immediately; when it is active again it gets new tasks"
+    )
     started = _now()
     demo.swarm("m1", "node", "update", "--availability", "drain", "m3")
     demo.wait_for_replicas("m1", 10, not_on="m3")
     took = _now() - started
-    demo.check(is_true=True, claim=f"ten tasks run without m3, after {took:.1f} s")
+    demo.check(is_true=True, claim=f"ten tasks are running without m3, after {took:.1f} s")
     demo.swarm("m1", "node", "update", "--availability", "active", "m3")
     demo.swarm("m1", "service", "scale", "--detach", "web=12")
     demo.wait_for_replicas("m1", 12)
@@ -343,7 +355,7 @@ def lock(demo: Demo) -> None:
     demo.machine("kill", "--daemon", "m2")
     demo.machine("start", "m2")
     said = demo.swarm("m2", "node", "ls", check=False)
-    demo.check(_LOCKED in said, "the locked manager says that it needs the key")
+    demo.check(_LOCKED in said, "the locked manager asks for the key")
     demo.swarm("m2", "unlock", stdin=f"{key}\n")
     demo.wait_until_ready("m1", "m2")
     demo.swarm("m2", "node", "ls")
@@ -351,7 +363,9 @@ def lock(demo: Demo) -> None:
 
 def clear(demo: Demo, clean: dict[str, Footprint]) -> None:
     """Remove the service, and check that the hosts have no kernel object left of it."""
-    demo.say("Remove the service", "no process, mount, cgroup, namespace or link is left behind")
+    demo.say(
+        "Remove the service", "no process, mount, cgroup, namespace or interface is left behind"
+    )
     demo.swarm("m1", "service", "rm", "web")
     demo.wait_for(
         "the network can be removed",
@@ -397,11 +411,13 @@ def show(demo: Demo) -> None:
 
 def main() -> int:
     """Run the demo; return the exit code."""
-    parser = argparse.ArgumentParser(prog="demo", description="What several nodes survive.")
-    parser.add_argument("--name", default="demo", help="of the lab (default demo)")
+    parser = argparse.ArgumentParser(
+        prog="demo", description="Demonstrate how a multi-node swarm survives failures."
+    )
+    parser.add_argument("--name", default="demo", help="name of the lab (default demo)")
     name = parser.parse_args().name
     if os.geteuid() != 0:
-        print("demo: only root can make namespaces and containers; run it as root")
+        print("demo: only root can create namespaces and containers; run it as root")
         return 1
     ours = (f"swarm-lab.{name}.*", "swarm", "swarm/*")
     before = read_machine_footprint(ours)

@@ -68,7 +68,7 @@ class HostEngine:
         except (OSError, http.client.HTTPException) as error:
             reason = str(error) or type(error).__name__
             raise UnavailableError(
-                f"no answer from the daemon at {self._path}: {reason}"
+                f"no response from the daemon at {self._path}: {reason}"
             ) from error
         finally:
             connection.close()

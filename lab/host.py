@@ -291,7 +291,7 @@ class Host:
             init = self.init
             init.kill()
             thaw(self.cgroup_parent)
-            wait_for(lambda: not init.is_alive, f"host {self.name} does not end")
+            wait_for(lambda: not init.is_alive, f"host {self.name} did not stop")
         elif self._holder is not None:
             self._holder.kill()  # its child goes with it
         for ours in (self._holder, self._daemon):
@@ -398,7 +398,7 @@ class Host:
 
     def wait_daemon(self) -> None:
         """Wait until `swarmd` answers."""
-        message = f"swarmd of {self.name} did not start"
+        message = f"swarmd on {self.name} did not start"
         try:
             wait_for(self._answers, message, seconds=30.0, poll_seconds=0.02)
         except RuntimeFailedError as error:
@@ -408,7 +408,9 @@ class Host:
 
     def _answers(self) -> bool:
         if self._daemon is not None and self._daemon.poll() is not None:
-            raise RuntimeFailedError(f"swarmd of {self.name} ended with {self._daemon.returncode}")
+            raise RuntimeFailedError(
+                f"swarmd on {self.name} exited with status {self._daemon.returncode}"
+            )
         try:
             with socket.socket(socket.AF_UNIX) as connection:
                 connection.settimeout(_PING_SECONDS_MAX)
@@ -438,9 +440,9 @@ class Host:
         """Send a signal to `swarmd`, and wait until the process has ended."""
         daemon = self.daemon
         if daemon is None:
-            raise RuntimeFailedError(f"swarmd does not run on {self.name}")
+            raise RuntimeFailedError(f"swarmd is not running on {self.name}")
         daemon.kill(signal.Signals[f"SIG{signal_name}"])
-        wait_for(lambda: not daemon.is_alive, f"swarmd of {self.name} does not end", seconds=30.0)
+        wait_for(lambda: not daemon.is_alive, f"swarmd on {self.name} did not stop", seconds=30.0)
         if self._daemon is not None:
             self._daemon.wait(30)
             self._daemon = None

@@ -55,9 +55,9 @@ def check_machine(
             do.
     """
     if not is_root:
-        raise UnavailableError("only root can make namespaces; run swarm lab as root (sudo)")
+        raise UnavailableError("only root can create namespaces; run swarm lab as root (sudo)")
     if find("swarmd") is None:
-        raise UnavailableError("swarmd is not installed beside swarm; install the whole package")
+        raise UnavailableError("swarmd is not installed next to swarm; install the whole package")
     tools = _TOOLS | machines.TOOLS if is_whole else _TOOLS
     absent = {package for tool, package in tools.items() if find(tool) is None}
     if all(find(tool) is None for tool in _RUNTIMES):
@@ -65,7 +65,7 @@ def check_machine(
     if absent:
         packages = " ".join(sorted(absent))
         raise UnavailableError(
-            f"programs are missing: apt-get install --no-install-recommends {packages}"
+            f"missing programs: apt-get install --no-install-recommends {packages}"
         )
 
 
@@ -157,7 +157,7 @@ class Lab:
         host = self.host(name)
         if not host.is_up:
             raise UnavailableError(
-                f"host {name} is off; bring it back with: swarm lab start {name} --name {self.name}"
+                f"host {name} is off; start it with: swarm lab start {name} --name {self.name}"
             )
         return host
 
@@ -234,8 +234,8 @@ class Lab:
             known = self._files.load(self.name)
             if known is not None and known.is_alive:
                 raise ConflictError(
-                    f"lab {self.name} is up already, with {len(known.hosts)} hosts; end it with "
-                    f"swarm lab down --name {self.name}, or give this one another --name"
+                    f"lab {self.name} is up already, with {len(known.hosts)} hosts; remove it "
+                    f"with swarm lab down --name {self.name}, or choose another --name"
                 )
             self._remove()
             try:
@@ -272,7 +272,7 @@ class Lab:
         say(f"{len(hosts)} daemons")
         for name, archive in archives.items():
             _load(hosts, archive)
-            say(f"The image {name} on every host")
+            say(f"Loaded the image {name} on every host")
 
     def _start_vms(
         self,
@@ -288,10 +288,10 @@ class Lab:
         machines.start_mirror(self.data / "mirror", self.switch(), f"{self._mark}mirror")
         for host in hosts:
             host.wait_boot()
-            say(f"{host.name} has booted {host.vm.suite} with {host.vm.accelerator.upper()}")
+            say(f"{host.name} booted {host.vm.suite} with {host.vm.accelerator.upper()}")
         for index, (name, archive) in enumerate(archives.items() if options.is_installed else ()):
             _load(hosts, Path(image_path(index, archive)))
-            say(f"The image {name} on every host")
+            say(f"Loaded the image {name} on every host")
 
     def _create_files(self, state: LabState) -> None:
         self.data.mkdir(mode=0o755, parents=True)
@@ -359,7 +359,7 @@ class Lab:
             self._own_switch.stop()
         self._own.clear()
         self._own_switch = None
-        wait_for(lambda: not _alive(processes), f"processes of lab {self.name} do not end")
+        wait_for(lambda: not _alive(processes), f"processes of lab {self.name} did not exit")
         for cgroup in named(self._cgroup_prefix):
             wait_for(lambda path=cgroup: remove_cgroup(f"/{path}"), f"cgroup {cgroup} is in use")  # type: ignore[misc]
         if self.data.exists():
@@ -398,7 +398,7 @@ class Lab:
             if not host.is_up:
                 self._power_cycle(host, state)
             elif host.daemon_status() == "running":
-                raise ConflictError(f"host {name} is up, and so is its daemon")
+                raise ConflictError(f"host {name} and its daemon are already running")
             _start_services(host, state)
 
     def reboot(self, name: str) -> None:
@@ -445,7 +445,9 @@ class Lab:
 def _check_archives(images: Sequence[Path]) -> None:
     for image in images:
         if not image.is_file():
-            raise InvalidError(f"{image} is no file; --image takes what `docker save` writes")
+            raise InvalidError(
+                f"{image} is not a file; --image takes an archive written by `docker save`"
+            )
 
 
 def _start_services(host: Host, state: LabState) -> None:
@@ -488,7 +490,7 @@ def _alive(processes: set[ProcessRef]) -> list[ProcessRef]:
 
 def no_such_lab(name: str, names: Sequence[str]) -> str:
     """Return the message that a lab does not exist, with the names of those that do."""
-    others = f"there are {', '.join(names)}" if names else "make one with swarm lab up"
+    others = f"existing labs: {', '.join(names)}" if names else "create one with swarm lab up"
     return f"there is no lab {name}; {others}"
 
 
@@ -512,7 +514,7 @@ def choose(name: str, files: LabFiles | None = None) -> Lab:
         return Lab(name, files)
     names = [name for name in files.names() if files.load(name) is not None]
     if not names:
-        raise NotFoundError("lab", "", "there is no lab; make one with swarm lab up")
+        raise NotFoundError("lab", "", "there is no lab; create one with swarm lab up")
     if len(names) > 1:
         raise InvalidError(f"there are several labs, choose one with --name: {', '.join(names)}")
     return Lab(names[0], files)
@@ -527,7 +529,7 @@ def choose_any(name: str, files: LabFiles | None = None) -> Lab:
     """
     names = [name] if name else known_names(files)
     if not names:
-        raise NotFoundError("lab", "", "there is no lab; make one with swarm lab up")
+        raise NotFoundError("lab", "", "there is no lab; create one with swarm lab up")
     if len(names) > 1:
         raise InvalidError(
             f"there are several labs, choose one with --name or all with --all: {', '.join(names)}"

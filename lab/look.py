@@ -42,7 +42,7 @@ def _place(host: Host) -> tuple[str, str]:
             return status, ""
         swarm = _engine(host)("GET", "/info")["Swarm"]
     except SwarmError:
-        return "daemon silent", ""
+        return "daemon unresponsive", ""
     place = str(swarm.get("LocalNodeState", ""))
     if place == "active":
         place = _standing(host) if swarm.get("ControlAvailable") else "worker"

@@ -46,7 +46,7 @@ def check_system(system: Path) -> None:
     """
     if not all((system / name).exists() for name in ("etc/debian_version", "usr/sbin/sshd")):
         raise InvalidError(
-            f"{system} is not the tree of a Debian with an SSH server; make one with: "
+            f"{system} is not a Debian root filesystem with an SSH server; create one with: "
             "debootstrap --variant=minbase --include=openssh-server bookworm DIR"
         )
     if set(str(system)) & set(',:\\"'):

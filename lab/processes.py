@@ -45,7 +45,7 @@ class ProcessRef(msgspec.Struct, frozen=True):
         """
         fields = _stat(pid)
         if fields is None:
-            raise RuntimeFailedError(f"process {pid} of the lab has ended")
+            raise RuntimeFailedError(f"process {pid} of the lab has exited")
         return cls(pid, int(fields[_START_TIME]))
 
     @property
@@ -214,11 +214,9 @@ def run(command: Sequence[str], text: str | None = None, *, seconds: float = 30.
             command, input=text, capture_output=True, text=True, check=False, timeout=seconds
         )
     except FileNotFoundError as error:
-        raise RuntimeFailedError(f"the program {command[0]} is missing on this machine") from error
+        raise RuntimeFailedError(f"{command[0]} is not installed on this machine") from error
     except subprocess.TimeoutExpired as error:
-        raise RuntimeFailedError(
-            f"{' '.join(command)} did not end within {seconds:.0f} s"
-        ) from error
+        raise RuntimeFailedError(f"{' '.join(command)} timed out after {seconds:.0f} s") from error
     if done.returncode:
         raise RuntimeFailedError(f"{' '.join(command)} failed: {done.stderr.strip()}")
     return done.stdout

@@ -60,7 +60,9 @@ class LabState(msgspec.Struct, frozen=True):
             if host.name == name:
                 return host
         names = ", ".join(host.name for host in self.hosts)
-        raise NotFoundError("host", name, f"lab {self.name} has no host {name}; it has {names}")
+        raise NotFoundError(
+            "host", name, f"lab {self.name} has no host {name}; its hosts are {names}"
+        )
 
     @property
     def is_alive(self) -> bool:
@@ -102,8 +104,8 @@ def check_name(name: str) -> None:
     """
     if not _NAME.fullmatch(name) or len(name) > NAME_LENGTH_MAX:
         raise InvalidError(
-            f"{name!r} is not a valid name for a lab: it has at most {NAME_LENGTH_MAX} lower-case "
-            "letters, digits and -, and begins with a letter"
+            f"{name!r} is not a valid lab name: use at most {NAME_LENGTH_MAX} lowercase letters, "
+            "digits and -, starting with a letter"
         )
 
 
@@ -174,7 +176,7 @@ class LabFiles:
             except BlockingIOError as error:
                 os.close(handle)
                 raise UnavailableError(
-                    f"another command is changing lab {directory.name} now; wait until it has ended"
+                    f"another command is changing lab {directory.name}; wait until it finishes"
                 ) from error
             if _is_at(handle, directory):
                 return handle

@@ -95,10 +95,10 @@ class Switch:
         def is_ready() -> bool:
             if process.poll() is not None:
                 said = log.read_text(errors="replace").strip()
-                raise RuntimeFailedError(f"the switch could not be made: {said[-1000:]}")
+                raise RuntimeFailedError(f"cannot create the switch: {said[-1000:]}")
             return command_name(process.pid) == "sleep"
 
-        wait_for(is_ready, "the switch could not be made in time")
+        wait_for(is_ready, "timed out creating the switch")
         self.holder = ProcessRef.of(process.pid)
 
     def stop(self) -> None:
@@ -106,7 +106,7 @@ class Switch:
         if self.holder is not None:
             holder = self.holder
             holder.kill()
-            wait_for(lambda: not holder.is_alive, "the switch does not end")
+            wait_for(lambda: not holder.is_alive, "the switch did not stop")
         elif self._process is not None:
             self._process.kill()
         if self._process is not None:
@@ -177,7 +177,7 @@ class Switch:
             if "set" in item:
                 elements = item["set"].get("elem", [])
                 return {(element["concat"][0], element["concat"][1]) for element in elements}
-        raise RuntimeFailedError("the switch has lost its table of cuts")
+        raise RuntimeFailedError("the switch's nftables table of cuts is missing")
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Cut off the two hosts of each pair from each other. Earlier cuts stay."""

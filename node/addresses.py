@@ -91,7 +91,7 @@ def _of_interface(name: str, machine: Sequence[InterfaceAddress]) -> str:
         if len(found) > 1:
             raise InvalidError(
                 f"interface {name} has more than one {family} address ({' and '.join(found)}): "
-                "give the address itself"
+                "specify an IP address instead"
             )
         if found:
             return found[0]

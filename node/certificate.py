@@ -113,7 +113,7 @@ class NodeCertificate:
         assert self._renewer is not None
         await self._renewer.renew_now()
         if is_manager and not self.open_credentials().identity.is_manager:
-            raise UnavailableError("the authority does not issue a manager's certificate yet")
+            raise UnavailableError("the CA has not issued a manager certificate yet")
 
     async def renew_ended(self) -> None:
         """Make sure that the certificate is valid before it is presented to other nodes.

@@ -24,15 +24,15 @@ TRACKED_SHARE_MAX = 0.8
 STOPPED_MAX = 100
 
 _CONTROLLERS = {
-    "cpu": "limits of processor time",
+    "cpu": "CPU limits",
     "cpuset": "--cpuset-cpus",
-    "memory": "limits of memory",
-    "pids": "limits of processes",
+    "memory": "memory limits",
+    "pids": "PID limits",
 }
 KERNEL_MODULES = {
-    "bridge": "networks of containers",
+    "bridge": "container networking",
     "overlay": "images",
-    "veth": "networks of containers",
+    "veth": "container networking",
     "vxlan": "overlay networks",
 }
 """What a node needs of its kernel, and what for."""
@@ -108,16 +108,22 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
 def checks_of(node: NodeReadings) -> list[Check]:
     """Return at least one check for each topic that could be read from the node."""
     return [
-        *or_else_ok("node", _state(node), "swarmd reports no trouble."),
-        *or_else_ok("clock", _clock(node), "A time service sets the clock."),
-        *or_else_ok("disk", _disks(node), "There is room for state, images and logs."),
-        *or_else_ok("cgroups", _cgroups(node), "Processors, memory and processes can be limited."),
-        *or_else_ok("kernel", (*_kernel(node), *_limits(node)), "Its features and limits suffice."),
-        *or_else_ok("ports", _ports(node), "No manager's port is closed to the node."),
-        *or_else_ok("firewall", _firewall(node), "No firewall blocks the traffic of Swarm."),
+        *or_else_ok("node", _state(node), "swarmd reports no problems."),
+        *or_else_ok("clock", _clock(node), "A time service synchronizes the clock."),
+        *or_else_ok("disk", _disks(node), "There is enough disk space for state, images and logs."),
+        *or_else_ok("cgroups", _cgroups(node), "CPU, memory and PID limits are supported."),
+        *or_else_ok(
+            "kernel", (*_kernel(node), *_limits(node)), "Kernel features and limits are sufficient."
+        ),
+        *or_else_ok("ports", _ports(node), "No manager port is blocked for this node."),
+        *or_else_ok("firewall", _firewall(node), "No firewall blocks Swarm traffic."),
         *_certificate(node),
-        *or_else_ok("leftovers", _leftovers(node), "Removed containers have left nothing."),
-        *or_else_ok("security", (*_daemon(node), *_containers(node)), "The node is hardened."),
+        *or_else_ok("leftovers", _leftovers(node), "Removed containers left nothing behind."),
+        *or_else_ok(
+            "security",
+            (*_daemon(node), *_containers(node)),
+            "This node's daemon settings and running containers pass the CIS checks.",
+        ),
     ]
 
 
@@ -134,24 +140,26 @@ def _state(node: NodeReadings) -> Iterator[Check]:
             f"DOCKER_HOST=unix://{node.socket}.",
         )
     for trouble in node.troubles:
-        remedy = "The log says more: journalctl -u swarmd, or /var/log/swarmd.log without systemd."
+        remedy = "For details, see journalctl -u swarmd, or /var/log/swarmd.log without systemd."
         yield Check("node", "failure", f"swarmd reports: {trouble.rstrip('.')}.", remedy)
 
 
 def _clock(node: NodeReadings) -> Iterator[Check]:
     if not node.is_clock_set:
-        remedy = "Install chrony or systemd-timesyncd, unless a hypervisor sets the clock."
-        yield Check("clock", "advice", "No time service sets the clock.", remedy)
+        remedy = "Install chrony or systemd-timesyncd, unless a hypervisor synchronizes the clock."
+        yield Check("clock", "advice", "The clock is not synchronized by a time service.", remedy)
 
 
 def _disks(node: NodeReadings) -> Iterator[Check]:
     remedy = "Run swarm image prune --all, limit logs with --log-opt max-size, or enlarge the disk."
     for disk in node.disks:
         if disk.free_share < FREE_SHARE_MIN and disk.free_bytes < FREE_BYTES_AMPLE:
-            what = f"The disk of {disk.path} has {disk.free_bytes >> 20} MiB left."
+            what = f"The filesystem of {disk.path} has {disk.free_bytes >> 20} MiB left."
             yield Check("disk", "warning", what, remedy)
         elif disk.free_files_share < FREE_SHARE_MIN:
-            what = f"The disk of {disk.path} has {disk.free_files_share:.0%} of its inodes left."
+            what = (
+                f"The filesystem of {disk.path} has {disk.free_files_share:.0%} of its inodes left."
+            )
             yield Check("disk", "warning", what, remedy)
 
 
@@ -161,8 +169,8 @@ def _cgroups(node: NodeReadings) -> Iterator[Check]:
             yield Check(
                 "cgroups",
                 "warning",
-                f"The controller {name} is missing, which is needed for {purpose}.",
-                f"Boot without cgroup_disable={name}; in a container, have it delegated.",
+                f"The cgroup controller {name} is missing, which is needed for {purpose}.",
+                f"Boot without cgroup_disable={name}; in a container, delegate the controller.",
             )
 
 
@@ -174,12 +182,13 @@ def _kernel(node: NodeReadings) -> Iterator[Check]:
         yield Check("kernel", "failure", *node.mesh_problem)
     if not node.has_wireguard:
         remedy = "Install wireguard-tools, and wireguard-go if the kernel lacks WireGuard."
-        yield Check("kernel", "advice", "The node cannot have encrypted networks.", remedy)
+        yield Check("kernel", "advice", "The node does not support encrypted networks.", remedy)
     if node.tracked_share > TRACKED_SHARE_MAX:
         yield Check(
             "kernel",
             "warning",
-            f"The table of connections is {node.tracked_share:.0%} full; then new ones fail.",
+            f"The conntrack table is {node.tracked_share:.0%} full; new connections fail when it "
+            "fills up.",
             "Raise net.netfilter.nf_conntrack_max with sysctl.",
         )
 
@@ -190,13 +199,13 @@ def _limits(node: NodeReadings) -> Iterator[Check]:
             "kernel",
             "warning",
             f"{name} is {value}, which is too low for a node with many containers.",
-            f"Put {name} = {wanted} into /etc/sysctl.d/90-swarm.conf, and run sysctl --system.",
+            f"Add {name} = {wanted} to /etc/sysctl.d/90-swarm.conf, and run sysctl --system.",
         )
     if node.open_files_max < OPEN_FILES_MIN:
         yield Check(
             "kernel",
             "warning",
-            f"swarmd may open only {node.open_files_max} files.",
+            f"swarmd is limited to {node.open_files_max} open files.",
             f"Set LimitNOFILE={OPEN_FILES} with systemctl edit swarmd, and restart it.",
         )
 
@@ -224,9 +233,10 @@ def _ports(node: NodeReadings) -> Iterator[Check]:
         yield Check(
             "ports",
             "failure",
-            f"The manager at {address} takes no connection: {reason}.",
-            "Start or unlock swarmd there, or open this TCP port in the firewalls on the way; "
-            "swarm doctor on that manager prints the command for its own firewall.",
+            f"Cannot connect to the manager at {address}: {reason}.",
+            "Start or unlock swarmd on that manager, or open this TCP port in the firewalls "
+            "between the nodes; swarm doctor on that manager prints the command for its own "
+            "firewall.",
         )
 
 
@@ -238,12 +248,12 @@ def _firewall(node: NodeReadings) -> Iterator[Check]:
         yield Check(
             "firewall",
             "failure",
-            "The kernel forwards no packets, so containers reach nothing outside.",
-            "Run sysctl net.ipv4.ip_forward=1, and find what has switched it off.",
+            "IP forwarding is disabled, so containers have no external connectivity.",
+            "Run sysctl net.ipv4.ip_forward=1, and find out what disabled it.",
         )
     for chain, remedy in sorted(node.dropping_chains.items()):
-        what = f"The chain {chain} drops forwarded packets, also those of containers."
-        yield Check("firewall", "warning", what, f"Let it {remedy}.")
+        what = f"The chain {chain} drops forwarded packets, including container traffic."
+        yield Check("firewall", "warning", what, f"Configure it to {remedy}.")
     for firewall, ports in sorted(node.blocked_ports.items()):
         what = (
             f"The firewall ({firewall}) blocks TCP port {' and '.join(map(str, ports))}, so other "
@@ -257,7 +267,9 @@ def _certificate(node: NodeReadings) -> Iterator[Check]:
         return
     if node.is_certificate_early:
         what = "The node's certificate is not valid yet, so its clock or the leader's is wrong."
-        yield Check("certificates", "failure", what, "Set the clocks: timedatectl set-ntp true.")
+        yield Check(
+            "certificates", "failure", what, "Synchronize the clocks: timedatectl set-ntp true."
+        )
     # A renewal may be due as late as `LIFE_MAX`, and gets half of the remaining time.
     elif node.certificate_age > (1 + LIFE_MAX) / 2:
         grade: Grade = "failure" if node.certificate_age >= 1 else "warning"
@@ -265,8 +277,8 @@ def _certificate(node: NodeReadings) -> Iterator[Check]:
             "certificates",
             grade,
             "The node's certificate was not renewed in time.",
-            "Check the clock, the way to the leader, and an external authority. A worker whose "
-            "certificate has expired has to leave and join anew.",
+            "Check the clock, connectivity to the leader, and the external CA, if any. A worker "
+            "whose certificate has expired must leave the swarm and join again.",
         )
     else:
         yield Check("certificates", "ok", "No renewal is overdue.")
@@ -277,43 +289,52 @@ def _leftovers(node: NodeReadings) -> Iterator[Check]:
         yield Check(
             "leftovers",
             "warning",
-            f"These belong to no container: {some_of(node.strays)}.",
-            "Restart swarmd. Remove a control group that stays with rmdir, after its processes.",
+            f"These resources belong to no container: {some_of(node.strays)}.",
+            "Restart swarmd. If a cgroup remains, stop its processes and remove it with rmdir.",
         )
     if node.stopped > STOPPED_MAX:
-        what = f"{node.stopped} containers have ended and are kept."
+        what = f"{node.stopped} stopped containers have not been removed."
         yield Check("leftovers", "advice", what, "Run docker container prune.")
 
 
 def _daemon(node: NodeReadings) -> Iterator[Check]:
     for path, permissions in sorted(node.modes.items()):
         if permissions & stat.S_IRWXO:
-            what = f"Every user of the machine has access to {path} (CIS, section 3)."
+            what = f"All users on the host have access to {path} (CIS, section 3)."
             yield Check("security", "failure", what, f"Run chmod o= {path}.")
     for applies, what, remedy in (
         (
             bool(node.insecure_registries),
-            f"Images come unverified from {some_of(node.insecure_registries)} (CIS, section 2).",
-            "Give these registries certificates, and remove them from swarmd's options.",
+            (
+                "Images are pulled without TLS verification from "
+                f"{some_of(node.insecure_registries)} (CIS, section 2)."
+            ),
+            (
+                "Set up TLS certificates for these registries, and remove them from swarmd's "
+                "insecure registries."
+            ),
         ),
         (
             not node.has_user_ranges,
-            "Root in a container has the user ID of the node's root (CIS, section 2).",
+            (
+                "User namespaces are disabled, so root in a container is root on the host (CIS, "
+                "section 2)."
+            ),
             "Start swarmd with --userns-remap default.",
         ),
         (
             node.is_bridge_open,
-            "Containers on the default bridge reach each other (CIS, section 2).",
+            "Containers on the default bridge can reach each other (CIS, section 2).",
             "Set icc = false in swarmd's configuration.",
         ),
         (
             not node.has_apparmor,
             "No AppArmor profile confines containers (CIS, section 5).",
-            "Install apparmor, and boot a kernel that has it.",
+            "Install apparmor, and boot a kernel that supports it.",
         ),
         (
             node.opens_ports_to_containers,
-            "Containers reach the ports of managers.",
+            "Containers can reach the manager ports.",
             "Start swarmd without --open-ports-to-containers.",
         ),
     ):
@@ -334,15 +355,27 @@ def _containers(node: NodeReadings) -> Iterator[Check]:
         sources = {_usual_path(mount.source) for mount in one.mounts}
         has_socket = any(f"{socket}/".startswith(f"{source.rstrip('/')}/") for source in sources)
         for applies, what, remedy in (
-            (one.is_privileged, "are privileged", "Give them single capabilities and devices."),
-            (one.seccomp == "unconfined", "have no seccomp profile", "Give them one."),
+            (
+                one.is_privileged,
+                "are privileged",
+                "Grant only the capabilities and devices that they need.",
+            ),
+            (
+                one.seccomp == "unconfined",
+                "have no seccomp profile",
+                "Run them with a seccomp profile.",
+            ),
             (
                 bool(one.shared_with_host),
-                "share namespaces with the node",
-                "Let them have their own.",
+                "share namespaces with the host",
+                "Run them in private namespaces.",
             ),
-            (has_socket, "have the API's socket", "Put a filtering proxy in between."),
-            (bool(sources & _SYSTEM_PATHS), "mount system directories", "Mount single files."),
+            (has_socket, "mount the API socket", "Put a filtering proxy in front of the socket."),
+            (
+                bool(sources & _SYSTEM_PATHS),
+                "mount system directories",
+                "Mount only the files that they need.",
+            ),
         ):
             if applies:
                 found.setdefault((what, remedy), []).append(one.name)

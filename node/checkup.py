@@ -178,7 +178,7 @@ async def _why_closed(address: str) -> str:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
             _, writer = await asyncio.open_connection(*split_port(address, "address"))
     except TimeoutError:
-        return "nothing answers"
+        return "no response"
     except OSError as error:
         return os.strerror(error.errno).lower() if error.errno else system_reason(error)
     writer.close()

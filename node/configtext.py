@@ -11,9 +11,9 @@ from node.options import CHECK, INSTALL_UNITS, PRINT_CONFIG, SHUTDOWN
 
 _WIDTH = 98
 _HEAD = """\
-# The configuration of the Swarm daemon: every option with its default, commented out. The command
-# line of swarmd wins over this file. Check changes by `swarmd --check`, then restart the daemon,
-# which leaves containers running.
+# Configuration of the Swarm daemon. Every option is listed with its default, commented out.
+# Command-line options take precedence over this file. Validate changes with `swarmd --check`,
+# then restart the daemon; containers keep running.
 """
 _NOT_IN_FILES = {"--help", "--config-file", CHECK, PRINT_CONFIG, INSTALL_UNITS, SHUTDOWN}
 # Defaults that follow from other options, or that a file writes otherwise than the command line.

@@ -21,31 +21,40 @@ from worker.defaults import ContainerDefaults
 
 def add_container_options(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    add = parser.add_argument_group("containers that do not choose it themselves").add_argument
-    add("--log-driver", default="", metavar="NAME", help="log driver (default: json-file)")
-    _repeated(parser, "--log-opt", "NAME=VALUE", "an option of that log driver")
-    _repeated(parser, "--default-ulimit", "NAME=SOFT[:HARD]", "a limit of processes")
-    _repeated(parser, "--dns", "IP", "a name server (default: the node's)")
-    _repeated(parser, "--dns-search", "DOMAIN", "where short names are looked up")
-    _repeated(parser, "--dns-opt", "OPTION", "an option of resolv.conf(5)")
+    add = parser.add_argument_group("container defaults").add_argument
+    add(
+        "--log-driver",
+        default="",
+        metavar="NAME",
+        help="default logging driver (default: json-file)",
+    )
+    _repeated(parser, "--log-opt", "NAME=VALUE", "option for the default logging driver")
+    _repeated(parser, "--default-ulimit", "NAME=SOFT[:HARD]", "default ulimit for containers")
+    _repeated(parser, "--dns", "IP", "DNS server for containers (default: the node's)")
+    _repeated(parser, "--dns-search", "DOMAIN", "DNS search domain for containers")
+    _repeated(parser, "--dns-opt", "OPTION", "DNS option for containers, see resolv.conf(5)")
     add(
         "--icc",
         choices=("true", "false"),
         default="true",
-        help="whether containers on the network bridge reach each other (default: %(default)s)",
+        help=(
+            "allow communication between containers on the default bridge network (default: "
+            "%(default)s)"
+        ),
     )
     _repeated(
         *(parser, "--default-address-pool", "base=CIDR,size=BITS"),
-        "where networks of this node get their subnets",
+        "address pool for the subnets of local networks",
     )
-    _repeated(parser, "--label", "NAME=VALUE", "a label of this engine, for constraints")
+    _repeated(parser, "--label", "NAME=VALUE", "engine label, for placement constraints")
     _repeated(
         *(parser, "--node-generic-resource", "KIND=COUNT|KIND=NAME"),
-        "a resource that services can reserve; one named /dev/… is a device that they get",
+        "generic resource that services can reserve; a name that starts with /dev/ is a device "
+        "that is added to the container",
     )
-    _repeated(parser, "--registry-mirror", "URL", "asked for images before Docker Hub")
+    _repeated(parser, "--registry-mirror", "URL", "registry mirror to try before Docker Hub")
     _repeated(
-        parser, "--insecure-registry", "HOST[:PORT]", "a registry without a valid certificate"
+        parser, "--insecure-registry", "HOST[:PORT]", "registry to use without TLS verification"
     )
 
 
@@ -69,7 +78,7 @@ def defaults_of(options: argparse.Namespace) -> ContainerDefaults:
         try:
             ipaddress.ip_address(server)
         except ValueError:
-            raise InvalidError(f"--dns {quoted(server)}: no IP address") from None
+            raise InvalidError(f"--dns {quoted(server)}: not a valid IP address") from None
     return ContainerDefaults(
         log=log,
         ulimits=tuple(map(_ulimit, options.default_ulimit)),
@@ -101,8 +110,8 @@ def generic_of(texts: Sequence[str]) -> tuple[GenericResource, ...]:
         is_set = len(set(values)) == len(values) and not any(map(_is_number, values))
         if not kind or not all(values) or (not is_set and len(values) > 1):
             raise InvalidError(
-                f"--node-generic-resource: {quoted(kind)} needs one count, such as gpu=2, or names "
-                "that differ, such as gpu=first and gpu=second"
+                f"--node-generic-resource: {quoted(kind)} needs either one count, such as gpu=2, "
+                "or distinct names, such as gpu=first and gpu=second"
             )
     return tuple(
         GenericResource(kind=kind, value=value, is_named=not _is_number(value))
@@ -128,8 +137,8 @@ def pools_of(texts: Sequence[str]) -> AddressPools:
             base, size = ipaddress.IPv4Network(fields.get("base", "")), int(fields.get("size", ""))
         except ValueError:
             raise InvalidError(
-                f"--default-address-pool {quoted(text)}: write for example "
-                "base=10.10.0.0/16,size=24, with an IPv4 network"
+                f"--default-address-pool {quoted(text)}: expected an IPv4 network and a size, "
+                "such as base=10.10.0.0/16,size=24"
             ) from None
         pools.append((base, size))
     return AddressPools.of(pools)
@@ -139,7 +148,7 @@ def _pairs(option: str, texts: Iterable[str]) -> Iterable[tuple[str, str]]:
     for text in texts:
         name, separator, value = text.partition("=")
         if not name or not separator:
-            raise InvalidError(f"{option} {quoted(text)}: write NAME=VALUE")
+            raise InvalidError(f"{option} {quoted(text)}: expected NAME=VALUE")
         yield name, value
 
 
@@ -150,7 +159,7 @@ def _ulimit(text: str) -> Ulimit:
         limit = Ulimit(name=name.lower(), soft=int(soft), hard=int(hard or soft))
     except ValueError:
         raise InvalidError(
-            f"--default-ulimit {quoted(text)}: write for example nofile=1024:2048"
+            f"--default-ulimit {quoted(text)}: expected NAME=SOFT[:HARD], such as nofile=1024:2048"
         ) from None
     check_ulimit(limit.name, limit.soft, limit.hard)
     return limit

@@ -28,8 +28,9 @@ async def refuse_copy(identity: Identity, credentials: Credentials) -> None:
     """
     if await is_answering(identity, credentials):
         raise ConflictError(
-            f"node {identity.node_id} answers at {identity.advertise_addr}: this state directory "
-            "was copied from it; stop swarmd here, remove the directory, and join anew"
+            f"node {identity.node_id} is already running at {identity.advertise_addr}: this state "
+            "directory was copied from it; stop swarmd on this host, remove the directory, and "
+            "join again"
         )
 
 

@@ -56,7 +56,7 @@ async def announce_restart(parts: Parts) -> None:
             ):
                 is_stored = await _announce(parts, Departure.RESTART)
         except TimeoutError:
-            log.warning("restart_not_announced", reason="no manager answered")
+            log.warning("restart_not_announced", reason="no manager responded")
             return
         identity, credentials = parts.life.identity, parts.certificate.credentials
         if not is_stored or identity is None or credentials is None:
@@ -76,7 +76,7 @@ async def _announce(parts: Parts, departure: Departure) -> bool:
         if agent is None:
             break
         before = agent.node
-        parts.link.switch.interrupt("this node announces that it stops")
+        parts.link.switch.interrupt("this node announces its shutdown")
         while agent.node is before:  # noqa: ASYNC110 -- only for a moment, before the end
             await asyncio.sleep(_POLL_SECONDS)
         absence = None if agent.node is None else agent.node.absence

@@ -35,8 +35,8 @@ class DesiredRole:
         """Keep the reason of a failure, which `docker info` shows."""
         if self.role is not None:
             self.problem = (
-                f"this node is to be a {self.role} of the swarm and does not work as one yet: "
-                f"{reason_of(error)}; it is tried again"
+                f"this node has the role {self.role} but is not running as one yet: "
+                f"{reason_of(error)}; retrying"
             )
 
     def is_met(self, state: State) -> bool:

@@ -10,13 +10,13 @@ Source: Docker's reference of `dockerd`, "Daemon configuration file".
 from __future__ import annotations
 
 import codecs
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
 from proto.errors import InvalidError, reason_of
 from proto.objects import ALL_ADDRESSES
-from proto.text import quoted
+from proto.text import did_you_mean, quoted
 
 # Keys that have another name on the command line, with a list of values.
 _LISTS = {
@@ -132,14 +132,23 @@ def key_of(option: str) -> str:
     return _PLURALS.get(option) or lists.get(option, option)
 
 
-def arguments_of(text: bytes, *, is_toml: bool = False) -> tuple[list[str], tuple[str, ...]]:
+def arguments_of(
+    text: bytes, *, is_toml: bool = False, options: Collection[str] | None = None
+) -> tuple[list[str], tuple[str, ...]]:
     """Write the options of a configuration file, in JSON or TOML, as a command line.
 
+    Args:
+        text: the content of the file.
+        is_toml: whether the file is TOML instead of JSON.
+        options: the daemon's long options without their dashes; None accepts any key.
+
     Returns:
-        The command line, and the keys of dockerd that have no effect here.
+        The command line, and the keys that have no effect: some of dockerd's, and unknown ones
+        that are set to false.
 
     Raises:
-        InvalidError: the text is malformed, a value has the wrong kind, or a key is refused.
+        InvalidError: the text is malformed, a value has the wrong kind, or a key is unknown or
+            refused.
     """
     form = "TOML file" if is_toml else "JSON object"
     text = _as_utf8(text, form)
@@ -153,6 +162,12 @@ def arguments_of(text: bytes, *, is_toml: bool = False) -> tuple[list[str], tupl
     ignored = []
     for key, raw in keys.items():
         if key in _WITHOUT_EFFECT:
+            ignored.append(key)
+            continue
+        if options is not None and key not in {*options, *_DOCKERD_KEYS}:
+            if bytes(raw) != b"false":
+                known = {*map(key_of, options), *_DOCKERD_KEYS}
+                raise InvalidError(f"unknown key {quoted(key)}{did_you_mean(key, known)}")
             ignored.append(key)
             continue
         try:
@@ -182,8 +197,8 @@ def _options(key: str, raw: msgspec.Raw) -> Iterator[str]:
     elif key in _CONFINING:
         if msgspec.json.decode(raw):
             raise InvalidError(
-                f"{quoted(key)} is not served by this version of Swarm, and would make it safer: "
-                "remove the key if you can do without it"
+                f"{quoted(key)} is a security setting that this version of Swarm does not "
+                "support: remove the key if you can do without it"
             )
     else:
         value: bool | float | str = msgspec.json.decode(raw, type=bool | int | float | str)
@@ -218,7 +233,8 @@ def _is_open(raw: msgspec.Raw) -> Iterator[str]:
 def _live_restore(raw: msgspec.Raw) -> Iterator[str]:
     if not msgspec.json.decode(raw, type=bool):
         raise InvalidError(
-            '"live-restore" cannot be turned off: containers always outlive the daemon'
+            '"live-restore" cannot be turned off: containers always keep running when the daemon '
+            "stops"
         )
     yield from ()
 
@@ -232,8 +248,8 @@ def _runtime(raw: msgspec.Raw) -> Iterator[str]:
     name = msgspec.json.decode(raw, type=str)
     if name not in _RUNTIMES:
         raise InvalidError(
-            f'"default-runtime": there are crun and runc, and {quoted(name)} may confine '
-            "containers more: remove the key if you can do without it"
+            f'"default-runtime": only crun and runc are supported, and {quoted(name)} may isolate '
+            "containers more strictly: remove the key if you can do without it"
         )
     yield from ()
 
@@ -242,8 +258,9 @@ def _publishing_address(raw: msgspec.Raw) -> Iterator[str]:
     address = msgspec.json.decode(raw, type=str)
     if address not in {ALL_ADDRESSES, "::"}:
         raise InvalidError(
-            f'"ip": ports would be open at all addresses of this node, and not at '
-            f"{quoted(address)} alone: remove the key, and publish them by -p {address}:8080:80"
+            '"ip" is not supported: ports would be published on all addresses of this node, not '
+            f"only on {quoted(address)}: remove the key, and publish ports with -p "
+            f"{address}:8080:80"
         )
     yield from ()
 
@@ -258,3 +275,4 @@ _READERS: Mapping[str, Callable[[msgspec.Raw], Iterator[str]]] = {
     "log-level": _log_level,
     "log-opts": _log_options,
 }
+_DOCKERD_KEYS = frozenset({*_READERS, *_LISTS, *_RENAMED, *_CONFINING, *_WITHOUT_EFFECT})

@@ -46,10 +46,13 @@ class Examining:
             log.error("examination_crashed", exc_info=bug)
 
     async def _carry_out(self, request: ExaminationRequest) -> None:
-        answer = ExaminationAnswer(request.number, None, "the examination has failed")
+        answer = ExaminationAnswer(request.number, None, "the diagnostic check failed")
         try:
             if len(self._running) > EXAMINATIONS_MAX:
-                problem = f"the node already examines {EXAMINATIONS_MAX} things: try again later"
+                problem = (
+                    f"the node is already running {EXAMINATIONS_MAX} diagnostic checks: try again "
+                    "later"
+                )
                 answer = ExaminationAnswer(request.number, None, problem)
             else:
                 answer = ExaminationAnswer(request.number, await self._examine(request.examination))

@@ -55,21 +55,20 @@ def node(facts: NodeInfo, certificate: tuple[float, float] | None) -> list[Famil
         by_label(
             "engine_daemon_container_states_containers",
             "gauge",
-            "Containers of this node by state.",
+            "Number of containers on this node, by state.",
             "state",
             states,
         ),
         single(
             "swarm_node_manager",
             "gauge",
-            "Whether this node is a manager whose state can be read.",
+            "Whether this node is a manager with readable cluster state.",
             int(swarm.control_available),
         ),
         single(
             "swarm_node_error",
             "gauge",
-            "Whether this node is in a swarm and cannot take part in it; docker info has the "
-            "reason.",
+            "Whether this node is in a swarm but cannot participate; docker info shows the reason.",
             int(swarm.local_node_state in {"error", "locked"}),
         ),
     ]
@@ -80,7 +79,7 @@ def node(facts: NodeInfo, certificate: tuple[float, float] | None) -> list[Famil
             "hostname": facts.name,
             "version": facts.version,
         }
-        help_text = "This node; workers do not know the ID of their swarm."
+        help_text = "Information about this node; the cluster ID is empty on workers."
         found.append(Family("swarm_node_info", "gauge", help_text, (Sample(1, labels),)))
     if certificate is not None:
         found += [
@@ -103,13 +102,16 @@ def process(usage: ProcessUsage) -> list[Family]:
         single(
             "process_cpu_seconds_total",
             "counter",
-            "Processor time that swarmd has used.",
+            "CPU time used by swarmd.",
             usage.cpu_seconds,
         ),
         single(
-            "process_resident_memory_bytes", "gauge", "Memory that swarmd has.", usage.memory_bytes
+            "process_resident_memory_bytes",
+            "gauge",
+            "Resident memory of swarmd.",
+            usage.memory_bytes,
         ),
-        single("process_open_fds", "gauge", "File descriptors of swarmd.", usage.descriptors),
+        single("process_open_fds", "gauge", "Open file descriptors of swarmd.", usage.descriptors),
     ]
 
 
@@ -121,37 +123,37 @@ def networks(figures: NetworkFigures | None) -> list[Family]:
         single(
             "swarm_overlay_networks",
             "gauge",
-            "Overlay networks that this node knows.",
+            "Overlay networks known to this node.",
             figures.networks,
         ),
         single(
             "swarm_overlay_endpoints",
             "gauge",
-            "Places of containers on these networks, on all nodes.",
+            "Container endpoints on this node's overlay networks, across all nodes.",
             figures.endpoints,
         ),
         single(
             "swarm_overlay_virtual_addresses",
             "gauge",
-            "Services with a virtual address, counted on each of these networks.",
+            "Services with a VIP, counted once per overlay network of this node.",
             figures.virtual_addresses,
         ),
         single(
             "swarm_network_repairs_total",
             "counter",
-            "How often swarmd restored links or rules that another program had changed.",
+            "Number of times swarmd restored interfaces or rules that another program had changed.",
             figures.repairs,
         ),
         single(
             "swarm_dns_queries_total",
             "counter",
-            "DNS queries of this node's containers.",
+            "DNS queries from this node's containers.",
             figures.queries,
         ),
         single(
             "swarm_dns_forwarded_queries_total",
             "counter",
-            "Those of them that other name servers were asked for.",
+            "DNS queries forwarded to upstream servers.",
             figures.forwarded_queries,
         ),
     ]
@@ -169,40 +171,40 @@ def containers(found: Sequence[tuple[ContainerSummary, ResourceUsage | None]]) -
         family(
             "container_cpu_usage_seconds_total",
             "counter",
-            "Processor time that a container has used.",
+            "CPU time used by a container.",
             "cpu_ns",
             _NANOSECONDS,
         ),
         family(
             "container_cpu_cfs_throttled_seconds_total",
             "counter",
-            "Time in which a container had to wait because of its limit of processor time.",
+            "Time a container was throttled by its CPU limit.",
             "throttled_ns",
             _NANOSECONDS,
         ),
         family(
             "container_memory_usage_bytes",
             "gauge",
-            "Memory of a container, cached files included.",
+            "Memory usage of a container, including page cache.",
             "memory_bytes",
         ),
         Family(
             "container_memory_working_set_bytes",
             "gauge",
-            "Memory of a container without cached files that it has not read lately.",
+            "Working set of a container: memory usage without inactive page cache.",
             [Sample(_working_set(usage), labels) for labels, usage in used],
         ),
         Family(
             "container_spec_memory_limit_bytes",
             "gauge",
-            "The limit of a container's memory, if it has one.",
+            "Memory limit of a container, if it has one.",
             [
                 Sample(usage.memory_limit_bytes, labels)
                 for labels, usage in used
                 if 0 < usage.memory_limit_bytes < _NO_LIMIT_BYTES
             ],
         ),
-        family("container_processes", "gauge", "Processes of a container.", "processes"),
+        family("container_processes", "gauge", "Number of processes in a container.", "processes"),
         *_traffic(used),
     ]
 
@@ -245,47 +247,45 @@ def log(member: RaftNode, *, reachable: int, voters: int, has_leader: bool) -> l
         single(
             "swarm_manager_leader",
             "gauge",
-            "Whether this manager leads the others.",
+            "Whether this manager is the Raft leader.",
             int(member.is_leader),
         ),
         single(
             "swarm_raft_has_leader",
             "gauge",
-            "Whether this manager knows a leader; without one nothing can be changed.",
+            "Whether this manager knows a leader; without one, no changes are possible.",
             int(has_leader),
         ),
-        single(
-            "swarm_raft_voters", "gauge", "Managers that have a vote, this one included.", voters
-        ),
+        single("swarm_raft_voters", "gauge", "Voting managers, including this one.", voters),
         single(
             "swarm_raft_reachable_voters",
             "gauge",
-            "Those that this one has heard from lately; only a leader hears from all.",
+            "Managers that this one has recently heard from; only the leader hears from all.",
             reachable,
         ),
-        single("swarm_raft_term", "gauge", "The newest term that this manager knows.", member.term),
+        single("swarm_raft_term", "gauge", "Current Raft term of this manager.", member.term),
         single(
             "swarm_raft_last_index",
             "gauge",
-            "The newest entry in this manager's log.",
+            "Index of the last entry in this manager's Raft log.",
             member.last_index,
         ),
         single(
             "swarm_raft_applied_index",
             "gauge",
-            "The newest entry in this manager's state of the cluster.",
+            "Index of the last Raft entry applied to this manager's cluster state.",
             member.applied_index,
         ),
         single(
             "swarm_raft_snapshot_index",
             "gauge",
-            "The newest entry in this manager's snapshot on the disk.",
+            "Index of the last Raft entry in this manager's snapshot on disk.",
             member.snapshot_index,
         ),
         single(
             "swarm_raft_transaction_latency_seconds",
             "histogram",
-            "How long changes took from this leader's log to their commit.",
+            "Time from appending a change to this leader's Raft log until its commit.",
             member.commit_seconds,
         ),
     ]
@@ -297,19 +297,19 @@ def latencies(tasks: TaskLatencies, sending: Histogram) -> list[Family]:
         single(
             "swarm_scheduler_latency_seconds",
             "histogram",
-            "How long tasks waited from their creation until they had a node.",
+            "Time from task creation until assignment to a node.",
             tasks.scheduling,
         ),
         single(
             "swarm_dispatcher_latency_seconds",
             "histogram",
-            "How long tasks waited until they were sent to the node that they have.",
+            "Time tasks waited before they were dispatched to their assigned node.",
             sending,
         ),
         single(
             "swarm_dispatcher_scheduling_delay_seconds",
             "histogram",
-            "How long tasks took from their creation until they ran.",
+            "Time from task creation until the task was running.",
             tasks.starting,
         ),
     ]
@@ -327,20 +327,20 @@ def cluster(view: View) -> list[Family]:
     )
     return [
         *(
-            single(f"swarm_manager_{name}_total", "gauge", f"The swarm's {name}.", count)
+            single(f"swarm_manager_{name}_total", "gauge", f"Number of {name} in the swarm.", count)
             for name, count in counts
         ),
         by_label(
             "swarm_manager_nodes",
             "gauge",
-            "The swarm's nodes by state.",
+            "Number of nodes in the swarm, by state.",
             "state",
             ((name, nodes[state]) for state, name in _NODE_STATES.items()),
         ),
         by_label(
             "swarm_manager_tasks_total",
             "gauge",
-            "The swarm's tasks by state, those that have ended and are kept as history included.",
+            "Number of tasks in the swarm by state, including finished tasks kept as history.",
             "state",
             ((state.name.lower(), tasks[state]) for state in TaskState),
         ),
@@ -356,14 +356,14 @@ def _services(view: View) -> Iterable[Family]:
         by_label(
             "swarm_service_desired_tasks",
             "gauge",
-            "Tasks of a service that are to run.",
+            "Desired number of tasks of a service.",
             "service",
             ((name, status.desired_tasks) for name, status in found),
         ),
         by_label(
             "swarm_service_running_tasks",
             "gauge",
-            "Tasks of a service that run.",
+            "Running tasks of a service.",
             "service",
             ((name, status.running_tasks) for name, status in found),
         ),

@@ -28,8 +28,8 @@ from proto.objects import ClusterSpec, NodeAvailability
 # What clients send if the user gave no settings.
 _SUBNET_SIZES_UNSAID = frozenset({0, 24})
 _FLAGS = {
-    "name": "the name of the cluster",
-    "labels": "labels of the cluster",
+    "name": "the cluster name",
+    "labels": "cluster labels",
     "task_history_retention_limit": "--task-history-limit",
     "raft_snapshot_interval": "--snapshot-interval",
     "raft_keep_old_snapshots": "--max-snapshots",
@@ -60,8 +60,9 @@ def refuse_beside_force(request: InitRequest) -> None:
     ]
     if refused:
         raise InvalidError(
-            f"--force-new-cluster keeps what is stored, so it does not take {', '.join(refused)}: "
-            "leave out what is named, and change it afterwards (swarm update, swarm node update)"
+            "--force-new-cluster keeps the stored settings, so it does not accept "
+            f"{', '.join(refused)}: omit these options and change the settings afterwards (swarm "
+            "update, swarm node update)"
         )
 
 

@@ -51,7 +51,7 @@ def read_identity(path: Path) -> Identity | None:
     try:
         return msgspec.json.decode(data, type=Identity)
     except msgspec.DecodeError as error:
-        raise CorruptError(str(path), 0, f"not a node's identity ({error})") from error
+        raise CorruptError(str(path), 0, f"not a valid node identity ({error})") from error
 
 
 def write_identity(path: Path, identity: Identity) -> None:

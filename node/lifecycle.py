@@ -34,8 +34,8 @@ from proto.errors import LockedError, SwarmError, UnavailableError, reason_of
 from raft.core import NOBODY, RaftID
 
 _UNREADABLE = (
-    "the file that says which swarm this node is in cannot be read: {reason}; restore it from a "
-    "backup, or delete it to give up that swarm's state on this node, and restart swarmd"
+    "cannot read this node's swarm membership file: {reason}; restore it from a "
+    "backup, or delete it to discard the swarm's state on this node, and restart swarmd"
 )
 
 

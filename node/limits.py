@@ -48,7 +48,7 @@ def raise_limits(sysctl: Path = SYSCTL) -> None:
                 "kernel_limit_not_raised",
                 name=name,
                 reason=reason_of(error),
-                remedy=f"put {name} = {wanted} into /etc/sysctl.d/90-swarm.conf",
+                remedy=f"add {name} = {wanted} to /etc/sysctl.d/90-swarm.conf",
             )
         else:
             log.info("kernel_limit_raised", name=name, before=value, after=wanted)

@@ -92,7 +92,7 @@ class TaskLogs:
                     yield task, record
         except SwarmError as error:
             if options.follow:
-                text = f"swarm: the output of this task is not complete: {error.message}\n"
+                text = f"swarm: the logs of this task are incomplete: {error.message}\n"
                 yield task, LogRecord(last_ns, "stderr", text.encode())
             else:
                 missing[error.message] = missing.get(error.message, 0) + 1
@@ -102,7 +102,7 @@ class TaskLogs:
             return self._here
         others = self._elsewhere()
         if others is None:
-            raise UnavailableError(f"node {task.node_id} is not in the swarm any more")
+            raise UnavailableError(f"node {task.node_id} is no longer in the swarm")
         return others.read
 
     async def _placed(self, task_id: TaskID, options: LogOptions) -> Task | None:

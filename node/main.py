@@ -85,7 +85,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         fail(f"{error.message}; see swarmd --help", 2)
     if CHECK in given:
         ignored = ", ".join(config.ignored_keys)
-        print(f"keys without effect: {ignored}" if ignored else "the configuration is valid")  # noqa: T201 -- asked for
+        print(f"ignored keys: {ignored}" if ignored else "the configuration is valid")  # noqa: T201 -- asked for
         return
     configure_logging(is_debug=config.is_debug)
     tell_ignored(config)
@@ -422,7 +422,7 @@ def lock_for_this_daemon(path: Path) -> Lock:
         return RealFiles().lock(path)
     except InUseError as error:
         raise InUseError(
-            f"{error.message}, or give this one another --run-dir and --state-dir"
+            f"{error.message}, or give this daemon a different --run-dir and --state-dir"
         ) from error
 
 

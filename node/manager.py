@@ -411,7 +411,7 @@ class Manager:
             try:
                 check_candidate(self.store.head(), node_id)
             except SwarmError as error:
-                raise UnavailableError(f"{error.message}; ask again") from error
+                raise UnavailableError(f"{error.message}; try again") from error
 
         await self.store.update(lambda tx: check_candidate(tx, node_id))
         check_node_level(node_id, feature_level, self.store.head().feature_level, is_manager=True)
@@ -578,7 +578,7 @@ async def leave_group(request: Callable[[], Awaitable[object]], seconds_max: flo
         async with asyncio.timeout(seconds_max):
             await request()
     except TimeoutError:
-        log.warning("group_not_left", reason="no answer", waited_seconds=seconds_max)
+        log.warning("group_not_left", reason="no response", waited_seconds=seconds_max)
     except SwarmError as error:
         log.warning("group_not_left", reason=error.message)
 
@@ -591,7 +591,9 @@ def _refuse_begun(tx: Transaction, node_id: NodeID) -> Node | None:
     """
     node = tx.nodes.get(node_id)
     if node is not None and node.status.state is not NodeState.UNKNOWN:
-        raise ConflictError(f"node {node_id} works in the swarm: let it leave, and remove it")
+        raise ConflictError(
+            f"node {node_id} is still active in the swarm: run swarm leave on it, then remove it"
+        )
     return node
 
 

@@ -472,7 +472,7 @@ class SwarmNode:
         """The containers that users have created on this node."""
         found = self._parts.resources.standalone
         if found is None:
-            raise UnavailableError("this daemon only runs the tasks of a swarm")
+            raise UnavailableError("this daemon only runs swarm tasks")
         return found
 
     def follow_containers(self, follower: Follower) -> None:
@@ -599,7 +599,7 @@ class SwarmNode:
         """Connect with the API of the other node that a task is on."""
         connector = self._managing().connector
         if connector is None:
-            raise UnavailableError(f"node {task.node_id} is not in the swarm any more")
+            raise UnavailableError(f"node {task.node_id} is no longer in the swarm")
         return await connector.connect(task)
 
     def task_logs(

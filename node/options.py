@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
@@ -25,7 +26,7 @@ from node.containeroptions import (
     labels_of,
     pools_of,
 )
-from node.dockerdkeys import arguments_of
+from node.dockerdkeys import arguments_of, key_of
 from overlay.instance import Instance, derived_suffix
 from proto.errors import InvalidError
 
@@ -88,24 +89,37 @@ def _read_options(arguments: Sequence[str]) -> DaemonConfig:
     if path is None:
         return parse_options(arguments)
     try:
-        in_file, ignored = arguments_of(path.read_bytes(), is_toml=path.suffix.lower() == ".toml")
+        in_file, ignored = arguments_of(
+            path.read_bytes(),
+            is_toml=path.suffix.lower() == ".toml",
+            options={name.replace("_", "-") for name in vars(make_parser().parse_args([]))},
+        )
         parse_options(in_file)
     except OSError as error:
         raise InvalidError(
             f"cannot read the configuration file {path}: {error.strerror}"
         ) from error
     except InvalidError as error:
-        raise InvalidError(f"configuration file {path}: {error.message}") from error
+        raise InvalidError(f"configuration file {path}: {_naming_key(error.message)}") from error
     config = parse_options([*in_file, *arguments])
     return msgspec.structs.replace(config, ignored_keys=ignored)
+
+
+def _naming_key(message: str) -> str:
+    """Replace the option at the start of an error message with its key in the file."""
+    return re.sub(
+        r"^(?:argument )?(?:-\w/)?--([a-z-]+):?",
+        lambda found: f'key "{key_of(found[1])}":',
+        message,
+    )
 
 
 def _installed_file() -> Path | None:
     found = [path for path in (CONFIG_FILE, JSON_FILE) if path.exists()]
     if len(found) > 1:
         raise InvalidError(
-            f"there are two configuration files, {CONFIG_FILE} and {JSON_FILE}: put the settings "
-            "into one and remove the other"
+            f"there are two configuration files, {CONFIG_FILE} and {JSON_FILE}: merge the "
+            "settings into one and remove the other"
         )
     return found[0] if found else None
 
@@ -115,8 +129,10 @@ def make_parser() -> argparse.ArgumentParser:
     parser = _RaisingParser(
         prog="swarmd",
         description="The daemon of a Swarm node.",
-        epilog="SIGHUP has the daemon read the configuration file again and take over debug, "
-        "default-advertise-addr and open-ports-to-containers; the others need a restart.",
+        epilog=(
+            "On SIGHUP the daemon reloads debug, default-advertise-addr and "
+            "open-ports-to-containers from the configuration file; other options require a restart."
+        ),
         allow_abbrev=False,
     )
     _add_options(parser)
@@ -134,7 +150,7 @@ def parse_options(arguments: Sequence[str]) -> DaemonConfig:
     options = parser.parse_args(arguments)
     scheme, _, path = options.host.rpartition("://")
     if options.host and scheme != "unix":
-        parser.error(f"--host {options.host}: only unix:///path is served")
+        parser.error(f"--host {options.host}: only unix:///path is supported")
     socket_path = Path(path) if options.host else options.run_dir / "docker.sock"
     for name, value in (("--state-dir", options.state_dir), ("--run-dir", options.run_dir)):
         if not value.is_absolute():
@@ -148,8 +164,8 @@ def parse_options(arguments: Sequence[str]) -> DaemonConfig:
         parser.error(f"--cgroup-parent {options.cgroup_parent}: must begin with /")
     if options.userns_remap not in {"", "default"}:
         parser.error(
-            f"--userns-remap {options.userns_remap}: write default; each container gets a range of "
-            "its own, and those in /etc/subuid are not used"
+            f"--userns-remap {options.userns_remap}: only default is supported; each container "
+            "gets its own ID range, and the ranges in /etc/subuid are not used"
         )
     if options.default_pids_limit < 0:
         parser.error(f"--default-pids-limit {options.default_pids_limit}: must be 0 or more")
@@ -200,97 +216,132 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         type=Path,
         default=CONFIG_FILE,
         metavar="PATH",
-        help="a TOML file with these options, as debug = true, or JSON; those of dockerd are read "
-        "too; what the command line says wins (default: %(default)s, if it exists)",
+        help=(
+            "configuration file in TOML (debug = true) or JSON; dockerd's keys are accepted too; "
+            "command-line options take precedence (default: %(default)s, if it exists)"
+        ),
     )
     add(
         SHUTDOWN,
         action="store_true",
-        help="stop all containers and the daemon, as the host shuts down",
+        help="stop all containers and the daemon, for a host shutdown",
     )
-    add(CHECK, action="store_true", help="only check the options and the configuration file")
-    add(PRINT_CONFIG, action="store_true", help="only print a file of all options and defaults")
+    add(
+        CHECK,
+        action="store_true",
+        help="validate the options and the configuration file, then exit",
+    )
+    add(
+        PRINT_CONFIG,
+        action="store_true",
+        help="print a configuration file with all options and their defaults, then exit",
+    )
     add(
         INSTALL_UNITS,
         action="store_true",
-        help="only write systemd's unit files, the group and the configuration file, for an "
-        "installation by pipx",
+        help=(
+            "install the systemd units, the group and the configuration file for a pipx "
+            "installation, then exit"
+        ),
     )
-    add("--state-dir", type=Path, default=default.state_dir, help="state that outlives a reboot")
-    add("--run-dir", type=Path, default=default.run_dir, help="sockets and runtime state")
-    add("-H", "--host", default="", help="where to serve the API: unix:///path")
-    add("-G", "--group", default=default.group, help="group that may use the socket")
+    add("--state-dir", type=Path, default=default.state_dir, help="directory for persistent state")
+    add(
+        "--run-dir",
+        type=Path,
+        default=default.run_dir,
+        help="directory for sockets and runtime state",
+    )
+    add("-H", "--host", default="", help="API socket to listen on: unix:///path")
+    add("-G", "--group", default=default.group, help="group that owns the API socket")
     add("--runtime", choices=("auto", "crun", "runc"), default="auto", help="OCI runtime")
     add(
         "--instance",
         metavar="NAME",
-        help="tells several daemons in one network namespace apart: their links, nftables tables "
-        "and control groups end in it (default: made of --state-dir; nothing for "
-        f"{default.state_dir})",
+        help=(
+            "instance name, to run several daemons in one network namespace: it is the suffix of "
+            "their interfaces, nftables tables and cgroups (default: derived from --state-dir; "
+            f"empty for {default.state_dir})"
+        ),
     )
     add(
         "--cgroup-parent",
         default="",
         metavar="PATH",
-        help="parent of containers' control groups (default: /swarm, or /swarm-NAME)",
+        help="parent cgroup for all containers (default: /swarm, or /swarm-NAME)",
     )
     add(
         "--host-firewall",
         choices=("auto", "off"),
         default="auto",
-        help="auto: let containers' traffic through ufw, firewalld, iptables and nftables; off: "
-        "add no rules to them (default: %(default)s)",
+        help=(
+            "auto: allow container traffic in ufw, firewalld, iptables and nftables; off: do not "
+            "add rules to them (default: %(default)s)"
+        ),
     )
-    add("--bip", default="", metavar="CIDR", help="subnet of the bridge gwbr")
+    add("--bip", default="", metavar="CIDR", help="subnet of the gateway bridge gwbr")
     add(
         "--default-advertise-addr",
         default="",
         metavar="IP|INTERFACE",
-        help="what `swarm init` and `swarm join` tell other nodes to reach this one by, when they "
-        "are called without --advertise-addr",
+        help=(
+            "default address to advertise when `swarm init` or `swarm join` is run without "
+            "--advertise-addr"
+        ),
     )
     add(
         "--lease-reads",
         action="store_true",
-        help="while it leads, answer reads without asking the other managers first; saves a round "
-        "trip, and answers may be out of date on a machine that can be paused from outside "
-        "(a virtual machine that is suspended, moved or stopped by its host); all managers need "
-        "the same setting",
+        help=(
+            "serve reads from the leader's lease without contacting the other managers; saves a "
+            "round trip, but reads may be stale on a host that can be paused (a virtual machine "
+            "that is suspended, migrated or stopped); all managers need the same setting"
+        ),
     )
     add(
         "--raft-tick",
         type=float,
         default=default.raft_tick_seconds,
         metavar="SECONDS",
-        help="the unit of swarm update --election-tick (default: %(default)s)",
+        help=(
+            "duration of a Raft tick, the unit of swarm update --election-tick (default: "
+            "%(default)s)"
+        ),
     )
     add(
         "--default-pids-limit",
         type=int,
         default=default.pids_default,
         metavar="N",
-        help="processes of a container whose service sets none (default: %(default)s; 0: no limit)",
+        help=(
+            "default PID limit for containers whose service sets none (default: %(default)s; 0: "
+            "unlimited)"
+        ),
     )
     add(
         "--userns-remap",
         default=default.userns_remap,
         metavar="default",
-        help="give each container a range of user IDs for its own, so that its root is nobody on "
-        "this machine, except in mounted directories; --userns host leaves one out",
+        help=(
+            "run each container in a user namespace with its own ID range, so that its root is "
+            "unprivileged on the host, except in mounted directories; --userns host opts a "
+            "container out"
+        ),
     )
     add(
         "--open-ports-to-containers",
         action="store_true",
-        help="let containers connect to the ports of swarm managers, this node's and others'",
+        help="allow containers to connect to the swarm manager ports of this and other nodes",
     )
     add(
         "--metrics-addr",
         default="",
         metavar="HOST:PORT",
-        help="serve /metrics for Prometheus there, unencrypted and to whoever can connect "
-        "(default: only on the socket of the API)",
+        help=(
+            "serve Prometheus /metrics on this address, without TLS or authentication (default: "
+            "only on the API socket)"
+        ),
     )
-    add("-D", "--debug", action="store_true", help="log every step")
+    add("-D", "--debug", action="store_true", help="enable debug logging")
 
 
 def reloaded(running: DaemonConfig, read: DaemonConfig) -> tuple[DaemonConfig, tuple[str, ...]]:

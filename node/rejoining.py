@@ -22,7 +22,7 @@ from worker.agent import Agent
 
 SESSION_SECONDS_MAX = 60.0
 _LOOK_SECONDS = 0.05
-_ANEW = "join anew instead: swarm leave --force, then swarm join"
+_ANEW = "join again instead: swarm leave --force, then swarm join"
 
 
 async def rejoin(parts: Parts, text: str) -> None:
@@ -37,7 +37,7 @@ async def rejoin(parts: Parts, text: str) -> None:
     address = await _resolved(text)
     identity, agent = parts.life.identity, parts.resources.agent
     if identity is None or agent is None:
-        raise UnavailableError("this node is in no swarm: use swarm join")
+        raise UnavailableError("this node is not part of a swarm: use swarm join")
     if parts.certificate.credentials is None:
         raise UnavailableError(f"this node's certificate cannot be read; {_ANEW}")
     manager = await _manager_at(address, identity.cluster_id, parts.certificate.source().roots_pem)
@@ -47,8 +47,9 @@ async def rejoin(parts: Parts, text: str) -> None:
         if any(peer.node_id == manager.node_id for peer in parts.link.remotes.peers()):
             return
         raise ConflictError(
-            "this node works with a leader that does not know that manager, so the cluster exists "
-            "twice: stop swarmd on the former managers first, or make them leave"
+            "this node is connected to a leader that does not know that manager, so two copies of "
+            "the cluster are running: first stop swarmd on the former managers, or run swarm "
+            "leave on them"
         )
     parts.link.learn([ManagerPeer(manager.node_id, node_port_address(address))])
     await _session_opened(agent)
@@ -61,15 +62,15 @@ async def _resolved(text: str) -> str:
         try:
             host = str((await asyncio.get_running_loop().getaddrinfo(host, port))[0][4][0])
         except (OSError, UnicodeError) as error:
-            raise UnavailableError(f"the name {host} is not known: give an IP address") from error
+            raise UnavailableError(f"cannot resolve {host}: specify an IP address") from error
     return join_port(host, port)
 
 
 async def _manager_at(address: str, cluster_id: ClusterID, roots_pem: bytes) -> CertificateIdentity:
     context = client_context(roots_pem.decode("ascii"))
     stranger = DeniedError(
-        f"{address} is no unlocked manager with this node's cluster and root certificate; if the "
-        f"root was replaced after the backup, {_ANEW}"
+        f"{address} is not an unlocked manager with this node's cluster ID and root CA; if the "
+        f"root CA was rotated after the backup, {_ANEW}"
     )
     try:
         shown = await certificate_at(address, context)
@@ -78,7 +79,9 @@ async def _manager_at(address: str, cluster_id: ClusterID, roots_pem: bytes) -> 
     except TimeoutError:
         shown = None
     if shown is None:
-        raise UnavailableError(f"no manager answers at {address}: check address and firewall")
+        raise UnavailableError(
+            f"no manager is responding at {address}: check the address and the firewall"
+        )
     manager = read_identity(shown)
     if manager.cluster_id != cluster_id or not manager.is_manager:
         raise stranger
@@ -92,7 +95,7 @@ async def _session_opened(agent: Agent) -> None:
                 await asyncio.sleep(_LOOK_SECONDS)
     except TimeoutError:
         raise UnavailableError(
-            f"this node is not back yet, and keeps trying: {'; '.join(agent.troubles())}"
+            f"this node has not reconnected yet and keeps retrying: {'; '.join(agent.troubles())}"
         ) from None
     if agent.refusal:
         raise DeniedError(agent.refusal)

@@ -93,7 +93,7 @@ def _force(event: on.InitRequested, state: State, identity: Identity | None) -> 
     """Create a cluster with this manager alone, from the state that it has stored."""
     if identity is None:
         raise UnavailableError(
-            "there is no cluster on this node to make a new one from; leave out --force-new-cluster"
+            "this node has no cluster state to create a new cluster from; omit --force-new-cluster"
         )
     if identity.role != "manager":
         raise UnavailableError(
@@ -101,8 +101,8 @@ def _force(event: on.InitRequested, state: State, identity: Identity | None) -> 
         )
     if identity.is_leaving:
         raise UnavailableError(
-            "this node has left its swarm, and something of that is still here: finish it with "
-            "`swarm leave --force`"
+            "this node has left its swarm, but the cleanup is incomplete: finish it with `swarm "
+            "leave --force`"
         )
     if state is State.LOCKED:
         raise LockedError
@@ -139,10 +139,10 @@ def _why_not_leave(event: on.LeaveRequested) -> str:
         return _LAST_MANAGER
     left = event.total - 1
     if event.reachable - 1 > left // 2:
-        rest = f"the other {left} managers go on."
+        rest = f"the other {left} managers keep running."
     else:
         rest = (
-            f"of the other {left} managers {event.reachable - 1} can be reached: "
-            "without a majority the swarm cannot be managed."
+            f"of the other {left} managers, {event.reachable - 1} can be reached: without a quorum "
+            "the swarm cannot be managed."
         )
     return _MANAGER_LEAVES.format(rest=rest)

@@ -69,10 +69,10 @@ async def refuse_living(request: RestoreRequest) -> None:
     )
     if living:
         raise ConflictError(
-            f"a manager of this cluster still answers ({', '.join(living)}), and its state is "
-            "newer than the backup: recover from it with swarm init --force-new-cluster, after "
-            "swarm unlock if it is locked; or stop swarmd there and restore again. If you have "
-            "made sure that another program has that address now, add --ignore IP:PORT"
+            f"a manager of this cluster is still responding ({', '.join(living)}), and its state "
+            "is newer than the backup: recover from it with swarm init --force-new-cluster, after "
+            "swarm unlock if it is locked; or stop swarmd on it and restore again. If you are "
+            "sure that another program now uses that address, add --ignore IP:PORT"
         )
 
 

@@ -161,6 +161,6 @@ def _set_role(tx: Transaction, node_id: NodeID, role: NodeRole, *, is_member: bo
     if role is NodeRole.WORKER and is_member:
         # The node has joined the group again in the meantime. A member must always have the role of
         # a manager, because managers that lag rely on it.
-        raise ConflictError(f"node {node_id} is a member of the managers' group again")
+        raise ConflictError(f"node {node_id} is a Raft member again")
     manager_status = node.manager_status if role is NodeRole.MANAGER else None
     tx.update(msgspec.structs.replace(node, role=role, manager_status=manager_status))

@@ -25,7 +25,7 @@ _INTERRUPTED_EXIT_CODE = 130
 def main() -> None:
     """Run the daemon."""
     if (system := sys.platform) != "linux":
-        fail(f"a node needs Linux, and this is {system}; use swarm -H ssh://NODE from here")
+        fail(f"a node requires Linux, but this is {system}; use swarm -H ssh://NODE from here")
     try:
         if sys.argv[1:] == [_MOVE_HELPERS]:
             _move_helpers()

@@ -28,7 +28,7 @@ def claim_state(directory: Path) -> None:
         text = path.read_text(errors="replace") if path.exists() else str(FIRST_LEVEL)
         level = whole_number(text.strip())
         if level is None:
-            raise CorruptError(str(path), 0, "it holds no number")
+            raise CorruptError(str(path), 0, "it does not contain a number")
         check_readable(f"the state in {directory}", level)
         if level < needed:
             replace_file(path, f"{needed}\n".encode())

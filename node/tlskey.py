@@ -43,7 +43,9 @@ def open_credentials(keys: KeyRing, directory: Path, files: Files | None = None)
     """
     present = _secret(keys, TLS_KEY)
     if present is None:
-        raise CorruptError(str(directory), 0, "the key that seals the TLS key is not in the ring")
+        raise CorruptError(
+            str(directory), 0, "the key that encrypts the TLS key is not in the key ring"
+        )
     following = _secret(keys, NEXT_TLS_KEY)
     credentials = NodeCredentials.open(
         directory,

@@ -83,7 +83,7 @@ def check_role(
     """
     roles = AUTHORIZED.get(method)
     if roles is None:
-        raise NotImplementedYetError(f"{method} is not served here")
+        raise NotImplementedYetError(f"{method} is not supported on this port")
     check_identity(identity, cluster_id, now, roles=roles, action=f"call {method}")
 
 

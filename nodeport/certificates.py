@@ -44,7 +44,7 @@ class CAService(ca_pb2_grpc.CAServicer):
         seconds = self._renewals.take(node_id, self._clock.monotonic())
         if seconds:
             raise ResourceExhaustedError(
-                f"node {node_id} asks for certificates too often; it may ask again in "
+                f"node {node_id} requests certificates too often; it may retry in "
                 f"{math.ceil(seconds)} s"
             )
 

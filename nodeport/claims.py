@@ -121,7 +121,7 @@ def checked_description(description: NodeDescription) -> NodeDescription:
         or not all(map(_TUNNEL_KEY.fullmatch, keys))
         or description.tunnel_slot not in {0, 1}
     ):
-        raise InvalidError("the keys in the node's description are none of WireGuard")
+        raise InvalidError("the keys in the node's description are not WireGuard keys")
     return msgspec.structs.replace(
         checked,
         hostname=printable(description.hostname, HOSTNAME_CHARACTERS_MAX),
@@ -156,8 +156,8 @@ def _cleaned(value: Any) -> Any:
             return value
         case int() if not 0 <= value <= INTEGER_MAX:
             raise InvalidError(
-                f"the number {value} in the node's description is out of range: it has to be "
-                f"from 0 to {INTEGER_MAX}"
+                f"the number {value} in the node's description is out of range: it must be from 0 "
+                f"to {INTEGER_MAX}"
             )
         case float() if not math.isfinite(value):
             raise InvalidError("a number in the node's description is not finite")
@@ -213,16 +213,16 @@ def checked_attachments(wanted: Sequence[AttachmentRequest]) -> tuple[Attachment
         InvalidError: there are too many, or one of them is malformed.
     """
     if len(msgspec.msgpack.encode(wanted)) > ATTACHMENTS_BYTES_MAX:
-        raise InvalidError("the requests for places of stand-alone containers are too long")
+        raise InvalidError("the network attachment requests of standalone containers are too large")
     for one in wanted:
         if len(one.addresses) > _FAMILIES:
-            raise InvalidError("a container asks for too many addresses on a network")
+            raise InvalidError("a container requests too many addresses on a network")
         if not one.has_usual_texts:
-            raise InvalidError("a container's request for a place on a network is malformed")
+            raise InvalidError("a container's network attachment request is malformed")
         if not one.id or not _CONTAINER_ID.fullmatch(one.container_id):
-            raise InvalidError("a container's request for a place on a network has no valid ID")
+            raise InvalidError("a container's network attachment request has no valid ID")
         if one.mac and parse_mac(one.mac) != one.mac:
-            raise InvalidError("the MAC address that a container asks for is malformed")
+            raise InvalidError("the MAC address that a container requests is malformed")
     return tuple(wanted)
 
 
@@ -259,7 +259,7 @@ def checked_instance(instance: str) -> str:
     """
     if len(instance) > INSTANCE_CHARACTERS_MAX:
         raise InvalidError(
-            f"the identifier of a daemon's run has more than {INSTANCE_CHARACTERS_MAX} characters"
+            f"the daemon's instance ID has more than {INSTANCE_CHARACTERS_MAX} characters"
         )
     return instance
 
@@ -272,8 +272,8 @@ def checked_hostname(hostname: str) -> str:
     """
     if len(hostname) > HOSTNAME_CHARACTERS_MAX or not hostname.isprintable():
         raise InvalidError(
-            f"the node's hostname is not valid: it can have {HOSTNAME_CHARACTERS_MAX} printable "
-            "characters at most"
+            f"the node's hostname is not valid: it must have at most {HOSTNAME_CHARACTERS_MAX} "
+            "printable characters"
         )
     return hostname
 

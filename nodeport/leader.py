@@ -110,7 +110,7 @@ class LeaderClient:
             SwarmError: the error with which the leader answered.
         """
         search = LeaderSearch(self._remotes, self._rng)
-        reason = "this node knows no manager"
+        reason = "this node has no manager addresses"
         while (peer := search.next()) is not None:
             try:
                 reply = await self._ask(peer, method, request, timeout)
@@ -120,7 +120,7 @@ class LeaderClient:
                 continue
             self._remotes.observe(peer.address, is_good=True)
             return reply
-        raise UnavailableError(f"no manager answered as leader ({reason})")
+        raise UnavailableError(f"no manager responded as leader ({reason})")
 
     async def renew(self, csr_pem: bytes) -> tuple[bytes, bytes]:
         """Renew this node's certificate; return it with its chain, and the roots to trust.
@@ -176,7 +176,7 @@ class LeaderClient:
                 async with asyncio.timeout(timeout):
                     return await method(channel)(request)
             except TimeoutError as error:
-                raise UnavailableError("the manager did not answer in time") from error
+                raise UnavailableError("the manager did not respond in time") from error
             except aio.AioRpcError as error:
                 raise error_of_call(error) from error
 

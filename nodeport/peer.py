@@ -36,7 +36,7 @@ def identity_of(context: Calls) -> CertificateIdentity:
     """
     for certificate in context.auth_context().get("x509_pem_cert", ()):
         return _read(certificate)
-    raise DeniedError("the caller needs a certificate of this cluster")
+    raise DeniedError("a certificate issued by this cluster is required")
 
 
 def address_of(context: Calls) -> str:

@@ -62,8 +62,8 @@ def check_row(view: View, node_id: NodeID, *, as_manager: bool, is_newest: bool)
         if not is_newest:
             raise UnavailableError(f"{sentence}, as far as this manager knows")
         raise DeniedError(
-            f"{sentence} any more: its manager's certificate is not accepted, and is replaced when "
-            "the node renews it"
+            f"{sentence} any more: its manager certificate is not accepted, and will be replaced "
+            "when the node renews it"
         )
 
 

@@ -153,13 +153,13 @@ def _not_ours(bridge: Link) -> str:
     directory = directory_of(bridge.alias)
     if directory is None:
         return (
-            f"a link named {bridge.name} exists on this node and was not made by swarm; "
+            f"an interface named {bridge.name} exists on this node and was not created by swarm; "
             f'rename or delete it ("ip link delete {bridge.name}")'
         )
     return (
-        f"the bridge {bridge.name} on this node belongs to {described(directory)}; start "
-        "this one with another --instance, or, if that one is gone for good, delete the link "
-        f'("ip link delete {bridge.name}")'
+        f"the bridge {bridge.name} on this node belongs to {described(directory)}; start this "
+        "daemon with another --instance, or, if the other daemon no longer exists, delete the "
+        f'interface ("ip link delete {bridge.name}")'
     )
 
 

@@ -181,7 +181,7 @@ class Fabric:
             log.warning(
                 "nodes_not_reachable",
                 node_ids=sorted(others),
-                reason="their data-path addresses are not of this node's IP version",
+                reason="their data path addresses use a different IP version than this node",
                 remedy="join them again with --data-path-addr",
             )
 
@@ -535,10 +535,10 @@ class Fabric:
         own = self.state.peers[self._node_id]
         port = self.state.data_path_port
         if self._tunnel is None:
-            raise UnavailableError(f"network {name} is encrypted, which this node cannot do")
+            raise UnavailableError(f"network {name} is encrypted, which this node does not support")
         self._tunnel.check()
         if not tunnel_ends(own, port):
-            raise UnavailableError("the managers do not know the key of this node's tunnels yet")
+            raise UnavailableError("the managers have not received this node's WireGuard key yet")
         return self._tunnel.ensure(
             self._home,
             mesh_address=own.mesh_address,
@@ -584,5 +584,7 @@ class Fabric:
     def _own_address(self) -> IPAddress:
         own = self.state.peers.get(self._node_id)
         if own is None:
-            raise UnavailableError("the managers have not told this node its data-path address yet")
+            raise UnavailableError(
+                "this node has not received its data path address from the managers yet"
+            )
         return ipaddress.ip_address(own.address)

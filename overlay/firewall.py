@@ -91,7 +91,7 @@ class HostFirewall(Firewall):
             with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
                 generation = rules_generation(netfilter)
         except OSError as error:
-            raise RuntimeFailedError(f"cannot ask nftables: {reason_of(error)}") from error
+            raise RuntimeFailedError(f"cannot query nftables: {reason_of(error)}") from error
         if (protected, generation) == (self._in_force, self._generation):
             return  # Even to list the tables takes half a megabyte for each.
         self._generation = generation

@@ -86,7 +86,9 @@ def inspect_node(
         UnavailableError: the managers have not told this node its own address yet.
     """
     if own not in state.peers:
-        raise UnavailableError("the managers have not told this node its data-path address yet")
+        raise UnavailableError(
+            "this node has not received its data path address from the managers yet"
+        )
     address = ipaddress.ip_address(state.peers[own].address)
     netns.enter_namespace(home)
     with NetlinkSocket() as route:

@@ -49,8 +49,8 @@ class AddressPools(msgspec.Struct, frozen=True):
         for base, length in pools:
             if not base.prefixlen <= length <= _POOL_PREFIX_MAX:
                 raise InvalidError(
-                    f"address pool {base}: the size of its subnets must be {base.prefixlen} to "
-                    f"{_POOL_PREFIX_MAX}, and is {length}"
+                    f"address pool {base}: the subnet size must be {base.prefixlen} to "
+                    f"{_POOL_PREFIX_MAX}, not {length}"
                 )
             found.append((str(base), length))
         return AddressPools(tuple(found))
@@ -95,8 +95,8 @@ def choose_pool(
     if pools.pools:
         raise ResourceExhaustedError(
             "every subnet of the default address pools "
-            f"({', '.join(base for base, _ in pools.pools)}) overlaps with a route or address of "
-            "this node; name a subnet, or start swarmd with another --default-address-pool"
+            f"({', '.join((base for base, _ in pools.pools))}) overlaps with a route or address "
+            "of this node; specify a subnet, or start swarmd with another --default-address-pool"
         )
     raise ResourceExhaustedError(
         "every default address pool for containers (172.17-31.0.0/16, 192.168.0.0/16) overlaps "
@@ -134,7 +134,7 @@ def _parse(requested: str) -> ipaddress.IPv4Network:
     except ValueError as error:
         raise InvalidError(f"address pool {requested!r} is not an IPv4 network: {error}") from error
     if pool.prefixlen > _POOL_PREFIX_MAX:
-        raise InvalidError(f"address pool {pool} is too small: /{_POOL_PREFIX_MAX} is the least")
+        raise InvalidError(f"address pool {pool} is too small: use /{_POOL_PREFIX_MAX} or larger")
     return pool
 
 

@@ -565,7 +565,7 @@ def _index(route: NetlinkSocket, name: str) -> int:
     except NetlinkError as error:
         if error.errno == errno.ENODEV:
             raise RuntimeFailedError(
-                f"the link {name} is gone; restart swarmd to make the node's network again"
+                f"the interface {name} is missing; restart swarmd to recreate the node's network"
             ) from error
         raise
 

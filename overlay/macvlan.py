@@ -44,8 +44,8 @@ def check_driver(driver: str) -> None:
     if driver not in supported:
         there_are = ", ".join(("bridge", *supported))
         raise InvalidError(
-            f"this node's kernel has no {driver} links (CONFIG_{driver.upper()}): use one of the "
-            f"drivers {there_are}"
+            f"this node's kernel does not support {driver} (CONFIG_{driver.upper()}): use one of "
+            f"the drivers {there_are}"
         )
 
 
@@ -163,8 +163,8 @@ def connect(
         known = links_by_name(host).get(parent.name)
         if known is None:
             raise ConflictError(
-                f"parent interface {parent.name} is gone from this node: bring it back, or make "
-                "the network anew with another"
+                f"parent interface {parent.name} no longer exists on this node: restore it, or "
+                "recreate the network with another parent"
             )
         if parent.driver == "ipvlan":
             message = rt.create_ipvlan(name, parent.mode, parent=known.index, namespace=own)
@@ -193,7 +193,7 @@ def refuse_taken(error: NetlinkError, parent: ParentLink, mac: str) -> None:
     """
     if error.errno == errno.EADDRINUSE:
         raise ConflictError(
-            f"another container behind parent interface {parent.name} has the MAC address {mac}: "
+            f"another container on parent interface {parent.name} has the MAC address {mac}: "
             "choose another one"
         ) from error
 
@@ -234,12 +234,12 @@ def is_complete(link: rt.Link, place: names.Place) -> bool:
 def _occupied(parent: ParentLink) -> str:
     if parent.mode == parents.PASSTHRU:
         return (
-            f"parent interface {parent.name} has a container in mode passthru already, and can "
-            "have one only: take that off the network first"
+            f"parent interface {parent.name} already has a container in passthru mode, which "
+            "allows only one: disconnect that container first"
         )
     return (
-        f"parent interface {parent.name} cannot have {parent.driver} links: it is a port of a "
-        "bridge, or another container has it in mode passthru, or with another driver"
+        f"parent interface {parent.name} cannot have {parent.driver} interfaces: it is a bridge "
+        "port, or another container uses it in passthru mode or with another driver"
     )
 
 
@@ -263,7 +263,7 @@ def _make(name: str, vlan: parents.Vlan | None, route: NetlinkSocket) -> None:
     except NetlinkError as error:
         if error.errno == errno.EOPNOTSUPP:
             raise InvalidError(
-                f"this node's kernel has no VLANs (CONFIG_VLAN_8021Q), so that there is no {name}: "
-                f"name {vlan.link} itself, or another interface"
+                f"this node's kernel does not support VLANs (CONFIG_VLAN_8021Q), so {name} cannot "
+                f"be created: use {vlan.link} itself, or another interface"
             ) from error
         raise

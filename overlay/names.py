@@ -215,7 +215,7 @@ def refuse_taken_mac(mac: str, taken: Collection[str], network: str) -> None:
     """
     if mac in taken:
         raise ConflictError(
-            f"MAC address {mac} is in use on network {network}: choose another one, or leave it out"
+            f"MAC address {mac} is in use on network {network}: choose another one, or omit it"
         )
 
 

@@ -223,7 +223,7 @@ class OverlayNetworks(Overlays):
             },
         )
         await self._wait_for_networks(tuple(member.places))
-        what = f"put container {container_id[:12]} on its networks"
+        what = f"connect container {container_id[:12]} to its networks"
         try:
             async with self._lock:
                 fabric = self._started()
@@ -250,7 +250,7 @@ class OverlayNetworks(Overlays):
             fabric = self._started()
             # Of the others only those that are there: a join may be waiting before their removal.
             batch = [one for one in self._leaving if one == container_id or one in fabric.members]
-            what = f"take container {container_id[:12]} off its networks"
+            what = f"disconnect container {container_id[:12]} from its networks"
             try:
                 await self._kernel(what, lambda: fabric.leave(batch))
             except BaseException:
@@ -309,7 +309,7 @@ class OverlayNetworks(Overlays):
                 await self._updated.wait_for(lambda: not missing())
         except TimeoutError as error:
             raise UnavailableError(
-                f"the managers have not told this node of network {missing()[0]} within "
+                f"this node has not received network {missing()[0]} from the managers within "
                 f"{NETWORK_SECONDS_MAX:.0f} s; it may have been removed"
             ) from error
 
@@ -356,7 +356,7 @@ class OverlayNetworks(Overlays):
                         forget_connections(addresses, are_gone=tracker.are_gone)
 
             try:
-                await self._kernel("forget connections", forget)
+                await self._kernel("flush conntrack entries", forget)
             except SwarmError as error:
                 log.warning("connections_not_forgotten", reason=reason_of(error))
 

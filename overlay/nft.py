@@ -326,4 +326,4 @@ def _missing() -> RuntimeFailedError:
 def _refused(text: str) -> NftError:
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     reason = lines[0] if lines else "no reason given"
-    return NftError(f"nftables refused a change of the node's rules: {reason}")
+    return NftError(f"nftables rejected a change to the node's rules: {reason}")

@@ -224,7 +224,7 @@ class BridgeNetwork(NodeNetwork):
             if self._has_namesake(container_id):
                 raise ConflictError(
                     f"container {container_id} cannot be attached: another container's ID begins "
-                    f"with {container_id[:12]} too, and links are named after that"
+                    f"with {container_id[:12]} too, and interface names are derived from it"
                 )
             taken = {names.mac_of(pool.gateway), *self._macs.values()}
             names.refuse_taken_mac(mac, taken, "bridge")
@@ -662,7 +662,7 @@ class BridgeNetwork(NodeNetwork):
     def _check_still_open(self, pool: AddressPool) -> None:
         """Refuse an address of a network that was closed, as another container may have it."""
         if self._pool is not pool:
-            raise UnavailableError("the node's network was closed meanwhile")
+            raise UnavailableError("the node's network was shut down during the operation")
 
     def _attachment(self, owner: names.Owner, pool: AddressPool) -> Attachment:
         return Attachment(

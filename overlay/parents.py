@@ -83,13 +83,13 @@ def parent_link(spec: NetworkSpec, network_id: NetworkID) -> ParentLink | None:
     if mode not in modes:
         raise InvalidError(
             f"requested {driver} mode {quoted(mode)} is not valid, {default!r} mode is the "
-            f"{driver} driver default; there are {', '.join(modes)}"
+            f"{driver} driver default; valid modes are {', '.join(modes)}"
         )
     name = spec.options.get(OPTION_PARENT, "")
     if name == "lo":
         raise InvalidError(f"loopback interface is not a valid {driver} parent link")
     if name and (not _LINK.fullmatch(name) or name in {".", ".."}):
-        raise InvalidError(f"parent {quoted(name)} cannot be the name of a network interface")
+        raise InvalidError(f"parent {quoted(name)} is not a valid interface name")
     return ParentLink(
         driver=cast("Literal['macvlan', 'ipvlan']", driver),
         name=name or _PREFIX + network_id[:_ID_CHARACTERS],
@@ -112,14 +112,15 @@ def refuse_shared(own: ParentLink, others: Mapping[str, ParentLink]) -> None:
             continue
         if other.driver != own.driver:
             raise ConflictError(
-                f"parent interface {own.name} is in use by {other.driver} network {name}: a link "
-                f"cannot carry both kinds, so take another parent or the driver {other.driver}"
+                f"parent interface {own.name} is in use by {other.driver} network {name}: an "
+                "interface cannot be used by both drivers, so use another parent or the driver "
+                f"{other.driver}"
             )
         if PASSTHRU in {own.mode, other.mode}:
             raise ConflictError(
-                f"{own.driver} network {name} is already using parent interface {own.name}"
-                f"{' in mode passthru' if other.mode == PASSTHRU else ''}: mode passthru needs it "
-                "for one network alone"
+                f"{own.driver} network {name} is already using parent interface "
+                f"{own.name}{' in mode passthru' if other.mode == PASSTHRU else ''}: passthru "
+                "mode requires exclusive use of it"
             )
 
 
@@ -191,13 +192,13 @@ def _vlan_of(name: str, links: Mapping[str, Link]) -> Vlan | None:
     link, dot, text = name.rpartition(".")
     if not dot or link not in links:
         raise ConflictError(
-            f"parent interface {link or name} was not found on this node: name one that "
-            '"ip link" lists, or a VLAN of it, as in eth0.50'
+            f'parent interface {link or name} was not found on this node: use one that "ip link" '
+            "lists, or a VLAN of it, such as eth0.50"
         )
     number = whole_number(text)
     if number is None or not 1 <= number <= _VLAN_MAX:
         raise ConflictError(
-            f"parent interface {name} was not found on this node, and is no VLAN of {link}: write "
-            f"{link}.NUMBER with a number from 1 to {_VLAN_MAX}"
+            f"parent interface {name} was not found on this node, and is not a VLAN of {link}: "
+            f"use {link}.NUMBER with a number from 1 to {_VLAN_MAX}"
         )
     return Vlan(link, number)

@@ -372,7 +372,7 @@ def forward_remedy(chain: str) -> str:
     else:
         steps = [f'{way}ifname "{link}*" accept' for link, way in ways]
         how = f"add {'; '.join(steps)} to the chain in /etc/nftables.conf, and reload it"
-    return f"accept packets from and to the links of swarmd: {how}"
+    return f"accept packets from and to swarmd's interfaces: {how}"
 
 
 def _chain(key: Key) -> str:

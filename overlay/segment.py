@@ -179,7 +179,7 @@ def _ensure_devices(segment: Segment, mtu: int, host: NetlinkSocket, inside: Net
         if error.errno == errno.EADDRINUSE:
             raise ConflictError(
                 f"another program on this node uses UDP port {segment.port}, which overlay "
-                'networks need; stop it ("ss -ulpn" names it) or set another data path port'
+                'networks need; stop it ("ss -ulpn" shows it) or set another data path port'
             ) from error
         raise
 
@@ -203,7 +203,8 @@ def _create_vxlan(segment: Segment, mtu: int, host: NetlinkSocket, namespace: in
             if attempt == _IDENTIFIER_ATTEMPTS_MAX:
                 raise ConflictError(
                     f"VXLAN network identifier {segment.vni} is in use on this node by a device "
-                    f'that swarm did not make; remove it ("ip -d link show type vxlan" lists them)'
+                    'that swarm did not create; remove it ("ip -d link show type vxlan" lists '
+                    "them)"
                 ) from error
             time.sleep(_IDENTIFIER_PAUSE_SECONDS)
         else:

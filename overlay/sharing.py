@@ -30,7 +30,7 @@ def refuse_same_mark(own: Instance, nft: Nft) -> None:
     for other in others_of(own, _tables(nft, "ip")):
         if other.mark == own.mark:
             raise ConflictError(
-                f"{owner_of(other)} on this node marks packets as this one would; start this one "
+                f"{owner_of(other)} on this node uses the same packet mark; start this daemon "
                 "with another --instance"
             )
 
@@ -71,9 +71,9 @@ def _ports_of_swarms(own: Instance, nft: Nft) -> dict[rules.Key, str]:
         if one.ports_table in tables:
             listing = nft.list_json(firewall_rules.listened_on(one))
             for port in firewall_rules.listed_ports(listing):
-                found["tcp", port] = "what its swarm manager listens on"
+                found["tcp", port] = "reserved for its swarm manager"
     for port in underlay_rules.used_ports(nft.list_json("list chains inet")):
-        found["udp", port] = "what overlay networks between nodes use"
+        found["udp", port] = "reserved for overlay network traffic"
     return found
 
 
@@ -113,7 +113,7 @@ def refuse_held(
     needed = _ports_of_swarms(own, nft)
     for key in sorted(needed.keys() & set(ports)):
         raise ConflictError(
-            f"port {key[1]}/{key[0]} of this node is {needed[key]}; publish another one"
+            f"port {key[1]}/{key[0]} of this node is {needed[key]}; publish a different port"
         )
     held = ports_of_others(own, nft)
     for key in sorted(held.keys() & set(ports)):
@@ -124,6 +124,6 @@ def refuse_held(
             # A daemon's tasks and its users' containers are on different bridges.
             owner = "a service, or by another container"
         raise ConflictError(
-            f"port {key[1]}/{key[0]} of this node is published by {owner}; publish another one, or "
-            "end what has it there"
+            f"port {key[1]}/{key[0]} of this node is published by {owner}; publish a different "
+            "port, or stop what is using it"
         )

@@ -143,8 +143,8 @@ class Tunnel:
         """
         if not self.keys.key:
             raise UnavailableError(
-                "this node cannot have encrypted networks: install the package wireguard-tools, "
-                "and restart swarmd"
+                "this node does not support encrypted networks: install the package "
+                "wireguard-tools, and restart swarmd"
             )
 
     def is_up(self, home: int) -> bool:
@@ -272,8 +272,8 @@ class Tunnel:
                 raise
             if shutil.which(PROGRAM) is None:
                 raise UnavailableError(
-                    "this node cannot have encrypted networks: its kernel has no WireGuard; load "
-                    f"the module wireguard, or install the package {PROGRAM}"
+                    "this node does not support encrypted networks: its kernel has no WireGuard; "
+                    f"load the module wireguard, or install the package {PROGRAM}"
                 ) from error
             _run([PROGRAM, name])
             log.info("tunnel_program_started", link=name)

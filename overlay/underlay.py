@@ -62,9 +62,9 @@ class Underlay:
         holder = underlay_rules.holder_of(self._instance, port, listing)
         if holder is not None:
             raise ConflictError(
-                f"UDP port {port} of this node, or one of the two after it, carries the overlay "
+                f"UDP port {port} of this node, or one of the next two, is used by the overlay "
                 f"networks of {owner_of(holder)}; swarms that share a machine need three ports "
-                "each: make one of them with another --data-path-port"
+                "each: create one of them with another --data-path-port"
             )
         text = "" if self._port is None else underlay_rules.delete_text(self._instance)
         self._nft.run(text + self._table_text(state))
@@ -114,7 +114,7 @@ class Underlay:
             log.warning(
                 "forged_sources_not_stopped",
                 reason=error.message,
-                remedy="load the kernel's module nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE)",
+                remedy="load the nf_tables bridge kernel module (CONFIG_NF_TABLES_BRIDGE)",
             )
         self._confined = confined
 

@@ -50,7 +50,7 @@ def load_certificates(pem: bytes, what: str) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
-        raise InvalidError(f"{what} is not a certificate in PEM: {error}") from error
+        raise InvalidError(f"{what} is not a PEM certificate: {error}") from error
 
 
 def to_pem(certificate: x509.Certificate) -> str:
@@ -127,11 +127,11 @@ def check_chain(certificate_pem: bytes, roots_pem: bytes, what: str) -> None:
         InvalidError: no chain leads to a root, or one of the texts cannot be read.
     """
     chain = load_certificates(certificate_pem, what)
-    roots = load_certificates(roots_pem, "the root certificates to trust")
+    roots = load_certificates(roots_pem, "the trusted root certificates")
     if not leads_to_root(chain, roots):
         raise InvalidError(
-            f"{what} was not issued by a root certificate that is trusted here: "
-            f"its issuer is {chain[0].issuer.rfc4514_string()}"
+            f"{what} was not issued by a trusted root CA: its issuer is "
+            f"{chain[0].issuer.rfc4514_string()}"
         )
 
 
@@ -148,7 +148,7 @@ def load_signing_key(key_pem: bytes, what: str) -> SigningKey:
     try:
         key = serialization.load_pem_private_key(key_pem, None)
     except (ValueError, TypeError):
-        raise InvalidError(f"{what} is not an unencrypted private key in PEM") from None
+        raise InvalidError(f"{what} is not an unencrypted PEM private key") from None
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= RSA_BITS_MIN:

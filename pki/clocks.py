@@ -54,8 +54,8 @@ def off_sentence(ahead_seconds: float, peer: str) -> str:
     unit = "minute" if minutes == 1 else "minutes"
     return (
         f"the clock of this node is {minutes} {unit} {where} that of {peer}: certificates are "
-        "refused when clocks differ by an hour or more; set the clock (timedatectl set-ntp true) "
-        "and repeat"
+        "rejected when clocks differ by an hour or more; set the clock (timedatectl set-ntp true) "
+        "and try again"
     )
 
 
@@ -73,14 +73,20 @@ def explain_dates(valid_from: float, valid_until: float, now: float, *, is_manag
     if valid_from <= now < valid_until:
         return ""
     clock = (
-        f"by the clock of this node it is {_minute(now)} now: if that is wrong, set the clock "
-        "(timedatectl set-ntp true)"
+        f"this node's clock reads {_minute(now)}: if that is wrong, set the clock (timedatectl "
+        "set-ntp true)"
     )
-    rest = "the node is trying to get another"
+    rest = "the node is trying to renew it"
     if not is_manager:
-        rest = "else nobody lets this node in again: run `swarm leave` on it, then join anew"
+        rest = (
+            "otherwise no manager will accept this node: run `swarm leave` on it, then join again"
+        )
     is_early = now < valid_from
-    what = f"begins on {_minute(valid_from)}" if is_early else f"ended on {_minute(valid_until)}"
+    what = (
+        f"is not valid until {_minute(valid_from)}"
+        if is_early
+        else f"expired on {_minute(valid_until)}"
+    )
     return f"the certificate of this node {what}, and {clock}; {rest}"
 
 
@@ -130,9 +136,9 @@ def explain_clock(
         if now >= end.timestamp():
             minutes = round((now - end.timestamp()) / _MINUTE)
             return (
-                f"the certificate of {certificate.subject.rfc4514_string()} ended {minutes} "
-                f"minutes ago, on {end:%Y-%m-%d %H:%M} UTC: either the clock of this node is "
-                f"ahead of that of {peer}, or the certificate was not renewed in time"
+                f"the certificate of {certificate.subject.rfc4514_string()} expired {minutes} "
+                f"minutes ago, on {end:%Y-%m-%d %H:%M} UTC: either the clock of this node is ahead "
+                f"of that of {peer}, or the certificate was not renewed in time"
             )
     return ""
 

@@ -234,8 +234,8 @@ class NodeCredentials:
                 self._identity.cluster_id,
             ):
                 raise InvalidError(
-                    f"the certificate is that of node {identity.node_id} of cluster "
-                    f"{identity.cluster_id}, this is node {self._identity.node_id} of cluster "
+                    f"the certificate belongs to node {identity.node_id} of cluster "
+                    f"{identity.cluster_id}, but this is node {self._identity.node_id} of cluster "
                     f"{self._identity.cluster_id}"
                 )
             self._save(credentials, self._kek)

@@ -121,6 +121,11 @@ def read_identity(certificate_pem: bytes) -> CertificateIdentity:
     )
 
 
+def client_renewal_hint(name: str = "NAME") -> str:
+    """Return the end of an error message that tells a client how to get a new certificate."""
+    return f"on a manager, issue a new one with: swarm client create --renew {name}"
+
+
 def check_manager(identity: CertificateIdentity, cluster_id: ClusterID, now: float) -> None:
     """Refuse a certificate that is not that of a manager of this cluster; see `check_identity`."""
     check_identity(identity, cluster_id, now, roles=MANAGERS)
@@ -150,15 +155,17 @@ def check_identity(
     Raises:
         DeniedError: the message says why the request is refused.
     """
-    node_id = identity.node_id
+    is_client = identity.role in CLIENTS
+    caller = f"{'client' if is_client else 'node'} {identity.node_id}"
     if identity.cluster_id != cluster_id:
         raise DeniedError(
-            f"node {node_id} belongs to cluster {identity.cluster_id}, this is {cluster_id}"
+            f"{caller} belongs to cluster {identity.cluster_id}, but this is cluster {cluster_id}"
         )
     if identity.role not in roles:
         raise DeniedError(
-            f"node {node_id} has the role {identity.role}, "
+            f"{caller} has the role {identity.role}, "
             f"only a {' or '.join(sorted(roles))} may {action}"
         )
     if now >= identity.valid_until:
-        raise DeniedError(f"the certificate of node {node_id} has expired; it must renew it")
+        remedy = client_renewal_hint() if is_client else "it must renew it"
+        raise DeniedError(f"the certificate of {caller} has expired; {remedy}")

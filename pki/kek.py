@@ -67,7 +67,7 @@ class Kek:
         encoded = text.removeprefix(_UNLOCK_KEY_PREFIX)
         try:
             if encoded == text:
-                raise InvalidError(f"invalid key string: it starts with {_UNLOCK_KEY_PREFIX}")
+                raise InvalidError(f"invalid key string: it must start with {_UNLOCK_KEY_PREFIX}")
             secret = base64.b64decode(encoded + "=", validate=True)
             key = cls(secret)
         except ValueError:
@@ -108,7 +108,7 @@ class Kek:
             raise CorruptError(str(path), 0, "the key file's checksum does not match")
         magic, version, secret = _FILE.unpack(body)
         if (magic, version) != (_MAGIC, _VERSION):
-            raise CorruptError(str(path), 0, "the file is not a key file known to this program")
+            raise CorruptError(str(path), 0, "the key file has an unknown format")
         return cls(secret)
 
     @override

@@ -153,7 +153,7 @@ def _content(files: Files, path: Path) -> bytes:
     with files.read(path) as stream:
         data = stream.read(_FILE_BYTES_MAX + 1)
     if len(data) > _FILE_BYTES_MAX:
-        raise CorruptError(str(path), _FILE_BYTES_MAX, "the file is longer than it can be")
+        raise CorruptError(str(path), _FILE_BYTES_MAX, "the file is too large")
     return data
 
 

@@ -61,7 +61,7 @@ def unseal_key(text: bytes, keks: Iterable[Kek], path: str) -> tuple[bytes, Kek]
     body = text.decode("ascii", "replace").strip().removeprefix(_BEGIN)
     encoded = body.removesuffix(_END)
     if encoded == body:
-        raise CorruptError(path, len(text), "the sealed key has no end")
+        raise CorruptError(path, len(text), "the sealed key is truncated")
     try:
         data = base64.b64decode("".join(encoded.split()), validate=True)
     except binascii.Error:
@@ -76,5 +76,5 @@ def unseal_key(text: bytes, keks: Iterable[Kek], path: str) -> tuple[bytes, Kek]
             try:
                 return kek.cipher().decrypt(nonce, sealed, _CONTEXT + identifier), kek
             except (InvalidTag, ValueError):
-                raise CorruptError(path, 0, "the sealed key is not authentic") from None
+                raise CorruptError(path, 0, "the sealed key failed authentication") from None
     raise InvalidError("swarm could not be unlocked: invalid key provided")

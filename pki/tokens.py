@@ -69,15 +69,15 @@ def parse_join_token(text: str) -> JoinToken:
     """
     if not text.strip():
         raise InvalidError(
-            "a join token is necessary to join the cluster: ask a manager for it with: "
-            "swarm join-token worker"
+            "a join token is necessary to join the cluster: get it on a manager with: swarm "
+            "join-token worker"
         )
     match = _TOKEN.fullmatch(text.strip())
     digest = int(match["digest"], 36) if match is not None else 1 << _SHA256_BITS
     if match is None or digest >> _SHA256_BITS:
         raise InvalidError(
-            f"invalid join token: it is {PREFIX}-, {DIGEST_LENGTH} and {SECRET_LENGTH} characters; "
-            "ask a manager for it with: swarm join-token worker"
+            f"invalid join token: expected {PREFIX}-, followed by {DIGEST_LENGTH} and "
+            f"{SECRET_LENGTH} characters; get it on a manager with: swarm join-token worker"
         )
     return JoinToken(f"{digest:064x}", match["secret"])
 

@@ -54,13 +54,13 @@ def split_port(
         host, colon, port = text, "", ""
         if ":" in host and ip_of(host) is None:
             raise InvalidError(
-                f"{what} {quoted(text)} has more than one colon and is no IPv6 address: "
-                "give HOST[:PORT], and IPv6 with a port as [IP]:PORT"
+                f"{what} {quoted(text)} has more than one colon and is not an IPv6 address: use "
+                "HOST[:PORT], and IPv6 with a port as [IP]:PORT"
             )
     if not host:
         raise InvalidError(f"{what} {quoted(text)} has no host")
     if len(text) > _CHARACTERS_MAX or not host.isprintable() or not _HOST.fullmatch(host):
-        raise InvalidError(f"{what} {quoted(text)} names no host")
+        raise InvalidError(f"{what} {quoted(text)} has no valid host")
     if not colon and default is not None:
         return host, default
     if not colon:

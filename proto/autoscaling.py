@@ -21,7 +21,10 @@ UP_SECONDS, DOWN_SECONDS = 15.0, 300.0
 Source: the second is that of Kubernetes' horizontal autoscaler.
 """
 WINDOW_SECONDS_MAX = 3600
-_EXAMPLE = "write it as min=2,max=10,cpu=70%, with up=15s and down=5m for the windows if you like"
+_EXAMPLE = (
+    "use the form min=2,max=10,cpu=70%, optionally with the stabilization windows up=15s and "
+    "down=5m"
+)
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600}
 
 
@@ -61,14 +64,14 @@ def scaling_rule(labels: Mapping[str, str]) -> ScalingRule | None:
     for part in text.split(","):
         key, _, value = part.strip().partition("=")
         if key in parts:
-            raise _invalid(text, f"it has {key} twice")
+            raise _invalid(text, f"{key} is specified twice")
         parts[key] = value
     if unknown := parts.keys() - {"min", "max", "cpu", "memory", "up", "down"}:
-        raise _invalid(text, f"{quoted(min(unknown))} means nothing in it")
+        raise _invalid(text, f"unknown key {quoted(min(unknown))}")
     least = whole_number(parts.get("min", "1"))
     most = whole_number(parts.get("max", ""))
     if not least or not most or most < least:
-        raise _invalid(text, "it needs a max, and a min from 1 to that")
+        raise _invalid(text, "max is required, and min must be between 1 and max")
     rule = ScalingRule(
         least,
         most,
@@ -78,7 +81,7 @@ def scaling_rule(labels: Mapping[str, str]) -> ScalingRule | None:
         _seconds(text, parts, "down", DOWN_SECONDS),
     )
     if not rule.cpu and not rule.memory:
-        raise _invalid(text, "it says neither for cpu nor for memory how much of it is to be used")
+        raise _invalid(text, "a cpu or memory target is required")
     return rule
 
 
@@ -87,7 +90,7 @@ def _share(text: str, parts: Mapping[str, str], key: str) -> float:
         return 0.0
     percent = whole_number(parts[key].removesuffix("%"))
     if not percent or percent > 100:  # noqa: PLR2004 -- percent
-        raise _invalid(text, f"{key} is a percentage from 1% to 100%")
+        raise _invalid(text, f"{key} must be a percentage from 1% to 100%")
     return percent / 100
 
 
@@ -97,7 +100,7 @@ def _seconds(text: str, parts: Mapping[str, str], key: str, default: float) -> f
     match = re.fullmatch(r"([0-9]{1,6})([smh])", parts[key])
     seconds = int(match[1]) * _UNIT_SECONDS[match[2]] if match else WINDOW_SECONDS_MAX + 1
     if seconds > WINDOW_SECONDS_MAX:
-        raise _invalid(text, f"{key} is a time such as 30s or 5m, one hour at most")
+        raise _invalid(text, f"{key} must be a duration such as 30s or 5m, at most one hour")
     return float(seconds)
 
 

@@ -37,7 +37,7 @@ class Choice(NamedTuple):
         word = self.of(labels)
         if word not in self.words:
             raise InvalidError(
-                f"the {noun} label {self.label} is {word!r}: write {' or '.join(self.words)} "
+                f"the {noun} label {self.label} is {word!r}: use {' or '.join(self.words)} "
                 f"({self.meaning})"
             )
 
@@ -63,7 +63,7 @@ class Period(NamedTuple):
         """
         if self.label in labels and self._read(labels) is None:
             raise InvalidError(
-                f"the service label {self.label} is {labels[self.label][:60]!r}: write a duration "
+                f"the service label {self.label} is {labels[self.label][:60]!r}: use a duration "
                 f"of at most {self.seconds_max:g} seconds, such as 10s ({self.meaning})"
             )
 
@@ -95,7 +95,7 @@ class Count(NamedTuple):
         """
         if self.label in labels and labels[self.label] != str(self.of(labels)):
             raise InvalidError(
-                f"the label {self.label} is {labels[self.label][:60]!r}: write a number from "
+                f"the label {self.label} is {labels[self.label][:60]!r}: use a number from "
                 f"{self.least} to {self.most} ({self.meaning})"
             )
 
@@ -119,7 +119,7 @@ class SignalName(NamedTuple):
         """
         if labels.get(self.label, "") != self.of(labels):
             raise InvalidError(
-                f"the service label {self.label} is {labels[self.label][:60]!r}: write a signal "
+                f"the service label {self.label} is {labels[self.label][:60]!r}: use a signal "
                 f"such as SIGHUP ({self.meaning})"
             )
 
@@ -144,7 +144,7 @@ class HostAddress(NamedTuple):
         text = labels.get(self.label, "")
         if text and _ipv4(text) is None:
             raise InvalidError(
-                f"the service label {self.label} is {text[:60]!r}: write an IPv4 address such as "
+                f"the service label {self.label} is {text[:60]!r}: use an IPv4 address such as "
                 f"127.0.0.1 ({self.meaning})"
             )
 
@@ -159,31 +159,32 @@ def _ipv4(text: str) -> ipaddress.IPv4Address | None:
 CANARY = Choice(
     "swarm.update.canary",
     ("true", "false"),
-    "whether the first batch of an update is observed before the second begins",
+    "whether the first batch of an update is monitored as a canary before the next one starts",
 )
 AFFINITY = Choice(
     "swarm.endpoint.affinity",
     ("none", "source"),
-    "whether connections from one address to the service's own go to one task",
+    "session affinity: whether connections from one source IP to the service's VIP go to the same "
+    "task",
 )
 CLIENT_SOURCE = Choice(
     "swarm.publish.source",
     ("source", "masquerade", "local"),
-    "whom tasks see behind a published port: the client, or the node that it asked; "
-    "with local only nodes with a task answer",
+    "source IP that tasks see on published ports: the client's or the receiving node's; with "
+    "local, only nodes that run a task accept connections",
 )
 FILE_UPDATE = Choice(
     "swarm.file.update",
     ("roll", "swap"),
-    "whether a new content of a secret or config replaces the tasks that use it, or only the file "
-    "in their running containers",
+    "whether updating a secret or config replaces the tasks that use it, or only the file in "
+    "their running containers",
 )
 STOPPED = Count(
     "swarm.stopped",
     0,
     0,
     100_000,
-    "the service is stopped: how many replicas it has when it is started, 0 for a global one",
+    "marks a stopped service: the number of replicas to restore on start, 0 for a global service",
 )
 """A stopped service has 0 replicas, so that scaling it starts it, too."""
 JOINED_MOVES = Count(
@@ -191,19 +192,19 @@ JOINED_MOVES = Count(
     0,
     0,
     1000,
-    "how many tasks move to other nodes for each node that has joined or come back",
+    "maximum number of tasks to rebalance for each node that joins or recovers",
 )
 """This is a label of the cluster."""
 DRAIN_ORDER = Choice(
     "swarm.drain.order",
     ("stop-first", "start-first"),
-    "whether the tasks of a drained node run on until others run in their places",
+    "whether the tasks of a drained node keep running until their replacements are running",
 )
 """This is a label of nodes."""
 STRATEGY = Choice(
     "swarm.placement.strategy",
     ("spread", "binpack"),
-    "whether tasks are spread over the nodes, or fill one after the other by what they reserve",
+    "whether tasks are spread across nodes, or packed onto few nodes by their reservations",
 )
 """This may be a label of the cluster, too, and then holds for services that do not choose."""
 PRIORITY = Count(
@@ -211,34 +212,33 @@ PRIORITY = Count(
     50,
     1,
     100,
-    "how important the service is beside others: the higher the number, the earlier its waiting "
-    "tasks get free room",
+    "scheduling priority: pending tasks of services with a higher number get freed capacity first",
 )
 PREEMPTION = Choice(
     "swarm.preemption",
     ("false", "true"),
-    "whether a task without room takes that of tasks whose services have a lower priority",
+    "whether pending tasks may preempt tasks of lower-priority services",
 )
 """This is a label of the cluster."""
 FILE_SIGNAL = SignalName(
     "swarm.file.signal",
-    "what a container's main process is sent after its secrets and configs were swapped",
+    "signal sent to a container's main process after its secrets or configs are swapped",
 )
 PUBLISH_ADDRESS = HostAddress(
     "swarm.publish.address",
-    "the only address of a node at which the service's published ports answer",
+    "node IP address to which the service's published ports are bound",
 )
 DRAIN_DELAY = Period(
     "swarm.drain.delay",
     0.0,
     86_400.0,
-    "how long a task runs on for its open connections after it gets no new ones",
+    "time to let a task's open connections drain after it stops receiving new ones",
 )
 DRAIN_TIMEOUT = Period(
     "swarm.drain.timeout",
     5.0,
     300.0,
-    "how long a task that is to be stopped waits for nodes that may still send clients to it",
+    "time to wait for all nodes to stop routing to a task before it is stopped",
 )
 SCHEDULE = "swarm.job.schedule"
 """When a job runs, as a cron line. The rules for it are in `schedules`, which few programs need."""
@@ -247,20 +247,20 @@ TIME_ZONE = "swarm.job.zone"
 OVERLAP = Choice(
     "swarm.job.overlap",
     ("forbid", "replace", "allow"),
-    "what becomes of a run that is due while the one before has not ended: it is left out, it "
-    "replaces the other, or both run",
+    "action when a run is due while the previous one is still active: skip it, replace the "
+    "previous run, or allow both",
 )
 STARTING_DEADLINE = Period(
     "swarm.job.deadline",
     31_536_000.0,
     31_536_000.0,
-    "how late a run may begin that was due while no manager was there",
+    "deadline for starting a run that was missed while no manager was available",
 )
 UPDATE_TIMEOUT = Period(
     "swarm.update.timeout",
     600.0,
     86_400.0,
-    "how long a task of an update may take until it runs; 0 means for ever",
+    "time an updated task may take to reach the running state; 0 means no limit",
 )
 PERIODS = (DRAIN_DELAY, DRAIN_TIMEOUT, STARTING_DEADLINE, UPDATE_TIMEOUT)
 CHOICES = (CANARY, AFFINITY, CLIENT_SOURCE, FILE_UPDATE, OVERLAP, STRATEGY)
@@ -269,12 +269,12 @@ VERSIONS_KEPT = Count(
     5,
     1,
     100,
-    "how many contents of the secret or config are kept; those that a service may go back to are "
-    "kept as well",
+    "number of versions of the secret or config to keep; versions that a service can roll back to "
+    "are also kept",
 )
 """This is a label of secrets and configs."""
 SPECS_KEPT = Count(
-    VERSIONS_KEPT.label, 10, 1, 100, "how many versions of the service are kept for a rollback"
+    VERSIONS_KEPT.label, 10, 1, 100, "number of service versions to keep for rollback"
 )
 
 ClientSource = Literal["source", "masquerade", "local"]
@@ -283,14 +283,14 @@ ClientSource = Literal["source", "masquerade", "local"]
 VOLUME_WRITERS = Choice(
     "swarm.volume.writers",
     ("many", "one"),
-    "whether tasks of one slot may have the volume at the same time",
+    "whether tasks of the same slot may use the volume at the same time",
 )
 """This is a label of volumes, in the mounts of services."""
 VOLUME_STAY = Choice(
     "swarm.volume.stay",
     ("true", "false"),
-    "whether a task waits for the node with the data of its volume, or begins elsewhere with an "
-    "empty one",
+    "whether a task waits for the node that has its volume's data, or starts elsewhere with an "
+    "empty volume",
 )
 """So is this one. It has no effect on volumes that are there on every node."""
 

@@ -50,8 +50,8 @@ def check_dependencies(labels: Mapping[str, str]) -> None:
         if _ITEM.fullmatch(item) is None:
             words = " or ".join(filter(None, Condition))
             raise InvalidError(
-                f"the service label {DEPENDS_ON} has {item[:60]!r}: write the name of a service "
-                f"and what it has to be ({words}), as in db=healthy,cache=started"
+                f"the service label {DEPENDS_ON} has {item[:60]!r}: use a service name and a "
+                f"condition ({words}), such as db=healthy,cache=started"
             )
 
 

@@ -56,7 +56,7 @@ def copy_error(error: SwarmError) -> SwarmError:
 
 def reason_of(error: BaseException) -> str:
     """Say why something failed, for a log: many of Python's own errors have no text."""
-    what = "it took too long" if isinstance(error, TimeoutError) else type(error).__name__
+    what = "timed out" if isinstance(error, TimeoutError) else type(error).__name__
     return str(error) or what
 
 
@@ -103,8 +103,8 @@ class SequenceConflictError(ConflictError):
     def __init__(self, kind: str, reference: str, given: int, stored: int) -> None:
         """Name the object, the version in the request and the stored version."""
         super().__init__(
-            f"update out of sequence: {kind} {reference} is at version {stored}, "
-            f"the request was made for {given}; read it again and repeat"
+            f"update out of sequence: {kind} {reference} is at version {stored}, the request was "
+            f"made for {given}; read it again and retry"
         )
         self.given = given
         self.stored = stored
@@ -149,7 +149,7 @@ class RemovedError(DeniedError):
         """Name the node and the remedy; `is_known` says that its removal is on record."""
         what = "was removed from" if is_known else "is not in"
         super().__init__(
-            f"node {node_id} {what} this cluster: run swarm leave on it, then join anew"
+            f"node {node_id} {what} this cluster: run swarm leave on it, then join again"
         )
         self.node_id = node_id
 
@@ -172,7 +172,8 @@ class DuplicateNodeError(UnavailableError):
         where = f" from {address}" if address else ""
         super().__init__(
             f"node {node_id} already has an open session{where}: if this node's state directory "
-            "was copied from another machine, stop swarmd here, remove the directory, and join anew"
+            "was copied from another machine, stop swarmd on this host, remove the directory, and "
+            "join again"
         )
         self.node_id = node_id
         self.address = address
@@ -216,7 +217,7 @@ class CorruptError(SwarmError):
 
     def __init__(self, path: str, offset: int, reason: str) -> None:
         """Name the file and the offset in bytes."""
-        super().__init__(f"{path} is damaged at byte {offset}: {reason}")
+        super().__init__(f"{path} is corrupt at byte {offset}: {reason}")
         self.path = path
         self.offset = offset
         self.reason = reason

@@ -40,7 +40,7 @@ def fixed_addresses(options: Mapping[str, str], slot: int) -> tuple[IPAddress, .
                 found.append(kind(text) + (slot - 1))
             except ValueError as error:
                 raise InvalidError(
-                    f"the network option {option} is {text[:60]!r}: write the address of the first "
-                    f"task, such as {example}; the others have those after it"
+                    f"the network option {option} is {text[:60]!r}: use the IP address of the "
+                    f"first task, such as {example}; the other tasks get the following addresses"
                 ) from error
     return tuple(found)

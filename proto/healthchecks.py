@@ -29,7 +29,7 @@ def check_health(health: HealthConfig) -> None:
         raise InvalidError(f"the health check's retries are {health.retries}: cannot be negative")
     if health.test and health.test[0] not in _HEALTH_TESTS:
         raise InvalidError(
-            f"unknown kind of health check {health.test[0]!r}: it is NONE, CMD or CMD-SHELL"
+            f"unknown health check type {health.test[0]!r}: use NONE, CMD or CMD-SHELL"
         )
     if health.test and health.test[0] != "NONE" and len(health.test) == 1:
         raise InvalidError(f"the health check {health.test[0]} has no command")

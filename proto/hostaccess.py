@@ -68,7 +68,7 @@ def host_access_of(labels: Mapping[str, str]) -> HostAccess:
     """
     devices = [_device(text) for text in labels.get(DEVICES, "").split(",") if text.strip()]
     if len(devices) > DEVICES_MAX:
-        raise InvalidError(f"the container has {len(devices)} devices: it can have {DEVICES_MAX}")
+        raise InvalidError(f"the container has {len(devices)} devices: the limit is {DEVICES_MAX}")
     return HostAccess(
         is_privileged=_is_chosen(labels, PRIVILEGED, ("false", "true")),
         devices=tuple(devices),
@@ -96,9 +96,7 @@ def gpus_of(text: str) -> tuple[str, ...]:
         return (text,)
     names = text.removeprefix("device=").split(",")
     if not text.startswith("device=") or not all(names) or len(set(names)) < len(names):
-        raise InvalidError(
-            f"{text[:100]!r} says nothing about GPUs: write all, a number, or device=0,1"
-        )
+        raise InvalidError(f"invalid GPU request {text[:100]!r}: use all, a number, or device=0,1")
     return tuple(f"/dev/nvidia{name}" if name.isdigit() else name for name in names)
 
 
@@ -106,7 +104,7 @@ def _is_chosen(labels: Mapping[str, str], label: str, words: tuple[str, str]) ->
     word = labels.get(label) or words[0]
     if word not in words:
         raise InvalidError(
-            f"the container label {label} is {word[:60]!r}: write {' or '.join(words)}"
+            f"the container label {label} is {word[:60]!r}: use {' or '.join(words)}"
         )
     return word == words[1]
 
@@ -120,8 +118,8 @@ def _device(text: str) -> Device:
     target = rest.pop() if rest else source
     if rest or not source.startswith("/") or not target.startswith("/"):
         raise InvalidError(
-            f"{text[:100]!r} is no device: write its path on the node, perhaps with the one in the "
-            "container and what is allowed, as in /dev/ttyUSB0:/dev/modem:rw"
+            f"invalid device {text[:100]!r}: use HOST_PATH[:CONTAINER_PATH][:PERMISSIONS], such "
+            "as /dev/ttyUSB0:/dev/modem:rw"
         )
     return Device(source, target, access)
 
@@ -135,6 +133,6 @@ def policy_of(words: Sequence[str]) -> tuple[str, ...]:
     unknown = [word for word in words if word not in ALLOWABLE]
     if unknown:
         raise InvalidError(
-            f"{unknown[0][:60]!r} cannot be allowed to services: there are {', '.join(ALLOWABLE)}"
+            f"unknown host access {unknown[0][:60]!r}: valid values are {', '.join(ALLOWABLE)}"
         )
     return tuple(word for word in ALLOWABLE if word in words)

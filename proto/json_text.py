@@ -37,5 +37,5 @@ def decode_json(data: bytes | str, kind: type[T]) -> T:
         raise JsonError("is not UTF-8") from None
     except msgspec.MsgspecError as error:
         raise JsonError(
-            f"is not JSON of its kind: {printable(str(error), REASON_CHARACTERS_MAX)}"
+            f"is not JSON of the expected form: {printable(str(error), REASON_CHARACTERS_MAX)}"
         ) from None

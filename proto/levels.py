@@ -72,9 +72,9 @@ def check_node_level(name: str, level: int, cluster_level: int, *, is_manager: b
     needed = level_needed(cluster_level, is_manager=is_manager)
     if level < needed:
         raise PreconditionError(
-            f"node {name} knows feature level {level}, and a "
-            f"{'manager' if is_manager else 'node'} of this cluster needs level {needed}: "
-            "upgrade swarmd on it first"
+            f"node {name} supports feature level {level}, but a "
+            f"{'manager' if is_manager else 'node'} of this cluster needs level {needed}: upgrade "
+            "swarmd on it first"
         )
 
 
@@ -86,6 +86,6 @@ def check_readable(what: str, level: int) -> None:
     """
     if level > FEATURE_LEVEL:
         raise PreconditionError(
-            f"{what} has feature level {level}, and this swarmd knows only level {FEATURE_LEVEL}: "
-            "a downgrade would lose data, so install the newer version"
+            f"{what} has feature level {level}, but this swarmd supports only level "
+            f"{FEATURE_LEVEL}: a downgrade would lose data, so install the newer version"
         )

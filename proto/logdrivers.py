@@ -87,7 +87,8 @@ def log_settings_of(driver: Driver | None) -> LogSettings:
     name = driver.name or "json-file"
     if name not in LOG_DRIVERS:
         raise InvalidError(
-            f'logging driver "{name}" is not available: there are {", ".join(LOG_DRIVERS)}'
+            f'logging driver "{name}" is not available: the supported drivers are '
+            f"{', '.join(LOG_DRIVERS)}"
         )
     if name == "none":
         return LogSettings(driver="none")
@@ -134,7 +135,7 @@ def _max_files(options: Mapping[str, str], name: str, default: int) -> int:
     text = options.get(name, "")
     count = int(text or default) if re.fullmatch("[0-9]{0,9}", text) else 0
     if count < 1:
-        raise InvalidError(f"log opt {name}: {text!r} is not a whole number of at least 1")
+        raise InvalidError(f"log opt {name}: {text!r} is not a positive integer")
     return count
 
 
@@ -164,5 +165,5 @@ def _bytes_of(text: str, option: str) -> int:
         power = " kmgtp".index(match[2].lower() or " ")
         size = int(float(match[1]) * 1000**power)
     if size <= 0:
-        raise InvalidError(f"log opt {option}: {text!r} is not a size; write for example 10m")
+        raise InvalidError(f"log opt {option}: {text!r} is not a valid size, such as 10m")
     return size

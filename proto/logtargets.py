@@ -153,10 +153,10 @@ def _facility(text: str) -> int:
 def _gelf(options: Mapping[str, str]) -> LogTarget:
     given = options.get("gelf-address", "")
     if not given:
-        raise InvalidError("gelf-address is a required parameter: write udp://host:port")
+        raise InvalidError("gelf-address is a required parameter: use udp://host:port")
     transport, address, port = _address("gelf-address", given, 0)
     if transport not in {"udp", "tcp"} or not port:
-        raise InvalidError(f"log opt gelf-address: write udp://host:port or tcp://…, not {given!r}")
+        raise InvalidError(f"log opt gelf-address: use udp://host:port or tcp://…, not {given!r}")
     compression = options.get("gelf-compression-type", "gzip")
     if compression not in {"gzip", "zlib", "none"}:
         raise InvalidError(
@@ -189,7 +189,7 @@ def _fluentd(options: Mapping[str, str]) -> LogTarget:
     transport, address, port = _address("fluentd-address", written, _FLUENTD_PORT)
     if transport not in {"tcp", "tcp+tls", "unix"}:
         raise InvalidError(
-            f"log opt fluentd-address: write host:port, tcp://…, tls://… or unix://…, not {given!r}"
+            f"log opt fluentd-address: use host:port, tcp://…, tls://… or unix://…, not {given!r}"
         )
     return LogTarget(
         driver="fluentd",

@@ -22,16 +22,14 @@ def parse_mac(text: str) -> str:
     lower = text.lower()
     if not _FORMS.fullmatch(lower):
         raise InvalidError(
-            f"{quoted(text)} is not a valid mac address: write six bytes as 02:42:ac:11:00:02"
+            f"{quoted(text)} is not a valid mac address: use six bytes, such as 02:42:ac:11:00:02"
         )
     packed = bytes.fromhex(re.sub("[:.-]", "", lower))
     if packed[0] & _MULTICAST:
         raise InvalidError(
-            f"{quoted(text)} is a multicast address, which no container can have: take one whose "
-            "first byte is even, such as 02"
+            f"{quoted(text)} is a multicast address and cannot be assigned to a container: use "
+            "one whose first byte is even, such as 02"
         )
     if not any(packed):
-        raise InvalidError(
-            f"{quoted(text)} stands for no interface: take an address with other bytes than 0"
-        )
+        raise InvalidError(f"{quoted(text)} is not a usable MAC address: it must not be all zeros")
     return packed.hex(":")

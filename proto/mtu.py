@@ -27,8 +27,8 @@ def check_mtu(spec: NetworkSpec) -> None:
     value = spec.options.get(OPTION_MTU)
     if value is not None and not mtu_of(spec):
         raise InvalidError(
-            f"option {OPTION_MTU} of network {spec.name} is {value[:20]!r}: it is the size of a "
-            f"packet in bytes, from {_least(spec)} to {MTU_MAX}"
+            f"option {OPTION_MTU} of network {spec.name} is {value[:20]!r}: the MTU must be a "
+            f"number of bytes from {_least(spec)} to {MTU_MAX}"
         )
 
 

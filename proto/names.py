@@ -67,7 +67,8 @@ def check_own_network_name(name: str) -> None:
         )
     if not name.isprintable() or set(name) & set("/:"):
         raise InvalidError(
-            f"invalid network name {quoted(name)}: leave out '/', ':' and what cannot be printed"
+            f"invalid network name {quoted(name)}: it must not contain '/', ':' or unprintable "
+            "characters"
         )
 
 
@@ -79,11 +80,11 @@ def check_hostname(name: str) -> None:
     """
     if len(name.encode()) > HOSTNAME_BYTES_MAX:
         raise InvalidError(
-            f"the hostname {quoted(name)} has {len(name.encode())} bytes: "
-            f"it can have {HOSTNAME_BYTES_MAX} at most"
+            f"the hostname {quoted(name)} has {len(name.encode())} bytes: the limit is "
+            f"{HOSTNAME_BYTES_MAX}"
         )
     if not name.isprintable() or " " in name:
-        raise InvalidError(f"the hostname {quoted(name)} has a space or a line break: leave it out")
+        raise InvalidError(f"the hostname {quoted(name)} must not contain spaces or line breaks")
 
 
 def is_volume_name(name: str) -> bool:
@@ -100,8 +101,9 @@ def check_volume_name(name: str) -> None:
     """
     if not is_volume_name(name):
         raise InvalidError(
-            f"invalid volume name {quoted(name)}: it has 2 to 255 characters of [a-zA-Z0-9_.-], "
-            "the first a letter or digit; for a directory of the node take a bind mount (type=bind)"
+            f"invalid volume name {quoted(name)}: use 2 to 255 characters of [a-zA-Z0-9_.-], "
+            "starting with a letter or digit; to mount a host directory, use a bind mount "
+            "(type=bind)"
         )
 
 

@@ -28,7 +28,9 @@ def searcher(pattern: str, *, ignores_case: bool = False) -> Callable[[str], boo
         compiled = re2.compile(pattern, options)
     except re2.error as error:
         reason = error.args[0].decode(errors="replace")
-        raise InvalidError(f"{pattern!r} is no regular expression: {reason}") from None
+        raise InvalidError(f"{pattern!r} is not a valid regular expression: {reason}") from None
     except UnicodeEncodeError:
-        raise InvalidError(f"{pattern!r} is no regular expression: it is no valid text") from None
+        raise InvalidError(
+            f"{pattern!r} is not a valid regular expression: it is not valid Unicode"
+        ) from None
     return lambda text: compiled.search(text) is not None

@@ -86,18 +86,21 @@ class Schedule(NamedTuple):
             ZoneInfo(self.zone)
         except _NO_ZONE as error:
             raise InvalidError(
-                f"the time zone {self.zone[:60]!r} of the schedule is not known: write a name such "
-                "as UTC or Europe/Berlin"
+                f"unknown time zone {self.zone[:60]!r} in the schedule: use a name such as UTC or "
+                "Europe/Berlin"
             ) from error
-        line, example = self._line(), "write five fields such as '*/5 * * * *', or @daily"
+        line, example = self._line(), "use five fields such as '*/5 * * * *', or @daily"
         if len(line.split()) != FIELDS:
-            raise InvalidError(f"the schedule {self.expression[:60]!r} is no cron line: {example}")
+            raise InvalidError(
+                f"the schedule {self.expression[:60]!r} is not a valid cron expression: {example}"
+            )
         try:
             is_ever_due = next(CronSim(line, _SOME_DAY), None) is not None
         except CronSimError as error:
             problem = str(error)[:60].lower()
             raise InvalidError(
-                f"the schedule {self.expression[:60]!r} is no cron line ({problem}): {example}"
+                f"the schedule {self.expression[:60]!r} is not a valid cron expression "
+                f"({problem}): {example}"
             ) from error
         if not is_ever_due:
             raise InvalidError(f"the schedule {self.expression[:60]!r} is never due: {example}")

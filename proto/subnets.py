@@ -28,18 +28,17 @@ def completed_subnet(config: SubnetConfig, network: IPNetwork) -> SubnetConfig:
     ends = {network[0]} if isinstance(network, ipaddress.IPv6Network) else {network[0], network[-1]}
     if gateway in ends:
         raise InvalidError(
-            f"gateway {gateway} is not the address of a host in {network}: choose another, or "
-            "leave it out"
+            f"gateway {gateway} is not a host address in {network}: choose another, or omit it"
         )
     if config.ip_range:
         try:
             part = ipaddress.ip_network(config.ip_range)
         except ValueError as error:
             shown = config.ip_range[:60]
-            raise InvalidError(f"IP range {shown!r} cannot be read: {error}") from error
+            raise InvalidError(f"invalid IP range {shown!r}: {error}") from error
         if part.version != network.version or not part.subnet_of(network):  # type: ignore[arg-type]  # of one version by now
             raise InvalidError(
-                f"IP range {part} is not within subnet {network}: choose a part of it"
+                f"IP range {part} is not within subnet {network}: choose a range inside the subnet"
             )
     for name, address in config.reserved.items():
         _member(f"auxiliary address {name}", address, network)
@@ -50,7 +49,9 @@ def _member(what: str, text: str, network: IPNetwork) -> IPAddress:
     try:
         address = ipaddress.ip_address(text)
     except ValueError as error:
-        raise InvalidError(f"{what} {text[:60]!r} is no IP address") from error
+        raise InvalidError(f"{what} {text[:60]!r} is not a valid IP address") from error
     if address not in network:
-        raise InvalidError(f"{what} {address} is not within subnet {network}: choose one that is")
+        raise InvalidError(
+            f"{what} {address} is not within subnet {network}: choose an address inside the subnet"
+        )
     return address

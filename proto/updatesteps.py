@@ -58,9 +58,9 @@ def check_update_steps(labels: Mapping[str, str]) -> None:
     text = labels.get(UPDATE_STEPS, "")
     if text and _parsed(text) is None:
         raise InvalidError(
-            f"the service label {UPDATE_STEPS} is {text[:60]!r}: write how many tasks or percent "
-            f"of them are updated first, at most {STEPS_MAX} growing numbers, and after each what "
-            "to wait for, as in 1,pause,10%,10m,50%"
+            f"the service label {UPDATE_STEPS} is {text[:60]!r}: use at most {STEPS_MAX} "
+            "increasing task counts or percentages, each optionally followed by a duration or "
+            "pause, such as 1,pause,10%,10m,50%"
         )
 
 

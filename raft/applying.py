@@ -126,7 +126,7 @@ class Applying(PeerConnections):
 
     def _read_refusal(self) -> SwarmError:
         if self._core.is_leader:
-            return UnavailableError("too many reads wait for the other managers; try again")
+            return UnavailableError("too many reads are waiting for the other managers; try again")
         return NotLeaderError(self._leader_address())
 
     def _serve_reads(self) -> None:
@@ -204,7 +204,7 @@ class Applying(PeerConnections):
         queued = self._proposals.fail_queued(lambda: NotLeaderError(address))
         placed = self._fail_placed(
             lambda: UnavailableError(
-                "this manager has lost leadership: it is not known whether the change was kept"
+                "this manager has lost leadership: it is not known whether the change was committed"
             )
         )
         self._held.clear()

@@ -38,7 +38,7 @@ def check_new(storage: Storage) -> None:
         ConflictError: there is a log already.
     """
     if not storage.stored.is_empty:
-        raise ConflictError(f"{storage.directory} holds a log already")
+        raise ConflictError(f"{storage.directory} already contains a Raft log")
 
 
 def existing(storage: Storage) -> StoredLog:

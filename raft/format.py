@@ -198,7 +198,7 @@ def decode_file_header(data: bytes, magic: bytes) -> FileHeader:
     if found != magic:
         raise DamagedError(0, f"the file does not begin with {magic.decode()}")
     if (algorithm, version) != (ALGORITHM_AES_256_GCM, VERSION):
-        raise DamagedError(0, f"format {algorithm}.{version} is not known to this program")
+        raise DamagedError(0, f"unknown format {algorithm}.{version}")
     return FileHeader(magic=magic, key_id=key_id, number=number, index=index, salt=salt)
 
 
@@ -245,9 +245,7 @@ def _record_length(header: bytes, key_id: int) -> int | None:
 
 def _decode_batch(plain: bytes, offset: int, end: int) -> Batch:
     """Decode an authentic record; if that fails, a program of another version wrote the record."""
-    unknown = DamagedError(
-        offset, "the record is of a kind not known to this program", is_authentic=True
-    )
+    unknown = DamagedError(offset, "unknown record type", is_authentic=True)
     if plain[:1] != _KIND_STEPS:
         raise unknown
     try:
@@ -281,7 +279,7 @@ def read_batches(stream: BinaryIO, cipher: AESGCM, key_id: int) -> Iterator[Batc
                 _NONCE.pack(0, sequence), sealed, header + _SEQUENCE.pack(sequence)
             )
         except InvalidTag:
-            raise DamagedError(offset, "a record is not authentic") from None
+            raise DamagedError(offset, "a record failed authentication") from None
         end = offset + RECORD_HEADER_BYTES + length
         yield _decode_batch(plain, offset, end)
         offset = end
@@ -367,7 +365,7 @@ def _frame_header(header: bytes, offset: int) -> tuple[int, int]:
     if not _has_good_crc(header):
         raise DamagedError(offset, "a chunk's header is wrong")
     if kind not in _FRAME_KINDS or not TAG_BYTES <= length <= FRAME_BYTES_MAX:
-        raise DamagedError(offset, "a chunk is of a kind not known to this program")
+        raise DamagedError(offset, "unknown chunk type")
     return kind, length
 
 
@@ -404,7 +402,7 @@ def read_all_frames(stream: BinaryIO, cipher: AESGCM) -> Iterator[tuple[bytes, b
             nonce = _NONCE.pack(0, sequence)
             plain = cipher.decrypt(nonce, sealed, header + _SEQUENCE.pack(sequence))
         except InvalidTag:
-            raise DamagedError(offset, "a chunk is not authentic") from None
+            raise DamagedError(offset, "a chunk failed authentication") from None
         offset += FRAME_HEADER_BYTES + length
         if kind == FRAME_FINAL:
             break

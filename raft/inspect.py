@@ -103,7 +103,7 @@ class Inspection:
             synced = layout.decode_synced(stream.read(layout.SYNCED_BYTES + 1))
         if synced is None:
             self.is_good = False
-            return "synced mark: damaged (not needed; written anew at the next start)"
+            return "synced mark: damaged (not needed; rewritten at the next start)"
         return f"synced mark: segment {synced.number}, byte {synced.offset}"
 
 
@@ -147,10 +147,16 @@ def _unlock_key(path: str | None) -> Kek | None:
 def main(arguments: list[str] | None = None) -> int:
     """Print the report; return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m raft.inspect", description=__doc__)
-    parser.add_argument("directory", type=Path, help="the log's directory")
-    parser.add_argument("--keys", type=Path, help="where the key ring is (the same directory)")
-    parser.add_argument("--unlock-key-file", help='with autolock: a file with the key, or "-"')
-    parser.add_argument("--summary", action="store_true", help="no line for each record")
+    parser.add_argument("directory", type=Path, help="directory of the Raft log")
+    parser.add_argument(
+        "--keys", type=Path, help="directory of the key ring (default: the same directory)"
+    )
+    parser.add_argument(
+        "--unlock-key-file", help='with autolock: a file with the unlock key, or "-"'
+    )
+    parser.add_argument(
+        "--summary", action="store_true", help="do not print a line for each record"
+    )
     options = parser.parse_args(arguments)
     try:
         kek = _unlock_key(options.unlock_key_file)

@@ -247,7 +247,9 @@ class KeyRing:
         try:
             plain = used.cipher().decrypt(nonce, sealed, header)
         except InvalidTag:
-            raise CorruptError(str(path), len(header), "the ring is not authentic") from None
+            raise CorruptError(
+                str(path), len(header), "the key ring failed authentication"
+            ) from None
         content = msgspec.msgpack.decode(plain, type=_Content)
         assert content.current_id in content.data_keys
         return cls(
@@ -328,7 +330,7 @@ class KeyRing:
             content = self._content
             secrets = {**content.secrets, name: bytes(secret)}
             if len(secrets) > SECRETS_MAX:
-                raise InvalidError(f"the key ring of this node holds {SECRETS_MAX} secrets already")
+                raise InvalidError(f"the key ring of this node already holds {SECRETS_MAX} secrets")
             exposed = content.exposed_names
             if all(content.secrets.get(each) != secret for each in exposed):
                 exposed = tuple(each for each in exposed if each != name)
@@ -477,7 +479,7 @@ def _lock(files: Files, directory: Path) -> Lock:
 
 def _refuse_existing(files: Files, directory: Path) -> None:
     if files.exists(directory / RING_NAME):
-        raise ConflictError(f"{directory} holds a key ring already")
+        raise ConflictError(f"{directory} already contains a key ring")
 
 
 def _read_ring(files: Files, path: Path) -> tuple[bytes, bytes]:
@@ -490,9 +492,9 @@ def _read_ring(files: Files, path: Path) -> tuple[bytes, bytes]:
         raise CorruptError(str(path), 0, "the key ring's header checksum does not match")
     magic, algorithm, version, _, _, _, sealed_bytes = _RING_HEADER.unpack(header[:-4])
     if (magic, algorithm, version) != (_RING_MAGIC, _ALGORITHM_AES_256_GCM, _VERSION):
-        raise CorruptError(str(path), 0, "the file is not a key ring known to this program")
+        raise CorruptError(str(path), 0, "the key ring file has an unknown format")
     if len(data) != size + sealed_bytes:
-        raise CorruptError(str(path), size, "the key ring has not the length that it names")
+        raise CorruptError(str(path), size, "the key ring's length does not match its header")
     return header, data[size:]
 
 

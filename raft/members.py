@@ -183,7 +183,7 @@ class Members(Shipping):
             await self._change(change, f"add {node_id}")
             log.info("raft_member_added", member_id=member_id, peer_id=node_id, address=address)
         elif found.address != address:
-            raise ConflictError(f"node {node_id} is a manager already, at {found.address}")
+            raise ConflictError(f"node {node_id} is already a manager, at {found.address}")
         else:
             await self._certain()
             member_id = found.id
@@ -302,7 +302,7 @@ class Members(Shipping):
         self._catch_up()
         outcome = self._core.transfer_leader(to)
         if isinstance(outcome, Refused):
-            raise ConflictError(f"leadership cannot be handed over: {outcome.reason}")
+            raise ConflictError(f"cannot transfer leadership: {outcome.reason}")
         assert isinstance(outcome, InFavour)
         self._guarded(self._pump)
         seconds = (self._settings.election_ticks + 1) * self._settings.tick_seconds
@@ -314,7 +314,7 @@ class Members(Shipping):
             if not self._core.is_leader:
                 return
         if self._core.is_leader:
-            raise UnavailableError("the successor did not take over in time")
+            raise UnavailableError("the new leader did not take over in time")
 
     def _successor(self) -> RaftID:
         """Return the voter that has most of the log, among those that answered lately."""

@@ -281,7 +281,7 @@ class RaftNode(Members):
         self._proposals.fail_queued(refusal)
         self._fail_placed(
             lambda: UnavailableError(
-                "this manager is stopping: it is not known whether the change was kept"
+                "this manager is stopping: it is not known whether the change was committed"
             )
         )
         for context in list(self._reads):
@@ -390,13 +390,12 @@ class RaftNode(Members):
         """
         size = len(data)
         if not 0 < size <= ENTRY_BYTES_MAX:
-            raise InvalidError(f"the change has {size} bytes; one may have {ENTRY_BYTES_MAX}")
+            raise InvalidError(f"the change has {size} bytes; the limit is {ENTRY_BYTES_MAX}")
         if not self._leading or self._is_closed:
             raise self._refusal()
         if self._proposals.size + size > self._settings.in_flight_bytes_max:
             raise ResourceExhaustedError(
-                f"{self._proposals.size} bytes are waiting to be committed; "
-                "repeat when some of them are"
+                f"{self._proposals.size} bytes are waiting to be committed; try again later"
             )
         future: asyncio.Future[int] = self._loop.create_future()
         self._proposals.add(data, future)
@@ -428,7 +427,7 @@ class RaftNode(Members):
             except TimeoutError:
                 if self._clock.monotonic() >= deadline:
                     raise UnavailableError(
-                        "no majority of the managers answers: reads cannot be served"
+                        "no quorum of managers is responding: reads cannot be served"
                     ) from None
             finally:
                 self._reads.pop(context, None)

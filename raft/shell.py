@@ -288,7 +288,7 @@ class Shell(Applying):
 
         def unknown() -> SwarmError:
             return UnavailableError(
-                f"writing to {directory} failed: it is not known whether the change was kept"
+                f"writing to {directory} failed: it is not known whether the change was committed"
             )
 
         self._fail_placed(self._refusal if is_known else unknown)
@@ -361,11 +361,12 @@ class Shell(Applying):
             self._wal_thread.submit(self._storage.mark_forgotten, self._report_mark)
         else:
             log.error("raft_member_stopped", error=repr(error), exc_info=error)
-            failure = self._failure = UnavailableError(f"this manager's log stopped: {error}")
+            failure = self._failure = UnavailableError(f"this manager's Raft log stopped: {error}")
 
         def unknown() -> SwarmError:
             return UnavailableError(
-                f"this manager's log stopped ({error}): it is not known whether the change was kept"
+                f"this manager's Raft log stopped ({error}): it is not known whether the change "
+                "was committed"
             )
 
         self._fail_placed(unknown)
@@ -382,10 +383,10 @@ class Shell(Applying):
         self.has_forgotten = True
         node_id = self._me.node_id
         return UnavailableError(
-            "this manager's log ends before what it had confirmed to the others: its disk was put "
-            "back to an older state, or lost what it held. It takes no part any more, since it "
-            "could undo what was promised. On another manager: "
-            f"swarm node demote {node_id} && swarm node promote {node_id}"
+            "this manager's Raft log is missing entries that it had acknowledged: its disk was "
+            "restored to an older state, or lost data. It no longer participates, because it "
+            f"could undo committed changes. On another manager: swarm node demote {node_id} && "
+            f"swarm node promote {node_id}"
         )
 
     @staticmethod

@@ -31,7 +31,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # Chunks are joined to portions of about this size for the thread.
 PORTION_BYTES = 256 << 10
 _END = b""
-_BEGAN_ANEW = "this member read its directory anew after a fault of the disk; try again"
+_BEGAN_ANEW = "this member reloaded its directory after a disk error; try again"
 _LENGTH = struct.Struct(">I")
 
 
@@ -284,7 +284,7 @@ class Shipping(Shell):
         buffer = bytearray()
         async for piece in chunks:
             if self._is_closed or self._core.log.commit > snapshot.index:
-                raise _NotNeededError("the snapshot is not needed any more")
+                raise _NotNeededError("the snapshot is no longer needed")
             buffer += piece
             while len(buffer) >= _LENGTH.size:
                 end = _LENGTH.size + _LENGTH.unpack_from(buffer)[0]
@@ -295,7 +295,7 @@ class Shipping(Shell):
                 yield bytes(buffer[_LENGTH.size : end])
                 del buffer[:end]
         if buffer:
-            raise UnavailableError("the snapshot was cut short")
+            raise UnavailableError("the snapshot was truncated")
 
     async def _take(self, storage: Storage, install: Install, writer: SnapshotWriter) -> None:
         """Offer a complete snapshot to the core, and remove it if the core does not install it.

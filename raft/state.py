@@ -235,7 +235,7 @@ class MemberState(ABC):
         if self._failure is not None:
             return UnavailableError(self._failure.message)
         if self._is_closed:
-            return UnavailableError("the log is closed: this manager is stopping")
+            return UnavailableError("the Raft log is closed: this manager is stopping")
         address = self._leader_address()
         if address or self._disk_fault is None:
             return NotLeaderError(address)

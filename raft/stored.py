@@ -144,7 +144,7 @@ def describe_snapshot(path: str, about: bytes) -> About:
     try:
         return _ABOUT_DECODER.decode(about)
     except msgspec.DecodeError as error:
-        reason = "the snapshot's description is not known to this program"
+        reason = "the snapshot's metadata has an unknown format"
         raise CorruptError(path, layout.FILE_HEADER_BYTES, reason) from error
 
 

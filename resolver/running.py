@@ -79,7 +79,7 @@ class Running:
                 reply += received
             self._channel.settimeout(_REPLY_SECONDS_MAX)
         except OSError as error:
-            raise GoneError(f"the resolver's process does not answer: {error}") from error
+            raise GoneError(f"the resolver's process is not responding: {error}") from error
         return reply
 
     def containers(self) -> frozenset[ContainerID]:

@@ -35,7 +35,7 @@ def open_in(namespace: Path) -> tuple[socket.socket, ...]:
         if sockets is not None:
             break
     else:
-        raise OSError(errno.EADDRINUSE, f"no port from {PORT} on is free in {namespace}")
+        raise OSError(errno.EADDRINUSE, f"no free port from {PORT} upwards in {namespace}")
     try:
         with closing_soon(open_nft()) as nft:
             try:

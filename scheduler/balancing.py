@@ -42,16 +42,16 @@ def binding_of(spec: ServiceSpec, cluster_labels: Mapping[str, str] = _NO_LABELS
     The labels of the cluster have defaults for its services.
     """
     if is_global(spec.mode):
-        return "it has one task on each node"
+        return "it is a global service"
     if is_job(spec.mode):
-        return "it is a job, whose tasks end by themselves"
+        return "it is a job, whose tasks run to completion"
     if is_packed(spec.labels, cluster_labels):
-        return "its tasks are to fill one node after the other, and not to be spread"
+        return "it uses the binpack placement strategy"
     if any(has_fixed_address(one.driver_options) for one in spec.task.networks):
-        return "its tasks have addresses that no second task can have meanwhile"
+        return "its tasks have fixed addresses, which a replacement cannot use at the same time"
     for mount in spec.task.container.mounts:
         if _is_on_one_node(mount):
-            return f"the data of its volume {mount.source} is on the nodes of its tasks"
+            return f"the data of its volume {mount.source} is local to the nodes of its tasks"
     return ""
 
 

@@ -166,14 +166,15 @@ def parse_constraint(text: str) -> Constraint:
         if not _VALUE.match(value):
             raise InvalidError(f"constraint {text!r}: value {value!r} is invalid")
     if operator in {Comparison.LESS, Comparison.GREATER} and not _is_number(values[0]):
-        raise InvalidError(f"constraint {text!r}: {values[0]!r} is no number")
+        raise InvalidError(f"constraint {text!r}: {values[0]!r} is not a number")
     return Constraint(key, operator, values)
 
 
 def _check_pattern(text: str, pattern: str) -> None:
     if not 0 < len(pattern) <= PATTERN_CHARACTERS_MAX:
         raise InvalidError(
-            f"constraint {text[:80]!r}: a pattern has 1 to {PATTERN_CHARACTERS_MAX} characters"
+            f"constraint {text[:80]!r}: a pattern must have 1 to {PATTERN_CHARACTERS_MAX} "
+            "characters"
         )
     try:
         searcher(pattern, ignores_case=True)

@@ -27,7 +27,7 @@ from scheduler.spread import grouped
 from scheduler.stock import Stock
 from scheduler.usage import Usage
 
-_RESERVE = "such tasks keep failing here, so it is the last choice"
+_RESERVE = "tasks of this service keep failing on it, so it is chosen last"
 
 
 class NodeAnswer(msgspec.Struct, frozen=True, kw_only=True):
@@ -117,10 +117,10 @@ def _in_detail(
         case filters.HOST_PORT_TAKEN:
             taken = sorted(one.host_ports.intersection(group.host_ports))
             ports = ", ".join(f"{number}/{protocol}" for protocol, number in taken)
-            return f"its port {ports} is taken"
+            return f"its port {ports} is in use"
         case _:
             limit = group.spec.placement.max_replicas_per_node
-            return f"it has {one.service_tasks} tasks of the service, and may have {limit}"
+            return f"it has {one.service_tasks} tasks of the service, and the limit is {limit}"
 
 
 def _unfit(node: Node, spec: TaskSpec, refusal: str) -> str:
@@ -128,7 +128,7 @@ def _unfit(node: Node, spec: TaskSpec, refusal: str) -> str:
         missing = needed_plugins(spec).difference(node.description.engine.plugins)
         return f"it has no volume plugin {', '.join(sorted(name for _, name in missing))}"
     own = node.description.platform
-    return f"it is {own.os}/{own.architecture}, the image for {_platforms(spec)}"
+    return f"it is {own.os}/{own.architecture}, but the image is for {_platforms(spec)}"
 
 
 def _absence(node: Node) -> str:
@@ -143,8 +143,8 @@ def _actual(node: Node, key: str) -> str:
         return f"its address is {node.status.addr}"
     found = attribute(node, key)
     if found is None:
-        return "nodes have no such property"
-    return f"here it is {found!r}" if found else "the node has no such label"
+        return "unknown node attribute"
+    return f"the node's value is {found!r}" if found else "the node has no such label"
 
 
 def _platforms(spec: TaskSpec) -> str:
@@ -158,20 +158,20 @@ def _shortage(one: Candidate, group: TaskGroup) -> str:
     if wanted.nano_cpus > one.free_nano_cpus:
         free, all_ = max(one.free_nano_cpus, 0), total.nano_cpus
         parts.append(
-            f"it has {_cpus(free)} of {_cpus(all_)} CPUs left, and {_cpus(wanted.nano_cpus)} are "
-            "wanted"
+            f"it has {_cpus(free)} of {_cpus(all_)} CPUs available, and {_cpus(wanted.nano_cpus)} "
+            "are requested"
         )
     if wanted.memory_bytes > one.free_memory_bytes:
         free, all_ = max(one.free_memory_bytes, 0), total.memory_bytes
         parts.append(
-            f"it has {binary_size(free)} of {binary_size(all_)} memory left, and "
-            f"{binary_size(wanted.memory_bytes)} are wanted"
+            f"it has {binary_size(free)} of {binary_size(all_)} memory available, and "
+            f"{binary_size(wanted.memory_bytes)} are requested"
         )
     if wanted.swap_bytes > one.free_swap_bytes:
         free, all_ = max(one.free_swap_bytes, 0), total.swap_bytes
         parts.append(
-            f"it has {binary_size(free)} of {binary_size(all_)} swap left, and "
-            f"{binary_size(wanted.swap_bytes)} are wanted"
+            f"it has {binary_size(free)} of {binary_size(all_)} swap available, and "
+            f"{binary_size(wanted.swap_bytes)} are requested"
         )
     missing = None if one.stock is None else one.stock.missing(wanted.generic)
     if one.stock is not None and missing is not None:
@@ -182,8 +182,8 @@ def _shortage(one: Candidate, group: TaskGroup) -> str:
 def _missing(stock: Stock, wanted: GenericResource) -> str:
     kind = wanted.kind
     if wanted.is_named:
-        return f"its {kind} {wanted.value} is taken, or it has none of this name"
-    return f"it has {stock.left(kind)} {kind} left, and {wanted.value} are wanted"
+        return f"its {kind} {wanted.value} is in use or does not exist"
+    return f"it has {stock.left(kind)} {kind} available, and {wanted.value} are requested"
 
 
 def _cpus(nano_cpus: int) -> str:

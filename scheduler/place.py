@@ -162,7 +162,7 @@ def suits(spec: TaskSpec, node: Node) -> bool:
 def _explain(reasons: Counter[str]) -> str:
     """Write the reason of a refusal: `no suitable node (… on 2 nodes; … on 1 node)`."""
     if not reasons:
-        return "no suitable node (the cluster has no node)"
+        return "no suitable node (the cluster has no nodes)"
     parts = []
     for reason, count in sorted(reasons.items(), key=lambda item: (-item[1], item[0])):
         plural = "s" if count > 1 else ""

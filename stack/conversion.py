@@ -150,7 +150,9 @@ class Conversion:
         self, name: str, service: dict[str, Any], identifiers: Mapping[str, Mapping[str, str]]
     ) -> Body:
         if not service.get("image"):
-            raise InvalidError("the key image is missing: stacks do not build images, so name one")
+            raise InvalidError(
+                "the key image is missing: stacks do not build images, so specify one"
+            )
         deploy = service.get("deploy", {})
         labels = {**self.labelled(deploy.get("labels")), IMAGE_LABEL: service["image"]}
         if service.get("depends_on"):

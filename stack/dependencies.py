@@ -64,12 +64,13 @@ def checked_dependencies(services: Services, disabled: Services, mentions: Menti
             elif other in disabled and mention.is_required:
                 profiles = " or ".join(disabled[other]["profiles"])
                 raise mention.spot.wrong(
-                    f"names the service {other}, which is only active with the profile {profiles}"
+                    f"refers to the service {other}, which is only active with the profile "
+                    f"{profiles}"
                 )
             elif mention.is_required:
                 raise mention.spot.wrong(
-                    f"names the service {other}, which does not exist"
-                    f"{did_you_mean(other, services)}"
+                    f"refers to the service {other}, which does not "
+                    f"exist{did_you_mean(other, services)}"
                 )
         found[name] = {key: item for key, item in service.items() if key != "depends_on"}
         if kept:
@@ -80,7 +81,7 @@ def checked_dependencies(services: Services, disabled: Services, mentions: Menti
         # Each of the names is a dependency of the next one; the first is also the last.
         cycle = error.args[1][::-1]
         raise mentions[cycle[0], cycle[1]].spot.wrong(
-            f"makes services wait for each other: {' -> '.join(cycle)}"
+            f"creates a dependency cycle: {' -> '.join(cycle)}"
         ) from None
     return found
 

@@ -43,7 +43,7 @@ def lines_of(changes: Mapping[Path, tuple[Any, Any]]) -> Iterator[str]:
     for path, (before, after) in changes.items():
         name = ".".join(path)
         if path[-1] in HIDDEN:
-            yield f"{name}: another content"
+            yield f"{name}: content changed"
         elif before is None:
             yield f"{name}: {_shown(after)} is added"
         elif after is None:

@@ -179,14 +179,14 @@ class _NodeConverter:
             if size.values > VALUES_MAX:
                 raise self._wrong(node, _TOO_MANY)
             if size.depth > DEPTH_MAX:
-                raise self._wrong(node, f"more than {DEPTH_MAX} values are nested in one another")
+                raise self._wrong(node, f"values are nested more than {DEPTH_MAX} levels deep")
             self._sizes[id(node)] = size
         elif size.values == 0:
             raise self._wrong(node, "an alias refers to a value that contains the alias itself")
         else:
             self._aliased += size.values
             if self._aliased > ALIASED_MAX:
-                raise self._wrong(node, f"aliases stand for more than {ALIASED_MAX} values")
+                raise self._wrong(node, f"aliases expand to more than {ALIASED_MAX} values")
         return size
 
     def _counted(self, node: yaml.Node) -> _Size:
@@ -245,7 +245,7 @@ class _NodeConverter:
     def _key(self, node: yaml.Node) -> str:
         value = self._scalar(node) if isinstance(node, yaml.ScalarNode) else None
         if not isinstance(value, str):
-            raise self._wrong(node, "a key must be a text; put it into quotes")
+            raise self._wrong(node, "a key must be a string; quote it")
         return value
 
     def _scalar(self, node: yaml.ScalarNode) -> Any:

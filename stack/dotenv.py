@@ -57,13 +57,13 @@ def _read_one(text: str, at: int, found: dict[str, str], known: Mapping[str, str
     """Read the variable that begins at a position; return where it ends."""
     name = _NAME.match(text, at)
     if name is None:
-        raise InvalidError("this is not a variable: write NAME=value")
+        raise InvalidError("invalid variable definition: use NAME=value")
     if name[2] is None:
         return name.end()  # Its value is that of the environment.
     value = _VALUE.match(text, name.end())
     if value is None:
         raise InvalidError(
-            f"the quotes around the value of {name[1]} do not end, or something follows them"
+            f"the value of {name[1]} has an unterminated quote, or text after the closing quote"
         )
     try:
         found[name[1]] = _value_of(value, known)

@@ -44,11 +44,12 @@ def _gpus(requests: Iterable[Mapping[str, Any]]) -> str:
     one, *others = requests
     if others or "gpu" not in one.get("capabilities", ()):
         raise InvalidError(
-            f"{RESERVED_DEVICES}: services can reserve GPUs, by one item with capabilities: [gpu]"
+            f"{RESERVED_DEVICES}: services can only reserve GPUs, with a single item that has "
+            "capabilities: [gpu]"
         )
     names = one.get("device_ids")
     if names and "count" in one:
-        raise InvalidError(f"{RESERVED_DEVICES}: give either count or device_ids")
+        raise InvalidError(f"{RESERVED_DEVICES}: specify either count or device_ids")
     return f"device={','.join(names)}" if names else str(one.get("count", ALL_GPUS))
 
 
@@ -94,4 +95,4 @@ def hint(wanted: Collection[str], allowed: Collection[str]) -> str:
     if not set(wanted) - set(allowed):
         return ""
     words = ",".join(word for word in ALLOWABLE if word in {*wanted, *allowed})
-    return f"To have them honoured, allow them and deploy again: swarm update --allow {words}\n"
+    return f"To apply them, allow them and deploy again: swarm update --allow {words}\n"

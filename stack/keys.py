@@ -156,7 +156,7 @@ def _hosts(value: Any, spot: Spot) -> list[str]:
     for i, item in enumerate(texts(value, spot)):
         name, mark, address = item.partition("=" if "=" in item else ":")
         if not mark or not name or not address:
-            raise spot.at(i).wrong("must be a name and an address, as in db:10.0.0.5")
+            raise spot.at(i).wrong("must be a name and an address, such as db:10.0.0.5")
         found.append(f"{name}:{address}")
     return found
 
@@ -336,7 +336,7 @@ SERVICE_KEYS: dict[str, Reader] = {
 def _signal(value: Any, spot: Spot) -> str:
     name = word(value, spot)
     if not is_signal(name):
-        raise spot.wrong(f"is {name!r}: write a signal such as SIGHUP")
+        raise spot.wrong(f"is {name!r}: use a signal such as SIGHUP")
     return name
 
 
@@ -345,7 +345,7 @@ def _steps(value: Any, spot: Spot) -> str:
     try:
         check_update_steps({UPDATE_STEPS: found})
     except InvalidError:
-        raise spot.wrong(f"is {found!r}: write steps such as 1,pause,10%,10m,50%") from None
+        raise spot.wrong(f"is {found!r}: use steps such as 1,pause,10%,10m,50%") from None
     return found
 
 
@@ -353,7 +353,7 @@ def _priority(value: Any, spot: Spot) -> str:
     try:
         PRIORITY.check({PRIORITY.label: str(value)})
     except InvalidError:
-        message = f"is {value!r}: write a number from {PRIORITY.least} to {PRIORITY.most}"
+        message = f"is {value!r}: use a number from {PRIORITY.least} to {PRIORITY.most}"
         raise spot.wrong(message) from None
     return str(value)
 
@@ -375,8 +375,8 @@ _INSTEAD = {
     "mem_reservation": "deploy.resources.reservations.memory",
     "pids_limit": "deploy.resources.limits.pids",
     "scale": "deploy.replicas",
-    "volume_driver": "the key driver of a volume under volumes",
-    "volumes_from": "a volume under volumes that both services name",
+    "volume_driver": "the driver key of a top-level volume",
+    "volumes_from": "a top-level volume that both services mount",
 }
 """What to write in stacks instead of keys that only single containers have."""
 
@@ -387,7 +387,7 @@ def _without_others(reader: Reader) -> Reader:
     def read(value: Any, spot: Spot) -> Any:
         for key in value:
             if key in _INSTEAD:
-                raise spot.at(key).wrong(f"is not for stacks: use {_INSTEAD[key]}")
+                raise spot.at(key).wrong(f"is not supported in stacks: use {_INSTEAD[key]}")
         return reader(value, spot)
 
     return read
@@ -488,5 +488,5 @@ _EXTENDS = fields({"service": text, "file": text}, required=("service",))
 def raw_service(value: Any, spot: Spot) -> dict[str, Any]:
     """Return a service as it is written, without checking its keys."""
     if not isinstance(value, dict):
-        raise spot.wrong("must be a mapping, with the key image at least")
+        raise spot.wrong("must be a mapping with at least the key image")
     return value

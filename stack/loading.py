@@ -234,7 +234,7 @@ class _Loader:
         try:
             return self._settings.read(path)
         except OSError as error:
-            raise spot.wrong(f"names the file {path}: {system_reason(error)}") from None
+            raise spot.wrong(f"refers to the file {path}: {system_reason(error)}") from None
 
     # --- services ---
 
@@ -267,10 +267,12 @@ class _Loader:
         if link in chain:
             raise here.wrong("extends a service that extends this one")
         if len(chain) >= EXTENDS_MAX:
-            raise here.wrong(f"is one of more than {EXTENDS_MAX} services that extend one another")
+            raise here.wrong(f"is part of an extends chain of more than {EXTENDS_MAX} services")
         if wanted["service"] not in others.raw:
             near = did_you_mean(wanted["service"], others.raw)
-            raise here.wrong(f"names the service {wanted['service']}, which does not exist{near}")
+            raise here.wrong(
+                f"refers to the service {wanted['service']}, which does not exist{near}"
+            )
         inherited = loader.extended(others, wanted["service"], (*chain, link))
         self._progress.inherited += value_count(inherited)
         if self._progress.inherited > ALIASED_MAX:
@@ -358,7 +360,7 @@ class _Loader:
                     if isinstance(external, dict):
                         if item.get("name"):
                             raise spot.wrong(
-                                "has one name in name and another in external: remove one of them"
+                                "has different names in name and external: remove one of them"
                             )
                         item["name"] = external["name"]
                     item["external"] = True
@@ -370,12 +372,12 @@ class _Loader:
         excluded = {"networks": ()}.get(section, ("driver", "driver_opts", "labels"))
         for key in excluded:
             if key in item and section == "volumes":
-                raise spot.wrong(f'has "external" and "{key}", which exclude each other')
+                raise spot.wrong(f'has "external" and "{key}", which are mutually exclusive')
 
     def _settle_file(self, item: dict[str, Any], spot: Spot) -> None:
         sources = [key for key in ("file", "content", "environment", "driver") if key in item]
         if len(sources) > 1:
-            raise spot.wrong(f"has {' and '.join(sources)}, which exclude each other")
+            raise spot.wrong(f"has {' and '.join(sources)}, which are mutually exclusive")
         if "environment" in item and self._settings.variables.get(item["environment"]) is None:
             raise spot.wrong(f"uses the variable {quoted(item['environment'])}, which is not set")
         if not sources or sources == ["file"]:

@@ -61,7 +61,7 @@ def anything(value: Any, _spot: Spot) -> Any:
 def text(value: Any, spot: Spot) -> str:
     """Read a text."""
     if not isinstance(value, str):
-        raise spot.wrong(f"must be a string, not {_kind(value)}; put it into quotes")
+        raise spot.wrong(f"must be a string, not {_kind(value)}; quote it")
     return str(value)
 
 
@@ -115,7 +115,7 @@ def plain_whole(value: Any, spot: Spot) -> int:
     if isinstance(value, float) and value.is_integer():
         return int(value)
     if isinstance(value, bool) or not isinstance(value, int):
-        raise spot.wrong(f"must be a whole number, not {_kind(value)}")
+        raise spot.wrong(f"must be an integer, not {_kind(value)}")
     return value
 
 
@@ -198,7 +198,7 @@ def command(value: Any, spot: Spot) -> list[str]:
     """Read a command, which is a list or a text that is split into words."""
     if isinstance(value, str):
         if len(value) > COMMAND_CHARACTERS_MAX:
-            raise spot.wrong(f"has more than {COMMAND_CHARACTERS_MAX} characters: write a list")
+            raise spot.wrong(f"has more than {COMMAND_CHARACTERS_MAX} characters: use a list")
         try:
             return command_words(value)
         except InvalidError as error:
@@ -315,7 +315,7 @@ def _kind(value: Any) -> str:
         case bool():
             return str(value).lower()
         case str():
-            return f"the text {quoted(value)}"
+            return f"the string {quoted(value)}"
         case int() | float():
             return f"the number {value}"
         case list():

@@ -198,7 +198,7 @@ class _Expansion:
         wants_other = is_there is operator.endswith("+")
         self._depth += 1
         if self._depth > _DEPTH_MAX:
-            raise ExpressionError(f"more than {_DEPTH_MAX} expressions are nested in one another")
+            raise ExpressionError(f"expressions are nested more than {_DEPTH_MAX} levels deep")
         other = self.until("}", is_used=is_used and wants_other)
         self._depth -= 1
         if not wants_other:
@@ -211,6 +211,6 @@ class _Expansion:
     def _malformed(self) -> ExpressionError:
         # The text is not quoted, since it may be a password.
         return ExpressionError(
-            f"the expression at character {self._begin + 1} is malformed; "
-            "for a dollar sign itself write $$"
+            f"the expression at character {self._begin + 1} is malformed; for a literal dollar "
+            "sign use $$"
         )

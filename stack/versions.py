@@ -69,15 +69,13 @@ def minor_of(version: Any, spot: Spot) -> int:
         InvalidError: the version does not exist.
     """
     if not isinstance(version, str):
-        raise spot.wrong('must be a string such as "3.8", or be left out')
+        raise spot.wrong('must be a string such as "3.8", or be omitted')
     if version in {"", "3"}:
         return LATEST
     major, _, minor = version.partition(".")
     if major == "3" and minor in map(str, range(LATEST + 1)):
         return int(minor)
-    raise spot.wrong(
-        f"is {quoted(version)}, which is unsupported: leave it out, or use 3.0 to 3.13"
-    )
+    raise spot.wrong(f"is {quoted(version)}, which is unsupported: omit it, or use 3.0 to 3.13")
 
 
 def check_keys(paths: Iterable[Path], minor: int, spot: Spot) -> None:

@@ -76,7 +76,7 @@ def running_registry(directory: Path, *, is_locked: bool = False) -> Iterator[Ru
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):
                 break
             assert process.poll() is None, log.read_text()
-            assert time.monotonic() < deadline, "the registry did not answer within 30 s"
+            assert time.monotonic() < deadline, "the registry did not respond within 30 s"
             time.sleep(0.02)
         yield RunningRegistry(f"127.0.0.1:{port}", log)
     finally:

@@ -152,7 +152,7 @@ class Agent:
         self._changes: Changes[TaskID] = Changes()
         self._reporter = Reporter(node_id, dispatcher, rng, clock)
         self._without_session_since = 0.0
-        self._session_reason = "none was asked yet"
+        self._session_reason = "no manager was contacted yet"
         self._facts = NodeFacts(
             id=node_id,
             hostname=description.hostname,
@@ -482,7 +482,7 @@ class Agent:
         containers = await self._runtime.list_containers()
         await self._remove_orphaned_volumes({container.id for container in containers})
         live = frozenset(c.id for c in containers if c.state in {"created", "running"})
-        with self._runner.waits.on(NO_TASK, "the kernel to show the containers' networks"):
+        with self._runner.waits.on(NO_TASK, "the kernel to list the containers' networks"):
             attachments = await self._network.start(live, self._node_id, await self._guests())
         remains: dict[ContainerID, Remains] = {}
         for container in containers:
@@ -536,8 +536,8 @@ class Agent:
                 self._session_reason = error.message
                 log.warning("session_lost", node_id=self._node_id, error=error.message)
             except TimeoutError:
-                self._session_reason = "no manager answered"
-                log.warning("session_lost", node_id=self._node_id, error="no manager answered")
+                self._session_reason = "no manager responded"
+                log.warning("session_lost", node_id=self._node_id, error="no manager responded")
             except RemovedError as error:
                 backoff.slow_down()
                 self.refusal = error.message
@@ -648,7 +648,7 @@ class Agent:
         if not since or self._clock.wall() - since < SHOWN_SECONDS:
             return ""
         return (
-            f"waiting for a manager to let this node in since {time_of_day(since)} "
+            f"waiting for a manager to accept this node since {time_of_day(since)} "
             f"({self._session_reason})"
         )
 

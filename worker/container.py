@@ -177,8 +177,8 @@ def argv_of(spec: ContainerSpec, image: ImageConfig) -> tuple[str, ...]:
         argv = image.entrypoint + (spec.args or image.cmd)
     if not argv:
         message = (
-            f"no command specified: image {spec.image} names neither ENTRYPOINT nor CMD; "
-            "give it a command"
+            f"no command specified: image {spec.image} has neither ENTRYPOINT nor CMD; specify a "
+            "command"
         )
         raise InvalidError(message)
     return argv
@@ -457,8 +457,8 @@ def _check_target(mount: Mount) -> None:
     is_kernels = path == posixpath.normpath(mount.source) or path in _PROC_TARGETS
     if mount.type != "bind" or not is_kernels:
         raise InvalidError(
-            f"invalid mount target {quoted(mount.target)}: it would hide files of the kernel in "
-            "/proc; choose another target"
+            f"invalid mount target {quoted(mount.target)}: it would hide kernel files in /proc; "
+            "choose another target"
         )
 
 

@@ -182,7 +182,7 @@ class WorkerDB:
     def give_up(self, seconds: float) -> None:
         """Continue without the disk, as the running write has taken this many seconds."""
         if self._is_writing and not self.fault:
-            self._set_fault(f"the disk has not answered for {seconds:g} s")
+            self._set_fault(f"the disk has not responded for {seconds:g} s")
             self._go_on()
 
     def close(self) -> None:
@@ -338,8 +338,8 @@ class WorkerDB:
                 consequence="tasks run on; it is tried again until the disk takes it",
             )
         self.fault = (
-            f"cannot write the node's database of its tasks, {self._path} ({reason}): free disk "
-            "space (docker image prune) or repair the disk; tasks are running meanwhile"
+            f"cannot write the node's task database {self._path} ({reason}): free disk space "
+            "(docker image prune) or repair the disk; tasks keep running"
         )
 
     def _opened(self) -> sqlite3.Connection:

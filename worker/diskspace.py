@@ -29,7 +29,7 @@ def full_disk(directory: Path) -> str:
     has_names = not found.f_files or found.f_ffree > 0
     if found.f_bavail * found.f_frsize >= FREE_BYTES_MIN and has_names:
         return ""
-    what = "is full" if has_names else "has no room for more files"
+    what = "is full" if has_names else "is out of inodes"
     return (
         f"the disk of {directory} {what}: remove unused images and volumes (docker image prune, "
         "docker volume prune) or use a larger disk; running tasks are not affected"

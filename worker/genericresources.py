@@ -48,8 +48,8 @@ def gpu_settings(resources: Iterable[GenericResource]) -> tuple[tuple[str, ...],
     gpus = [one for one in resources if one.kind == "gpu"]
     if not all(one.is_named for one in gpus):
         raise InvalidError(
-            "the service wants GPUs, and this node only says how many it has: start swarmd with "
-            "their names, as in --node-generic-resource gpu=/dev/nvidia0"
+            "the service requests GPUs, but this node advertises only a GPU count: start swarmd "
+            "with the device names, such as --node-generic-resource gpu=/dev/nvidia0"
         )
     names = [one.value.removeprefix(_NVIDIA) for one in gpus]
     known = tuple(name for name in names if not name.startswith(_DEVICES))

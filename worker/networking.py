@@ -319,9 +319,7 @@ class Networking(ContainerNetworks):
         if not places and (names.servers or self._nameservers or not hostdns.needs_forwarder()):
             return attachment
         if self._overlays is None or self._resolver is None or not self._is_started:
-            raise UnavailableError(
-                "this node's networks of the swarm are not started yet: try again"
-            )
+            raise UnavailableError("this node's swarm networks have not started yet: try again")
         self._joined.add(container_id)
         if places:
             await self._overlays.join(attachment, places)
@@ -396,8 +394,8 @@ class Networking(ContainerNetworks):
                     await self._told.next(_NODE)
         except TimeoutError as error:
             raise UnavailableError(
-                f"the managers have not told this node of network {network_id}: it may have been "
-                "removed"
+                f"this node has not received network {network_id} from the managers: it may have "
+                "been removed"
             ) from error
 
     @override
@@ -447,15 +445,13 @@ class Networking(ContainerNetworks):
     @override
     async def examine(self, examination: OverlayExamination) -> ExaminationResult:
         if self._overlays is None or not self._is_started:
-            raise UnavailableError("this node's networks of the swarm are not started yet")
+            raise UnavailableError("this node's swarm networks have not started yet")
         if isinstance(examination, NetworkExamination):
             return await self._overlays.examine(examination)
         outlook = await self._overlays.outlook(examination.container_id)
         if outlook is None:
             short = examination.container_id[:12]
-            raise NotFoundError(
-                "container", short, f"container {short} is on no network of the swarm"
-            )
+            raise NotFoundError("container", short, f"container {short} is not on a swarm network")
         if isinstance(examination, ListenersExamination):
             return await listeners(examination, outlook)
         return await trace(examination, outlook)

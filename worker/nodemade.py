@@ -216,9 +216,9 @@ class NodeMadeNetworks:
             raise NotFoundError(
                 "network",
                 told.config_from,
-                f'configuration network "{told.config_from}" does not exist on this node: make it '
-                f"here with --config-only, or keep the services on network {told.name} off this "
-                "node by a constraint",
+                f'configuration network "{told.config_from}" does not exist on this node: create '
+                "it with --config-only, or use a constraint to keep services on network "
+                f"{told.name} off this node",
             )
         return made_from(told, settings, [one for one in own if not one.spec.is_config_only])
 

@@ -101,8 +101,8 @@ PUBLISH_ATTEMPTS_MAX = 3
 PUBLISH_PAUSE_SECONDS = 0.1
 HEALTHCHECK_OUTPUT_CHARACTERS_MAX = 4096
 HEALTHCHECK_NOT_RUN = -1
-NOT_SWAPPED = "cannot swap its secrets and configs, so another task takes its place"
-CONTENT_KEPT = "keeps its former secrets and configs, since the new ones are not valid"
+NOT_SWAPPED = "cannot swap its secrets and configs, so the task is replaced"
+CONTENT_KEPT = "keeps its previous secrets and configs because the new ones are invalid"
 
 T = TypeVar("T")
 
@@ -296,15 +296,15 @@ class Runner:
         image = await self._resolved(assignment)
         self._images_held[task_id] = image.id
         file_ids = file_ids_of(assignment)
-        with self.waits.on(task_id, "its secrets and configs to come from a manager"):
+        with self.waits.on(task_id, "its secrets and configs from a manager"):
             contents = await self._cancellable(task_id, self._contents.get(file_ids))
         async with self._entered(task_id):
             if task_id in self._cancelled:
                 raise asyncio.CancelledError
             if instruction.is_anew:
-                with self.waits.on(task_id, "what is left of its container to be removed"):
+                with self.waits.on(task_id, "the leftovers of its container to be removed"):
                     await self.purge(container_id_of(task_id))
-            with self.waits.on(task_id, "its former container to be removed"):
+            with self.waits.on(task_id, "its previous container to be removed"):
                 lock = self._lock(container_id_of(task_id))
                 await lock.acquire()
             try:
@@ -320,7 +320,7 @@ class Runner:
     async def _entered(self, task_id: TaskID) -> AsyncIterator[None]:
         """Wait until this container may be created, as only a few are at the same time."""
         async with AsyncExitStack() as stack:
-            with self.waits.on(task_id, f"{PREPARATIONS_MAX} other containers to be made"):
+            with self.waits.on(task_id, f"{PREPARATIONS_MAX} other containers to be created"):
                 await stack.enter_async_context(self._limit.acquired())
             yield
 
@@ -332,7 +332,7 @@ class Runner:
         except NotFoundError:
             log.info("image_pull_began", task_id=task_id, image=reference)
         wanted = self._contents.registry_auth(assignment.task.service_id, reference)
-        with self.waits.on(task_id, "a manager to say with which credentials to pull its image"):
+        with self.waits.on(task_id, "registry credentials from a manager to pull its image"):
             auth = await self._cancellable(task_id, wanted)
         try:
             with self.waits.on(task_id, lambda: self._pulls.awaited(reference, auth)):
@@ -365,13 +365,13 @@ class Runner:
         container_id = container_id_of(assignment.task.id)
         self._runtime.expect_process()
         if not all(one.addresses for one in places_of(assignment.task)):
-            with self.waits.on(assignment.task.id, "its networks to be known"):
+            with self.waits.on(assignment.task.id, "its network configuration"):
                 places = await self._network.place(container_id, places_of(assignment.task))
             assignment = with_places(assignment, places)
         templates = Templates(assignment, self._node)
         planned = planned_mounts(assignment, image.config, templates)
         task_id = assignment.task.id
-        with self.waits.on(task_id, "its network to be made"):
+        with self.waits.on(task_id, "its network to be created"):
             own = None
             access = host_access_of(assignment.spec.task.container.labels)
             if node_network_of(assignment.task) != "host" and not access.has_host_ids:
@@ -397,7 +397,7 @@ class Runner:
         files = files_of(assignment, contents, templates, config.env)
 
         async def create() -> None:
-            what = "the container runtime, or the disk, to make its container"
+            what = "the container runtime, or the disk, to create its container"
             with self.waits.on(task_id, what):
                 await self._runtime.create(config, files)
 
@@ -432,7 +432,7 @@ class Runner:
         if not places:
             return
         dns = assignment.spec.task.container.dns_config
-        with self.waits.on(assignment.task.id, "its networks to be made"):
+        with self.waits.on(assignment.task.id, "its networks to be created"):
             names = NameSettings(dns.nameservers, dns.search)
             await self._network.attach(container_id, places, names)
 
@@ -632,7 +632,7 @@ def _denied(assignment: Assignment, *, has_auth: bool) -> str:
     # The digest would only push the remedy out of sight.
     image = assignment.spec.task.container.image.partition("@")[0]
     registry = registry_of(image)
-    refused = "refuses the service's credentials" if has_auth else "wants credentials"
+    refused = "rejected the service's credentials" if has_auth else "requires credentials"
     login = "docker login" if registry == DEFAULT_DOMAIN else f"docker login {registry}"
     return (
         f"registry {registry} {refused} for image {image}, or does not have it: "
@@ -669,7 +669,7 @@ async def _attempt(work: Awaitable[T], doing: str) -> T:
     except SwarmError as error:
         raise _WorkFailedError(error.message) from error
     except TimeoutError as error:
-        raise _WorkFailedError(f"{doing} took too long") from error
+        raise _WorkFailedError(f"{doing} timed out") from error
     except Exception as error:
         log.exception("task_work_crashed", doing=doing)
         sentence = f"internal error while {doing}: {type(error).__name__}; see this node's log"

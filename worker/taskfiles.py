@@ -138,6 +138,6 @@ def _expanded(
 def _number(asked: _Asked, what: str, text: str) -> int:
     if not (text.isascii() and text.isdigit() and int(text) < 2**32 - 1):
         raise InvalidError(
-            f"the {what} of {asked.name} in the container is {text[:20]!r}: it is a number"
+            f"the {what} of {asked.name} in the container is {text[:20]!r}: it must be a number"
         )
     return int(text)

@@ -74,7 +74,7 @@ async def _inside(container_id: ContainerID, work: Callable[[], T]) -> T:
     except (OSError, NftError) as error:
         reason = reason_of(error)
         raise RuntimeFailedError(
-            f"cannot examine the network of container {container_id[:12]}: {reason}"
+            f"cannot inspect the network of container {container_id[:12]}: {reason}"
         ) from error
 
 

@@ -33,8 +33,10 @@ from worker.volumerecord import Volume
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _HINTS = {
-    errno.ENODEV: "; the kernel does not have this file system, so load its module (modprobe)",
-    errno.EINVAL: "; see the options of the volume",
+    errno.ENODEV: (
+        "; the kernel does not support this filesystem type, so load its module (modprobe)"
+    ),
+    errno.EINVAL: "; check the volume's options",
 }
 
 
@@ -152,8 +154,8 @@ def _mount(wanted: VolumeFilesystem, volume: Volume) -> None:
         syscalls.mount(wanted.device, volume.mountpoint, wanted.kind, wanted.flags, ",".join(data))
     except (socket.gaierror, UnicodeError) as error:
         raise RuntimeFailedError(
-            f"error while mounting volume '{volume.name}': this node finds no address of the "
-            f"server {quoted(wanted.server)}; correct addr or device in the options of the volume"
+            f"error while mounting volume '{volume.name}': cannot resolve the server "
+            f"{quoted(wanted.server)}; correct addr or device in the volume's options"
         ) from error
     except OSError as error:
         raise RuntimeFailedError(

@@ -71,8 +71,8 @@ def filesystem_of(name: str, options: Mapping[str, str]) -> VolumeFilesystem | N
     if words & _BINDS or kind in {"", "none", "bind"}:
         if not directory_of(options) or words - _BINDS - _DEFAULTS:
             raise InvalidError(
-                f"volume {name}: a directory of the node needs exactly the options type=none, "
-                "o=bind and device=/path; make it read-only where it is mounted"
+                f"volume {name}: a host directory requires exactly the options type=none, o=bind "
+                "and device=/path; to make it read-only, set that on the mount"
             )
         return None
     flags, data, server = 0, [], ""

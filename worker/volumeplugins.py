@@ -162,7 +162,7 @@ class VolumePlugin:
         """
         implements = self._call("Plugin.Activate", {}).implements or ()
         if "VolumeDriver" not in implements:
-            raise InvalidError(f"plugin {quoted(self.name)} has no volumes")
+            raise InvalidError(f"plugin {quoted(self.name)} is not a volume driver")
         if not self.has(volume):
             self._ask("Create", volume, Opts=dict(options))
 
@@ -182,8 +182,8 @@ class VolumePlugin:
         path = self._ask("Mount", volume, ID=user).mountpoint
         if not path.startswith("/") or not Path(path).is_dir():
             raise RuntimeFailedError(
-                f"volume driver {self.name} says that volume {volume} is at {quoted(path)}, which "
-                "is no directory of this node"
+                f"volume driver {self.name} reports volume {volume} at {quoted(path)}, which is "
+                "not a directory on this node"
             )
         return path
 
@@ -209,8 +209,8 @@ class VolumePlugin:
             if connection.is_late or isinstance(error, TimeoutError):
                 raise self._too_late(method) from None
             raise RuntimeFailedError(
-                f"volume driver {self.name} does not answer ({method}): {reason_of(error)}; start "
-                "the plugin"
+                f"volume driver {self.name} is not responding ({method}): {reason_of(error)}; "
+                "start the plugin"
             ) from error
         finally:
             connection.finish()
@@ -227,8 +227,8 @@ class VolumePlugin:
 
     def _too_late(self, method: str) -> RuntimeFailedError:
         return RuntimeFailedError(
-            f"volume driver {self.name} did not answer within {self._seconds_max:g} s "
-            f"({method}): see whether the plugin works"
+            f"volume driver {self.name} did not respond within {self._seconds_max:g} s "
+            f"({method}): check that the plugin is working"
         )
 
     def _address(self) -> _PluginAddress:
@@ -243,9 +243,8 @@ class VolumePlugin:
         raise NotFoundError(
             "plugin",
             self.name,
-            f"plugin {quoted(self.name)} not found: this node has the volume driver local, and "
-            f"those whose sockets are in {SOCKETS}, or that a .spec or .json file in "
-            f"{SPECS[0]} names",
+            f"plugin {quoted(self.name)} not found: the available volume drivers are local, and "
+            f"plugins with a socket in {SOCKETS} or a .spec or .json file in {SPECS[0]}",
         )
 
 
@@ -266,7 +265,7 @@ def _read_spec(path: Path) -> _PluginAddress:
         raise RuntimeFailedError(f"cannot read plugin file {path}: {reason_of(error)}") from error
     if url.scheme != "unix" and not is_remote:
         raise RuntimeFailedError(
-            f"plugin file {path} has no valid address: write unix:///PATH, tcp://HOST:PORT or "
+            f"plugin file {path} has no valid address: use unix:///PATH, tcp://HOST:PORT or "
             "https://HOST:PORT"
         )
     return address

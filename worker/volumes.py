@@ -89,7 +89,7 @@ class VolumeStore:
                 message = f"volume {name} already exists with driver {existing.driver}"
                 raise ConflictError(message)
             if options and dict(options) != dict(existing.options):
-                message = f"volume {name} already exists with other options: remove it first"
+                message = f"volume {name} already exists with different options: remove it first"
                 raise ConflictError(message)
             return existing
         if driver != LOCAL_DRIVER:
@@ -98,7 +98,7 @@ class VolumeStore:
             device = directory_of(options)
             if not device.startswith("/") or not Path(device).is_dir():
                 raise InvalidError(
-                    f'volume {name}: device "{device}" is not a directory of this node'
+                    f'volume {name}: device "{device}" is not a directory on this node'
                 )
         volume = Volume(
             name=name,

@@ -169,7 +169,7 @@ def _update_status_to_json(status: UpdateStatus) -> Json:
     members["Message"] = status.message
     if status.late_nodes:
         members["Message"] += (
-            f"; {', '.join(status.late_nodes)} did not confirm in time that no more clients are "
-            "sent to stopped tasks: their connections may have failed"
+            f"; {', '.join(status.late_nodes)} did not confirm in time that traffic is no longer "
+            "routed to stopped tasks: some connections may have failed"
         )
     return compact(members)

@@ -51,8 +51,8 @@ def refuse_new_root(given: Given) -> None:
     """
     if new_root_from(given) != NewRoot():
         raise InvalidError(
-            "a new cluster makes its own root certificate: leave SigningCACert and SigningCAKey "
-            "out, and change it afterwards with: swarm ca --rotate"
+            "a new cluster generates its own root CA: omit SigningCACert and SigningCAKey, and "
+            "change the CA afterwards with: swarm ca --rotate"
         )
 
 

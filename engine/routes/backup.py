@@ -39,8 +39,8 @@ async def create(request: web.Request) -> web.StreamResponse:
     may_be_stale = request.query.get("consistency") == "stale"
     if not may_be_stale and not await request.app[FRESHNESS].is_fresh(backend):
         raise UnavailableError(
-            "this manager reaches no majority of the managers, so its state may be out of date: "
-            "take the backup on another one, or accept that with --stale"
+            "this manager has no quorum, so its state may be stale: take the backup on another "
+            "manager, or use --stale"
         )
     view, peers = backend.control().cluster.state(), request.app[PEERS]
     backup = Backup(request.app[CLOCK].wall(), view, peers.credentials() if peers else None)
@@ -88,11 +88,11 @@ async def _whole_body(request: web.Request) -> bytearray:
             async with asyncio.timeout(UPLOAD_PAUSE_SECONDS_MAX):
                 part = await request.content.readany()
         except TimeoutError:
-            raise InvalidError("the backup did not arrive in time: send it again") from None
+            raise InvalidError("the backup upload timed out: try again") from None
         if not part:
             return body
         body += part
-    raise InvalidError(f"this is no backup: it has more than {BACKUP_BYTES_MAX >> 20} MiB")
+    raise InvalidError(f"this is not a backup: it is larger than {BACKUP_BYTES_MAX >> 20} MiB")
 
 
 async def rejoin(request: web.Request) -> web.StreamResponse:

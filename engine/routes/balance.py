@@ -46,7 +46,9 @@ def _moves_max(request: web.Request) -> int:
     text = request.query.get("moves", "")
     count = whole_number(text) if text else MOVES_MAX
     if not count or count > MOVES_MAX:
-        raise InvalidError(f"{quoted(text)} is no number of moves: give one from 1 to {MOVES_MAX}")
+        raise InvalidError(
+            f"invalid number of moves {quoted(text)}: use a number from 1 to {MOVES_MAX}"
+        )
     return count
 
 

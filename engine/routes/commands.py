@@ -196,7 +196,7 @@ async def resize(request: web.Request) -> web.StreamResponse:
     numbers = [whole_number(request.query.get(name, "")) for name in ("h", "w")]
     rows, columns = numbers
     if rows is None or columns is None:
-        raise InvalidError("the size of a terminal takes h and w, its height and width")
+        raise InvalidError("resizing a terminal requires h and w, its height and width")
     record.resize(*_checked_size(rows, columns))
     return web.Response()
 

@@ -107,7 +107,7 @@ def _limit_of(request: web.Request) -> int:
     try:
         return max(0, int(text or "0"))
     except ValueError:
-        raise InvalidError(f"invalid limit {text!r}: give a number of containers") from None
+        raise InvalidError(f"invalid limit {text!r}: use a number of containers") from None
 
 
 def _descendants(backend: Backend, filters: Filters) -> frozenset[ImageID]:

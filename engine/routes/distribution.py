@@ -45,7 +45,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
                     platforms = _platforms_of_config(await registry.config(reference))
     except TimeoutError:
         raise UnavailableError(
-            f"the registry {reference.domain} did not answer within {REGISTRY_SECONDS_MAX:.0f} s"
+            f"the registry {reference.domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"
         ) from None
     return json_response(distribution_to_json(manifest, platforms))
 

@@ -92,8 +92,8 @@ async def networks(request: web.Request) -> web.StreamResponse:
     tested = [one for one in chosen if one.spec.driver == OVERLAY]
     if name and not tested:
         raise InvalidError(
-            f"network {name} has the driver {chosen[0].spec.driver}, which sends nothing from node "
-            "to node: there is nothing to test"
+            f"network {name} uses the driver {chosen[0].spec.driver}, which carries no traffic "
+            "between nodes: there is nothing to test"
         )
     diagnosis = await backend.doctor().diagnose(tested)
     answer = _WireDiagnosis(
@@ -110,10 +110,10 @@ async def trace(request: web.Request) -> web.StreamResponse:
     text = _parameter(request, "port")
     port = whole_number(text)
     if not port or port > PORT_MAX:
-        raise InvalidError(f"{quoted(text)} is no port: give a number from 1 to {PORT_MAX}")
+        raise InvalidError(f"invalid port {quoted(text)}: use a number from 1 to {PORT_MAX}")
     host = _parameter(request, "host")
     if len(host) > _HOST_LETTERS_MAX:
-        raise InvalidError(f"the host has {len(host)} letters: a name has 253 at most")
+        raise InvalidError(f"the host has {len(host)} characters: the limit is 253")
     walks = await backend.doctor().tracer.trace(service, host, port)
     return json_response([_walk_to_wire(one) for one in walks])
 

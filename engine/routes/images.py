@@ -77,7 +77,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 async def search(_request: web.Request) -> web.StreamResponse:
     """Search a registry for images: refused."""
     raise NotImplementedYetError(
-        "searching for images: not served by this version of Swarm; use the registry's own pages"
+        "searching for images: not supported by this version of Swarm; use the registry's website"
     )
 
 
@@ -135,7 +135,7 @@ async def tag(request: web.Request) -> web.StreamResponse:
     """Give an image another name."""
     repository = request.query.get("repo", "")
     if not repository:
-        raise InvalidError("the new name is missing: give ?repo=, and ?tag= if not latest")
+        raise InvalidError("the new name is missing: set ?repo=, and ?tag= if not latest")
     name = request.query.get("tag", "")
     target = f"{repository}:{name}" if name else repository
     await backend_of(request).images.tag(request.match_info["name"], target)
@@ -204,7 +204,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         return await _pull(request)
     if request.query.get("fromSrc"):
         return await _import(request)
-    raise InvalidError("nothing to create an image from: give ?fromImage= or ?fromSrc=-")
+    raise InvalidError("no image source specified: set ?fromImage= or ?fromSrc=-")
 
 
 async def _pull(request: web.Request) -> web.StreamResponse:
@@ -236,8 +236,8 @@ async def _import(request: web.Request) -> web.StreamResponse:
     source = request.query["fromSrc"]
     if source != "-":
         raise NotImplementedYetError(
-            "importing from a URL is not served by this version of Swarm: "
-            "fetch the file and import it from standard input"
+            "importing from a URL is not supported by this version of Swarm: download the file "
+            "and import it from standard input"
         )
     repository, name = request.query.get("repo", ""), request.query.get("tag", "")
     ref = f"{repository}:{name}" if name else repository
@@ -300,8 +300,8 @@ def _is_id(ref: str) -> bool:
 def _refuse_platform(request: web.Request, what: str) -> None:
     if request.query.get("platform"):
         raise NotImplementedYetError(
-            f"choosing a platform to {what} is not served by this version of Swarm: "
-            "images here have one platform, leave it out"
+            f"choosing a platform to {what} is not supported by this version of Swarm: local "
+            "images have a single platform, so omit it"
         )
 
 
@@ -314,7 +314,7 @@ async def save_many(request: web.Request) -> web.StreamResponse:
     """Send several images as one tar archive."""
     names = [name for given in request.query.getall("names", []) for name in given.split(",")]
     if not any(names):
-        raise InvalidError("no image was named: give ?names=")
+        raise InvalidError("no image specified: set ?names=")
     return await _save(request, [name for name in names if name])
 
 

@@ -30,7 +30,7 @@ async def connect(request: web.Request) -> web.StreamResponse:
     text = request.query.get("port", "")
     port = whole_number(text)
     if not port or port > PORT_MAX:
-        raise InvalidError(f"port is a number from 1 to {PORT_MAX}, not {text!r}")
+        raise InvalidError(f"port must be a number from 1 to {PORT_MAX}, not {text!r}")
     await body_bytes(request)
     inside = await backend.connect_inside(container, port)
     reader, writer = await asyncio.open_connection(sock=inside)

@@ -174,8 +174,8 @@ async def changes(request: web.Request) -> web.StreamResponse:
 def _refuse_task(container: ContainerSummary) -> None:
     if container.task_id:
         raise ConflictError(
-            f"container {container.name} belongs to a task, whose files go with it: take a "
-            "container that you have created yourself"
+            f"container {container.name} belongs to a task, and its files are removed with the "
+            "task: use a standalone container"
         )
 
 

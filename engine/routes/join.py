@@ -70,7 +70,7 @@ async def certificate(request: web.Request) -> web.StreamResponse:
     wire = decoded(await json_body(request), WireCertificateRequest)
     peers = request.app[PEERS]
     if peers is None:
-        raise UnavailableError("this daemon takes no nodes in")
+        raise UnavailableError("this daemon does not accept joining nodes")
     joined = await peers.issue_for_join(
         wire.token,
         wire.csr.encode(),
@@ -85,7 +85,7 @@ async def withdraw(request: web.Request) -> web.StreamResponse:
     """Remove the calling node, which has joined but cannot begin to work."""
     peers = request.app[PEERS]
     if peers is None:
-        raise UnavailableError("this daemon takes no nodes in")
+        raise UnavailableError("this daemon does not accept joining nodes")
     await peers.withdraw(NodeID(request.query.get("id", "")))
     return web.Response()
 

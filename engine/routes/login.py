@@ -33,11 +33,11 @@ async def log_in(request: web.Request) -> web.StreamResponse:
         asked = msgspec.convert(await json_body(request), _Login)
     except msgspec.ValidationError:
         # The message of this error could contain the password.
-        raise InvalidError("username, password and serveraddress must be texts") from None
+        raise InvalidError("username, password and serveraddress must be strings") from None
     if not asked.username or not asked.password:
-        raise InvalidError("logging in to a registry takes a user name and a password or token")
+        raise InvalidError("logging in to a registry requires a username and a password or token")
     if len(asked.username) + len(asked.password) > _CREDENTIALS_BYTES_MAX:
-        raise InvalidError(f"user name and password exceed {_CREDENTIALS_BYTES_MAX} bytes")
+        raise InvalidError(f"username and password exceed {_CREDENTIALS_BYTES_MAX} bytes")
     domain = registry_domain(asked.serveraddress)
     try:
         async with asyncio.timeout(REGISTRY_SECONDS_MAX):
@@ -46,7 +46,7 @@ async def log_in(request: web.Request) -> web.StreamResponse:
                 await check_login(domain, auth, Path(directory))
     except TimeoutError:
         raise UnavailableError(
-            f"the registry {domain} did not answer within {REGISTRY_SECONDS_MAX:.0f} s"
+            f"the registry {domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"
         ) from None
     return json_response({"Status": "Login Succeeded", "IdentityToken": ""})
 
@@ -64,7 +64,7 @@ def registry_domain(address: str) -> str:
         reference = None
     # A name that cannot be a registry's is read as the first part of a path on Docker Hub.
     if reference is None or reference.path not in {"image", "library/image"}:
-        raise InvalidError(f"{address[:100]!r} is not a registry: write host.domain or host:port")
+        raise InvalidError(f"{address[:100]!r} is not a registry: use host.domain or host:port")
     return reference.domain
 
 

@@ -46,7 +46,7 @@ def options_of(request: web.Request) -> LogOptions:
     tail = request.query.get("tail", "all")
     line_count = -1 if tail in {"", "all"} else whole_number(tail)
     if line_count is None:
-        raise InvalidError(f'invalid value {tail!r} for tail: give a number of lines or "all"')
+        raise InvalidError(f'invalid value {tail!r} for tail: use a number of lines or "all"')
     return LogOptions(
         follow=flag(request, "follow"),
         tail=line_count,
@@ -159,7 +159,7 @@ async def _rendered(
         # The response has begun, so the error can only be sent in the stream for the system's
         # errors.
         log.warning("log_stream_failed", error=error.message)
-        text = f"the logs are not complete: {error.message}\n".encode()
+        text = f"the logs are incomplete: {error.message}\n".encode()
         yield frame("systemerr", text) if is_multiplexed else text
 
 

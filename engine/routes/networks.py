@@ -217,7 +217,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         raise NotFoundError(
             "plugin",
             spec.driver,
-            f'plugin "{spec.driver}" not found: this node has the network drivers '
+            f'plugin "{spec.driver}" not found: the available network drivers are '
             f"{', '.join(sorted({BRIDGE_NAME, *MODES}))}, and overlay in a swarm",
         )
     networks = backend_of(request).control().networks

@@ -56,7 +56,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     warnings = older.check_new_container(body, version)
     spec = decoded(body, StandaloneSpec)
     if not spec.image:
-        raise InvalidError("no image specified: a container needs one")
+        raise InvalidError("no image specified: a container requires an image")
     if request.query.get("platform"):
         backend_of(request).images.check_platform(spec.image, request.query["platform"])
     rng = request.app[RNG]
@@ -90,7 +90,8 @@ def _refuse_name_of_task(request: web.Request, name: str) -> None:
     other = backend_of(request).container(name) if "." in name else None
     if other is not None and other.task_id:
         raise ConflictError(
-            f'Conflict. The container name "/{name}" is already in use by a task: take another one'
+            f'Conflict. The container name "/{name}" is already in use by a task: choose another '
+            "name"
         )
 
 
@@ -122,7 +123,7 @@ def _seconds_of(request: web.Request) -> float | None:
         return None
     number = whole_number(text.removeprefix("-"))
     if number is None:
-        raise InvalidError(f"invalid value {quoted(text)} for t: give a number of seconds")
+        raise InvalidError(f"invalid value {quoted(text)} for t: use a number of seconds")
     return -1.0 if text.startswith("-") else float(number)
 
 
@@ -238,7 +239,7 @@ async def resize(request: web.Request) -> web.StreamResponse:
     container = _found(request)
     rows, columns = (whole_number(request.query.get(name, "")) for name in ("h", "w"))
     if rows is None or columns is None:
-        raise InvalidError("the size of a terminal takes h and w, its height and width")
+        raise InvalidError("resizing a terminal requires h and w, its height and width")
     _refuse_task(container, "resized")
     await backend_of(request).standalone.resize(container.id, rows, columns)
     request.app[JOURNAL].container_used(

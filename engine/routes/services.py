@@ -148,8 +148,8 @@ async def update(request: web.Request) -> web.StreamResponse:
         return json_response({"Warnings": None})
     if rollback not in {"", "previous"}:
         raise InvalidError(
-            f"unrecognized rollback option {printable(rollback, 100)}: it is previous, or the "
-            "number of a version"
+            f"unrecognized rollback option {printable(rollback, 100)}: use previous, or a version "
+            "number"
         )
     if rollback:
         await control.services.update(reference, version, ServiceSpec(), rollback=True)
@@ -180,7 +180,7 @@ def _order_of(text: str) -> UpdateOrder:
         return UpdateOrder(text)
     except ValueError:
         raise InvalidError(
-            f"unsupported progress value {printable(text, 100)}: it is {', '.join(UpdateOrder)}"
+            f"unsupported progress value {printable(text, 100)}: use {', '.join(UpdateOrder)}"
         ) from None
 
 
@@ -209,8 +209,8 @@ def _new_registry_auth(request: web.Request) -> RegistryAuth | AuthSource | None
         return AuthSource(source)
     except ValueError:
         raise InvalidError(
-            f"unsupported registryAuthFrom value {printable(source, 100)}: "
-            "it is spec or previous-spec"
+            f"unsupported registryAuthFrom value {printable(source, 100)}: use spec or "
+            "previous-spec"
         ) from None
 
 

@@ -75,8 +75,8 @@ async def simulate(request: web.Request) -> web.StreamResponse:
         take_break()
         if clock.monotonic() > until:
             raise ResourceExhaustedError(
-                f"the simulation was ended after {WORK_SECONDS_MAX:g} s, since the manager has "
-                "other work to do: ask for a smaller change, such as fewer replicas"
+                f"the simulation timed out after {WORK_SECONDS_MAX:g} s: simulate a smaller "
+                "change, such as fewer replicas"
             )
 
     def foretell() -> _WireForecast:
@@ -101,7 +101,7 @@ def _pairs(request: web.Request, name: str) -> dict[str, str]:
     for text in request.query.getall(name, ()):
         service, is_given, value = text.partition("=")
         if not service or not is_given or not value:
-            raise InvalidError(f"{quoted(text)} is no value for {name}: write SERVICE=VALUE")
+            raise InvalidError(f"invalid value {quoted(text)} for {name}: use SERVICE=VALUE")
         pairs[service] = value
     return pairs
 
@@ -109,7 +109,7 @@ def _pairs(request: web.Request, name: str) -> dict[str, str]:
 def _count(service: str, text: str) -> int:
     count = whole_number(text)
     if count is None:
-        raise InvalidError(f"{quoted(text)} is no number of replicas for service {service}")
+        raise InvalidError(f"invalid number of replicas {quoted(text)} for service {service}")
     return count
 
 

@@ -129,7 +129,7 @@ async def unlock(request: web.Request) -> web.StreamResponse:
     """Unlock this manager."""
     key = decoded(await json_body(request), WireUnlock).unlock_key
     if not key:
-        raise InvalidError("the unlock key is empty: give the one that `swarm unlock-key` shows")
+        raise InvalidError("the unlock key is empty: use the key shown by `swarm unlock-key`")
     await to_the_end(request, backend_of(request).swarm_unlock(key))
     return web.Response()
 

@@ -92,7 +92,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     """Create a volume; if one with this name exists, return that one."""
     wanted = await asked_of(request, _Wanted)
     if wanted.ClusterVolumeSpec is not None:
-        raise NotImplementedYetError("cluster volumes: not served by this version of Swarm")
+        raise NotImplementedYetError("cluster volumes: not supported by this version of Swarm")
     labels = wanted.Labels or {}
     create_volume = partial(
         backend_of(request).volumes.create,

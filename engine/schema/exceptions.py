@@ -157,7 +157,7 @@ def _words_of(wire: Any) -> tuple[str, ...]:
     """Read a command line, which older clients send as one text."""
     words = (wire,) if isinstance(wire, str) else wire
     if not isinstance(words, list | tuple) or not all(isinstance(word, str) for word in words):
-        raise InvalidError("a container's Cmd and Entrypoint must be lists of texts")
+        raise InvalidError("a container's Cmd and Entrypoint must be lists of strings")
     return tuple(words)
 
 
@@ -222,7 +222,7 @@ LOCAL_SCOPE = "local"
 _UNSERVED = {
     "CpuRealtimePeriod": "real-time scheduling",
     "CpuRealtimeRuntime": "real-time scheduling",
-    "StorageOpt": "options of the storage driver",
+    "StorageOpt": "storage driver options",
 }
 """Members of `HostConfig` that containers of a node cannot have, and what they ask for."""
 
@@ -264,21 +264,21 @@ def _check_container(given: Given, _sent: Mapping[str, Any]) -> None:
     isolation = given.get("isolation", "")
     if isolation not in {"", "default"}:
         raise InvalidError(
-            f"isolation {isolation!r} is not supported: it exists on Windows only, "
-            'leave it out or use "default"'
+            f"isolation {isolation!r} is not supported: it is only available on Windows; omit it "
+            'or use "default"'
         )
 
 
 def _check_privileges(given: Given, _sent: Mapping[str, Any]) -> None:
-    _refuse(given, "CredentialSpec", "a credential spec", "it exists on Windows only")
+    _refuse(given, "CredentialSpec", "a credential spec", "it is only available on Windows")
 
 
 def _check_host_settings(given: Given, _sent: Mapping[str, Any]) -> None:
     for member, what in _UNSERVED.items():
         if given.pop(member, None):
             raise NotImplementedYetError(
-                f"the container asks for {what} (HostConfig.{member}): not served by this version "
-                "of Swarm"
+                f"the container requests {what} (HostConfig.{member}): not supported by this "
+                "version of Swarm"
             )
 
 
@@ -289,16 +289,17 @@ def _check_mount(given: Given, sent: Mapping[str, Any]) -> None:
     kind, target = given.get("type", "volume"), given.get("target", "")
     if kind == "cluster":
         raise NotImplementedYetError(
-            f"the mount at {target} is a cluster volume (CSI), which is not served: use a volume "
-            "of a plugin (volume-driver=NAME), or one with the options of a file server such as NFS"
+            f"the mount at {target} is a cluster volume (CSI), which is not supported: use a "
+            "volume plugin (volume-driver=NAME), or a local volume that mounts a file server such "
+            "as NFS"
         )
     if kind not in _MOUNT_TYPES:
         raise InvalidError(
             f"mount type {kind!r} at {target} is not supported: use {choices(_MOUNT_TYPES)}"
         )
     where = f"of the {kind} mount at {target}"
-    _refuse(given, "ImageOptions", f"ImageOptions {where}", "image mounts are not served")
-    _refuse(given, "ClusterOptions", f"ClusterOptions {where}", "cluster volumes are not served")
+    _refuse(given, "ImageOptions", f"ImageOptions {where}", "image mounts are not supported")
+    _refuse(given, "ClusterOptions", f"ClusterOptions {where}", "cluster volumes are not supported")
     names = {name.lower() for name, value in sent.items() if value is not None}
     for other in _MOUNT_TYPES:
         if other != kind and f"{other}options" in names:
@@ -315,15 +316,15 @@ def _check_config(given: Given, _sent: Mapping[str, Any]) -> None:
     # `Runtime` may be an empty object, so its presence counts.
     if given.pop("Runtime", None) is not None:
         raise InvalidError(
-            f"config {name} with a Runtime target is not supported: "
-            "it is for credential specs, which exist on Windows only"
+            f"config {name} with a Runtime target is not supported: it is for credential specs, "
+            "which are only available on Windows"
         )
     _check_file(given, f"config {name}")
 
 
 def _check_file(given: Given, what: str) -> None:
     if "file" not in given:
-        raise InvalidError(f"{what} has no File, which says where it appears in the container")
+        raise InvalidError(f"{what} has no File, which sets its path in the container")
 
 
 def _check_job(given: Given, _sent: Mapping[str, Any]) -> None:
@@ -341,8 +342,8 @@ def _check_network(given: Given, _sent: Mapping[str, Any]) -> None:
     if given.get("is_config_only"):
         if scope:
             raise DeniedError(
-                f"configuration network {name} belongs to this node: leave out --scope, and give "
-                "it to the networks that use it"
+                f"configuration network {name} is local to this node: omit --scope, and set it on "
+                "the networks that use this configuration"
             )
         given.pop("driver", None)
     # A request without a driver asks for a bridge of this node.
@@ -350,32 +351,31 @@ def _check_network(given: Given, _sent: Mapping[str, Any]) -> None:
     is_of_node = has_bridge or given["driver"] in MODES
     if scope == LOCAL_SCOPE and not is_of_node:
         raise DeniedError(
-            f"cannot downgrade network scope for {given['driver']} networks: leave out the scope "
-            f"of network {name}"
+            f"cannot downgrade network scope for {given['driver']} networks: omit the scope of "
+            f"network {name}"
         )
     if scope not in {"", LOCAL_SCOPE} and has_bridge:
         raise NotImplementedYetError(
-            f"network {name} is to be a bridge that each node makes for the swarm's services: not "
-            "served by this version of Swarm; use the driver overlay, or leave out the scope"
+            f"network {name} is a swarm-scoped bridge network: not supported by this version of "
+            "Swarm; use the overlay driver, or omit the scope"
         )
     if scope not in {"", LOCAL_SCOPE}:
         if not given.get("config_from") and is_of_node:
             raise DeniedError(
-                f"network {name} is to be one of the swarm with driver {given['driver']}, which "
-                "has other settings on each node: store them there with --config-only, and name "
-                "them here with --config-from"
+                f"swarm-scoped network {name} with driver {given['driver']} needs per-node "
+                "settings: create them on each node with --config-only, and refer to them with "
+                "--config-from"
             )
         given["scope"] = scope if is_of_node else ""
     if given.get("config_from") and not is_of_node:
         raise DeniedError(
-            f"network {name} asks for driver {given['driver']} with the settings of another "
-            f"network: only networks of the drivers bridge, {' and '.join(MODES)} can have "
-            "--config-from"
+            f"network {name} uses driver {given['driver']} with the configuration of another "
+            f"network: only the drivers bridge, {' and '.join(MODES)} support --config-from"
         )
     driver = given.pop("IPAM.Driver", "")
     if driver not in {"", IPAM_DRIVER}:
         raise InvalidError(
-            f"network {name} asks for IPAM driver {driver!r}: there is only {IPAM_DRIVER}"
+            f"network {name} requests IPAM driver {driver!r}: only {IPAM_DRIVER} is supported"
         )
     given.pop("IPAM.Options", None)
     # A request without a driver asks for the Engine's default, `bridge`; that is refused later,

@@ -173,7 +173,7 @@ class VmHost(Host):
             )
         wait_for(
             lambda: self._control.exists() or connection.poll() is not None,
-            f"the SSH server of {self.name} does not answer",
+            f"the SSH server on {self.name} is not responding",
             seconds=SECONDS_MAX,
             poll_seconds=0.1,
         )
@@ -217,7 +217,7 @@ class VmHost(Host):
     @override
     def kill_daemon(self, signal_name: str = "KILL") -> None:
         if self.daemon_status() != "running":
-            raise RuntimeFailedError(f"swarmd does not run on {self.name}")
+            raise RuntimeFailedError(f"swarmd is not running on {self.name}")
         self.exec("sh", "-ec", _KILL, "kill", signal_name, timeout=SECONDS_MAX)
 
 

@@ -38,7 +38,7 @@ def check_tools(*, is_root: bool, find: Callable[[str], str | None], architectur
     if not is_root:
         raise UnavailableError("only root can create a lab's network; run swarm lab as root (sudo)")
     if architecture != "x86_64":
-        raise UnavailableError(f"--vm needs an x86-64 machine, not {architecture}; leave it out")
+        raise UnavailableError(f"--vm needs an x86-64 machine, not {architecture}; omit it")
     if missing := sorted({package for tool, package in _TOOLS.items() if find(tool) is None}):
         raise UnavailableError(
             "programs for --vm are missing: apt-get install --no-install-recommends "

@@ -148,7 +148,7 @@ class AddressAllocator:
             found = addresses.text(int(address))
             holder = holder_of(self._view, network.id, found)
             if self._kept_on(network).get(address, service_id) != service_id:
-                holder = holder or "a service whose tasks have fixed addresses"
+                holder = holder or "a service with fixed task addresses"
             if holder:
                 raise ConflictError(f"Address already in use: {address}, by {holder}")
             if int(address) in addresses.reserved or (network.id, found) in self._given:
@@ -187,14 +187,14 @@ class AddressAllocator:
             for node in self._view.nodes.find("address", (network.id, ""))
             for one in node.attachments
         )
-        others = f", {_count(alone, 'stand-alone container')}" if alone else ""
+        others = f", {_count(alone, 'standalone container')}" if alone else ""
         if fixed := len(self._kept_on(network)):
-            others += f", {_count(fixed, 'fixed address', 'es')} kept for services"
+            others += f", {_count(fixed, 'fixed address', 'es')} reserved for services"
         kept = sum(addresses.first <= number <= addresses.last for number in addresses.reserved)
         total = addresses.last - addresses.first + 1 - kept
         gateway = network.subnets[0 if addresses.is_ipv4 else -1].gateway
         return (
-            f"network {network.spec.name} has no free address: all {total} are used, by "
+            f"network {network.spec.name} has no free IP address: all {total} are used, by "
             f"{_count(tasks, 'task')}{others} and {_count(services, 'service')} ({gateway} is the "
             "gateway); remove some of them, or use a network with a larger --subnet"
         )

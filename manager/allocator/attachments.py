@@ -72,8 +72,8 @@ def _attached(
             raise InvalidError(f"containers cannot join network {name}")
         if not network.spec.is_attachable:
             raise DeniedError(
-                f"Could not attach to network {name}: it is for services only. Make it with "
-                "--attachable to let other containers join it"
+                f"Could not attach to network {name}: it is not attachable. Create it with "
+                "--attachable to allow standalone containers"
             )
         for text in request.addresses:
             _check_address(text)
@@ -113,8 +113,8 @@ def _refuse_used_mac(
     )
     if is_derived and str(address) != place.addresses[0].partition("/")[0]:
         raise ConflictError(
-            f"MAC address {mac} belongs to address {address} of network {name}: ask for that with "
-            "--ip, or choose another MAC address"
+            f"MAC address {mac} belongs to address {address} of network {name}: request that "
+            "address with --ip, or choose another MAC address"
         )
 
 

@@ -43,7 +43,7 @@ def collision(network: Network, node: Node) -> str:
                 return (
                     f"network {network.spec.name} ({subnet}) overlaps with {other}, to which node "
                     f"{name} has an address or a route: containers on the network cannot reach "
-                    "that; create the network anew with another --subnet"
+                    "that; recreate the network with a different --subnet"
                 )
     return ""
 

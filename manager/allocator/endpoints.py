@@ -98,8 +98,8 @@ def with_network_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
     for asked in spec.task.networks:
         if asked.target in _BRIDGES:
             raise InvalidError(
-                f"network {asked.target} is each node's own and cannot be used with services: make "
-                "one for them with: docker network create -d overlay NAME"
+                f"network {asked.target} is local to each node and cannot be used with services: "
+                "create an overlay network with: docker network create -d overlay NAME"
             )
         network = network_of(view, asked.target)
         if network.spec.is_ingress:
@@ -108,7 +108,7 @@ def with_network_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
                 f'"{network.spec.name}"'
             )
         if any(other.target == network.id for other in networks):
-            raise InvalidError(f"service {spec.name} names network {network.spec.name} twice")
+            raise InvalidError(f"service {spec.name} lists network {network.spec.name} twice")
         networks.append(msgspec.structs.replace(asked, target=network.id))
     _check_node_networks(spec, networks)
     if tuple(networks) == spec.task.networks:
@@ -124,14 +124,14 @@ def _check_node_networks(spec: ServiceSpec, networks: Sequence[NetworkAttachment
         return
     if len(networks) > 1:
         raise InvalidError(
-            f"service {spec.name} is on network {alone}, which excludes all others: "
-            "leave them out, or take it off that one"
+            f"service {spec.name} is on network {alone}, which cannot be combined with other "
+            "networks: remove either it or the others"
         )
     if spec.endpoint is not None and spec.endpoint.ports:
-        reason = "its ports are the node's already" if alone == "host" else "nothing comes in"
+        reason = "it already uses the node's ports" if alone == "host" else "it has no connectivity"
         raise InvalidError(
             f"service {spec.name} publishes ports, but is on network {alone}, where {reason}: "
-            "publish none"
+            "remove the published ports"
         )
 
 

@@ -50,15 +50,15 @@ def check_rules(spec: ServiceSpec) -> None:
         return
     if not isinstance(spec.mode, ReplicatedMode):
         raise InvalidError(
-            f"service {spec.name} has fixed addresses, which only replicated services can have: "
-            "the tasks of others have no numbers to choose them by"
+            f"service {spec.name} has fixed addresses, which only replicated services support: "
+            "addresses are assigned by slot number"
         )
     for word, config in (("update", spec.update), ("rollback", spec.rollback)):
         if config is not None and config.order == "start-first":
             raise InvalidError(
                 f"service {spec.name} has fixed addresses and the {word} order start-first: a new "
-                "task would need the address of the one that still runs; use "
-                f"--{word}-order stop-first"
+                f"task would need the address of a task that is still running; use --{word}-order "
+                "stop-first"
             )
 
 
@@ -70,9 +70,9 @@ def holder_of(view: View, network_id: NetworkID, address: str) -> str:
         name = task.service_id if service is None else service.spec.name
         return f"task {task.slot or task.node_id} of service {name}"
     for service in view.services.find("address", key):
-        return f"service {service.spec.name}, whose virtual address it is"
+        return f"service {service.spec.name} as its VIP"
     for node in view.nodes.find("address", key):
-        return f"a stand-alone container on node {node.description.hostname or node.id}"
+        return f"a standalone container on node {node.description.hostname or node.id}"
     return ""
 
 
@@ -89,7 +89,7 @@ def check_chosen(view: View, service_id: ServiceID, spec: ServiceSpec, network: 
     if not network.subnets:
         raise InvalidError(
             f"service {spec.name} has fixed addresses on network {network.spec.name}, where each "
-            "node chooses them: leave them out"
+            "node assigns addresses itself: omit them"
         )
     kept = kept_addresses(view, network.id)
     for address, slot in chosen.items():
@@ -106,11 +106,14 @@ def check_chosen(view: View, service_id: ServiceID, spec: ServiceSpec, network: 
             unusable.add(str(subnet[-1]))
         if str(address) in unusable:
             raise InvalidError(
-                f"{what} is the gateway, or reserved, on network {network.spec.name}: choose others"
+                f"{what} is the gateway, or reserved, on network {network.spec.name}: choose "
+                "other addresses"
             )
         owner = view.services.get(kept.get(address, service_id))
         if owner is not None and owner.id != service_id:
-            raise ConflictError(f"{what} is kept for service {owner.spec.name}: choose others")
+            raise ConflictError(
+                f"{what} is reserved for service {owner.spec.name}: choose other addresses"
+            )
         text = f"{address}/{subnet.prefixlen}"
         tasks = list(view.tasks.find("address", (network.id, text)))
         # A task that is being stopped gives its address up soon, such as one of a service that was
@@ -122,4 +125,4 @@ def check_chosen(view: View, service_id: ServiceID, spec: ServiceSpec, network: 
         ):
             continue
         if holder := holder_of(view, network.id, text):
-            raise ConflictError(f"{what} is in use by {holder}: choose others")
+            raise ConflictError(f"{what} is in use by {holder}: choose other addresses")

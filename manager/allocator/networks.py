@@ -30,12 +30,12 @@ def create_network(tx: Transaction, network_id: NetworkID, spec: NetworkSpec) ->
         for other in tx.networks:
             if other.spec.is_ingress and not other.removed_at:
                 raise ConflictError(
-                    f"network {other.spec.name} is the ingress network already, and a cluster has "
-                    "only one; remove it first"
+                    f"network {other.spec.name} is already the ingress network, and a cluster can "
+                    "have only one; remove it first"
                 )
     cluster = tx.cluster
     if cluster is None:
-        raise UnavailableError("this manager holds no cluster yet; begin one with: swarm init")
+        raise UnavailableError("this manager has no cluster yet; create one with: swarm init")
     if spec.config_from:
         # Each node has the subnet for itself, and no packets go between them.
         return tx.create(Network(id=network_id, spec=spec))

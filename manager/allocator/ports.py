@@ -50,7 +50,7 @@ def allocate_ports(
     for port in wanted:
         if purpose := needed.get((port.protocol, port.published_port)):
             raise PreconditionError(
-                f"port {port.published_port}/{port.protocol} is {purpose}: publish another one"
+                f"port {port.published_port}/{port.protocol} is {purpose}: publish a different port"
             )
         _check_free(view, service_id, port)
     dynamic = [port for port in old if _is_dynamic(port)]
@@ -69,12 +69,12 @@ def _needed_ports(view: View) -> dict[_Key, str]:
     data_path_port = DATA_PATH_PORT if view.cluster is None else view.cluster.data_path_port
     found: dict[_Key, str] = {}
     for number in (data_path_port, *tunnel_ports(data_path_port)):
-        found["udp", number] = "what overlay networks between nodes use"
+        found["udp", number] = "reserved for overlay network traffic"
     for node in view.nodes:
         if node.manager_status is not None and node.manager_status.addr:
             _, port = split_port(node.manager_status.addr, "address")
             for number in (port, port + 1):  # The second one is for other nodes only.
-                found["tcp", number] = "what the cluster's managers listen on"
+                found["tcp", number] = "reserved for the swarm managers"
     return found
 
 
@@ -89,8 +89,8 @@ def _lowest_free(view: View, service_id: ServiceID, port: PortConfig, taken: set
         if key not in taken and not _owners(view, service_id, key):
             return number
     raise ResourceExhaustedError(
-        f"no port is left from {DYNAMIC_PORT_MIN} to {DYNAMIC_PORT_MAX} for target port "
-        f"{port.target_port}/{port.protocol}; name a published port, or remove a service"
+        f"no free port from {DYNAMIC_PORT_MIN} to {DYNAMIC_PORT_MAX} for target port "
+        f"{port.target_port}/{port.protocol}; specify a published port, or remove a service"
     )
 
 

@@ -39,13 +39,13 @@ IPV6_PREFIX_LENGTH = 64
 _UNUSABLE = tuple(
     (ipaddress.ip_network(text), purpose)
     for text, purpose in (
-        ("0.0.0.0/8", "has no addresses of hosts"),
-        ("127.0.0.0/8", "is for a machine's traffic with itself"),
-        ("169.254.0.0/16", "is for single links"),
-        ("224.0.0.0/4", "is for multicast"),
-        ("::/16", "has no addresses of hosts"),
-        ("fe80::/10", "is for single links"),
-        ("ff00::/8", "is for multicast"),
+        ("0.0.0.0/8", "has no host addresses"),
+        ("127.0.0.0/8", "is the loopback range"),
+        ("169.254.0.0/16", "is the link-local range"),
+        ("224.0.0.0/4", "is the multicast range"),
+        ("::/16", "has no host addresses"),
+        ("fe80::/10", "is the link-local range"),
+        ("ff00::/8", "is the multicast range"),
     )
 )
 """Ranges that no network can have. Source: RFC 6890."""
@@ -71,17 +71,19 @@ def check_address_pool(pool: Sequence[str], prefix_length: int) -> None:
             network = ipaddress.IPv4Network(text)
         except ValueError as error:
             raise InvalidError(
-                f"invalid address pool {printable(text, 50)}: {printable(str(error), 100)}; "
-                "give networks as 10.20.0.0/16"
+                f"invalid address pool {printable(text, 50)}: {printable(str(error), 100)}; use "
+                "CIDR notation, such as 10.20.0.0/16"
             ) from None
         if not network.prefixlen <= prefix_length <= SUBNET_PREFIX_LENGTH_MAX:
             raise InvalidError(
-                f"subnet size is out of range: {prefix_length}; of pool {network} it is "
+                f"subnet size is out of range: {prefix_length}; for pool {network} it must be "
                 f"{network.prefixlen} to {SUBNET_PREFIX_LENGTH_MAX}"
             )
         for other in known:
             if network.overlaps(other):
-                raise InvalidError(f"address pools {other} and {network} overlap: leave one out")
+                raise InvalidError(
+                    f"address pools {other} and {network} overlap: remove one of them"
+                )
         known.append(network)
 
 
@@ -108,8 +110,8 @@ def allocate_vni(view: View) -> int:
         if vni not in taken:
             return vni
     raise ResourceExhaustedError(
-        f"there are {VNI_MAX - VNI_MIN + 1} networks already, and VXLAN has no more identifiers; "
-        "remove one"
+        f"there are already {VNI_MAX - VNI_MIN + 1} networks, and no VXLAN identifiers are left; "
+        "remove a network"
     )
 
 
@@ -159,7 +161,8 @@ def allocate_subnets(
         network = parse_subnet(config.subnet)
         if network.version in families:
             raise InvalidError(
-                f"network {spec.name} has two IPv{network.version} subnets: give one of each family"
+                f"network {spec.name} has two IPv{network.version} subnets: specify at most one "
+                "per IP version"
             )
         families.add(network.version)
         for other, owner in occupied.items():
@@ -176,13 +179,13 @@ def allocate_subnets(
             pools = ", ".join(cluster.default_address_pool)
             raise ResourceExhaustedError(
                 f"the cluster's address pool {pools} has no free /{cluster.subnet_size} left: "
-                "remove a network, or name a free range with --subnet"
+                "remove a network, or specify a free range with --subnet"
             )
         chosen.insert(0, completed_subnet(template, part))
     if spec.has_ipv6 and 6 not in families:  # noqa: PLR2004 -- the same
         chosen.append(completed_subnet(SubnetConfig(), _free_local_part(cluster, spec, occupied)))
     if not chosen:
-        raise InvalidError(f"network {spec.name} has neither IPv4 nor IPv6: leave one of them on")
+        raise InvalidError(f"network {spec.name} has neither IPv4 nor IPv6: enable at least one")
     return tuple(chosen)
 
 
@@ -196,15 +199,15 @@ def parse_subnet(text: str) -> IPNetwork:
         interface = ipaddress.ip_interface(text)
     except ValueError as error:
         raise InvalidError(
-            f"subnet {text[:60]!r} is no address range: write it as 10.1.0.0/24"
+            f"invalid subnet {text[:60]!r}: use CIDR notation, such as 10.1.0.0/24"
         ) from (error)
     network = interface.network
     if "/" not in text or interface.ip != network.network_address:
         raise InvalidError(f"subnet {text} has host bits set: did you mean {network}?")
     if network.max_prefixlen - network.prefixlen < 32 - PREFIX_LENGTH_MAX:
         raise InvalidError(
-            f"subnet {text} is too small: it needs room for a gateway and a task, "
-            f"so /{network.max_prefixlen - 2} at least"
+            f"subnet {text} is too small for a gateway and a task: use "
+            f"/{network.max_prefixlen - 2} or larger"
         )
     for other, purpose in _UNUSABLE:
         if overlap(network, other):
@@ -212,7 +215,7 @@ def parse_subnet(text: str) -> IPNetwork:
     return network
 
 
-_REMEDY = "choose another with --subnet, or leave it out"
+_REMEDY = "choose another with --subnet, or omit the option"
 
 
 def _occupied(view: View, *, counts_removed: bool) -> Iterator[tuple[IPNetwork, str]]:
@@ -296,7 +299,9 @@ def _free_local_part(
         part = ipaddress.IPv6Network((prefix | number << 64, IPV6_PREFIX_LENGTH))
         if not any(overlap(part, other) for other in others):
             return part
-    raise ResourceExhaustedError("the cluster has no free IPv6 subnet left; name one with --subnet")
+    raise ResourceExhaustedError(
+        "the cluster has no free IPv6 subnet left; specify one with --subnet"
+    )
 
 
 def network_capacity(network: Network) -> int:

@@ -228,7 +228,7 @@ class CertificateAuthority:
         view = self._store.view()
         cluster, node = view.require_cluster(), _node_of(view, node_id)
         if node.role is not NodeRole.MANAGER:
-            raise DeniedError(f"node {node_id} is no manager any more")
+            raise DeniedError(f"node {node_id} is no longer a manager")
         expiry_ns = min(cluster.spec.node_cert_expiry_ns, ITSELF_SECONDS_MAX * NANOSECONDS)
         spec = msgspec.structs.replace(cluster.spec, node_cert_expiry_ns=expiry_ns)
         certificate_pem = await self._sign(
@@ -262,11 +262,11 @@ class CertificateAuthority:
             cluster, node = tx.require_cluster(), _node_of(tx, node_id)
             roots_pem = root_certificates_pem(cluster).encode()
             if (identity.node_id, identity.cluster_id) != (node_id, cluster.id):
-                raise DeniedError(f"node {node_id} showed the certificate of another node")
+                raise DeniedError(f"node {node_id} presented the certificate of another node")
             check_chain(certificate_pem, roots_pem, f"the certificate of node {node_id}")
             if identity.valid_until != node.certificate_until:
                 raise ConflictError(
-                    f"a newer certificate was issued to node {node_id}: it has to renew again"
+                    f"a newer certificate was issued to node {node_id}: it must renew again"
                 )
             tx.update(
                 msgspec.structs.replace(node, tls_info=tls_info_of(certificate_pem, roots_pem))
@@ -310,8 +310,8 @@ class CertificateAuthority:
             if result is not None:
                 return result[0]
         raise UnavailableError(
-            f"the cluster's root certificate kept changing while that of node {node_id} was "
-            "signed; try again"
+            f"the root CA kept changing while the certificate of node {node_id} was being signed; "
+            "try again"
         )
 
     async def _sign(
@@ -330,8 +330,8 @@ class CertificateAuthority:
             return outside
         if not signer.key_pem:
             raise UnavailableError(
-                "the cluster does not hold the key of its root certificate and no external "
-                "authority is set for it; set one with: swarm ca --external-ca"
+                "the cluster does not have the root CA key, and no external CA is configured; set "
+                "one with: swarm ca --external-ca"
             )
         return issue_certificate(
             signer.certificate_pem,
@@ -365,17 +365,17 @@ def role_by_token(cluster: Cluster, token: str) -> NodeRole:
         return NodeRole.WORKER
     if parsed.digest != root_digest(cluster.root_ca_certificate_pem):
         raise DeniedError(
-            "the join token names another root certificate than this cluster's: it is of another "
-            "cluster, or from before the root certificate was rotated; ask a manager of the "
-            "cluster for the present one with: swarm join-token worker"
+            "the join token does not match this cluster's root CA: it belongs to another cluster, "
+            "or predates a root CA rotation; get the current token on a manager with: swarm "
+            "join-token worker"
         )
     raise DeniedError(_not_valid(cluster))
 
 
 def _not_valid(cluster: Cluster) -> str:
     return (
-        f"the join token is not valid for cluster {cluster.id}, perhaps not any more, if it was "
-        "rotated; ask a manager for the present one with: swarm join-token worker"
+        f"the join token is not valid for cluster {cluster.id}; it may have been rotated; get the "
+        "current token on a manager with: swarm join-token worker"
     )
 
 

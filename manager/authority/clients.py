@@ -40,8 +40,8 @@ def client_signer(cluster: Cluster) -> Signer:
     signer = signer_of(cluster)
     if not signer.key_pem:
         raise UnavailableError(
-            "this cluster cannot issue certificates to clients, because an external authority has "
-            "the key of its root certificate: use the socket of a manager, for example through SSH"
+            "this cluster cannot issue client certificates because an external CA holds the root "
+            "CA key: use the socket of a manager, for example over SSH"
         )
     return signer
 

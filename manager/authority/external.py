@@ -145,8 +145,8 @@ async def cross_sign_externally(
     authorities = authorities_for(cluster, cluster.root_ca_certificate_pem)
     if not authorities:
         raise InvalidError(
-            "the cluster does not hold the key of its root certificate and no external authority "
-            "is set for it, so nobody can sign the new one; set one with: swarm ca --external-ca"
+            "the cluster does not have the root CA key, and no external CA is configured, so the "
+            "new root cannot be cross-signed; set one with: swarm ca --external-ca"
         )
     body = {
         "certificate_request": csr_pem.decode("ascii"),
@@ -156,9 +156,9 @@ async def cross_sign_externally(
     def check(certificate: x509.Certificate) -> None:
         _check_issued(certificate, cluster.root_ca_certificate_pem, root.public_key(), now)
         if certificate.subject != root.subject:
-            raise InvalidError("the certificate has another name than the new root certificate")
+            raise InvalidError("the certificate's subject does not match the new root certificate")
         if not is_authority(certificate):
-            raise InvalidError("the certificate for the new root may not sign other certificates")
+            raise InvalidError("the certificate for the new root is not a CA certificate")
 
     return to_pem(await _ask_all(cluster, authorities, body, credentials, check))
 
@@ -168,18 +168,19 @@ def _check_issued(certificate: x509.Certificate, issuer_pem: str, key: object, n
     if not is_issued_by(certificate, issuer):
         raise InvalidError("the certificate was not signed by the cluster's root certificate")
     if public_key_der(certificate.public_key()) != public_key_der(key):
-        raise InvalidError("the certificate has another key than the request")
+        raise InvalidError("the certificate's key does not match the request")
     begin = certificate.not_valid_before_utc.timestamp()
     end = certificate.not_valid_after_utc.timestamp()
     if not begin <= now < end:
         raise InvalidError(
-            "the certificate is not valid now: the clocks of the authority and this manager differ"
+            "the certificate is not currently valid: the clocks of the external CA and this "
+            "manager differ"
         )
 
 
 def _check_node(certificate: x509.Certificate, names: Sequence[str]) -> None:
     if is_authority(certificate):
-        raise InvalidError("the certificate of a node may sign other certificates")
+        raise InvalidError("the node certificate must not be a CA certificate")
     extension = extension_of(certificate, x509.SubjectAlternativeName)
     found = [] if extension is None else extension.get_values_for_type(x509.DNSName)
     missing = [name for name in names if name not in found]
@@ -205,7 +206,7 @@ async def _ask_all(
             log.warning("external_authority_failed", url=authority.url, error=error.message)
             continue
         return certificate
-    raise UnavailableError(f"no external authority signed ({'; '.join(reasons)})")
+    raise UnavailableError(f"no external CA signed the certificate ({'; '.join(reasons)})")
 
 
 async def _ask(
@@ -230,21 +231,21 @@ async def _ask(
         ):
             data, status = await _bounded(response.content), response.status
     except TimeoutError:
-        raise UnavailableError(f"it did not answer within {ANSWER_SECONDS_MAX:g} s") from None
+        raise UnavailableError(f"it did not respond within {ANSWER_SECONDS_MAX:g} s") from None
     except (aiohttp.ClientError, ssl.SSLError, OSError) as error:
-        raise UnavailableError(f"it could not be asked: {error}") from error
+        raise UnavailableError(f"the request failed: {error}") from error
     if data is None:
-        raise UnavailableError(f"its answer is longer than {ANSWER_BYTES_MAX} bytes")
+        raise UnavailableError(f"its response is larger than {ANSWER_BYTES_MAX} bytes")
     try:
         answer = decode_json(data, _Answer)
     except JsonError:
         raise UnavailableError(
-            f"it answered with status {status}, and not in the form of CFSSL's protocol"
+            f"it responded with status {status}, and not with a CFSSL response"
         ) from None
     if not answer.success or answer.result is None or not answer.result.certificate:
         said = "; ".join(one.message for one in answer.errors or ()) or f"status {status}"
-        raise UnavailableError(f"it refused: {said}")
-    found = load_certificates(answer.result.certificate.encode(), "the authority's answer")
+        raise UnavailableError(f"it rejected the request: {said}")
+    found = load_certificates(answer.result.certificate.encode(), "the external CA's response")
     return found[0]
 
 

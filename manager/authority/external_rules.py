@@ -18,23 +18,22 @@ def check_external_cas(spec: ClusterSpec) -> None:
             many.
     """
     if len(spec.external_cas) > AUTHORITIES_MAX:
-        raise InvalidError(f"there can be at most {AUTHORITIES_MAX} external authorities")
+        raise InvalidError(f"at most {AUTHORITIES_MAX} external CAs are allowed")
     for authority in spec.external_cas:
         if authority.protocol != PROTOCOL:
             raise InvalidError(
-                f"the protocol of an external authority is {authority.protocol!r}: only "
-                f"{PROTOCOL} is spoken"
+                f"unsupported external CA protocol {authority.protocol!r}: only {PROTOCOL} is "
+                "supported"
             )
         if not authority.url.startswith("https://"):
             raise InvalidError(
-                f"the address of an external authority is {authority.url!r}: it has to begin "
-                "with https://"
+                f"invalid external CA URL {authority.url!r}: it must begin with https://"
             )
         if authority.ca_cert:
-            what = f"the root certificate of the external authority {authority.url}"
+            what = f"the root certificate of the external CA {authority.url}"
             found = load_certificates(authority.ca_cert.encode(), what)
             if len(found) != 1:
-                raise InvalidError(f"{what} is not one certificate but {len(found)}")
+                raise InvalidError(f"{what} must be a single certificate, found {len(found)}")
 
 
 def authorities_for(cluster: Cluster, root_certificate_pem: str) -> tuple[ExternalCA, ...]:
@@ -53,7 +52,7 @@ def authorities_for(cluster: Cluster, root_certificate_pem: str) -> tuple[Extern
             if is_clusters:
                 chosen.append(authority)
             continue
-        own = load_certificates(authority.ca_cert.encode(), "the external authority's certificate")
+        own = load_certificates(authority.ca_cert.encode(), "the external CA's certificate")
         if own[0] == root:
             chosen.append(authority)
     return tuple(chosen)

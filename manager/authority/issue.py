@@ -91,9 +91,9 @@ def load_csr(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
     except (ValueError, TypeError, InvalidSignature, x509.InvalidVersion) as error:
         raise InvalidError(f"the certificate request cannot be read: {error}") from error
     if not is_own:
-        raise InvalidError("the certificate request was not signed by the key that it names")
+        raise InvalidError("the certificate request has an invalid signature")
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise InvalidError("the certificate request names a key that is not ECDSA on P-256")
+        raise InvalidError("the key in the certificate request is not ECDSA on P-256")
     return key
 
 
@@ -175,8 +175,8 @@ def sign_certificate(
     (issuer,) = load_certificates(signer.certificate_pem.encode(), "the root certificate")
     if now >= issuer.not_valid_after_utc.timestamp():
         raise InvalidError(
-            f"the cluster's root certificate ended on {issuer.not_valid_after_utc:%Y-%m-%d}: "
-            "nothing can be issued by it; replace it with: swarm ca --rotate"
+            f"the cluster's root certificate expired on {issuer.not_valid_after_utc:%Y-%m-%d} and "
+            "cannot issue certificates; replace it with: swarm ca --rotate"
         )
     moment = dt.datetime.fromtimestamp(int(now), tz=dt.UTC)
     builder = (
@@ -234,10 +234,10 @@ def tls_info_of(certificate_pem: bytes, roots_pem: bytes) -> TLSInfo:
         InvalidError: the issuer is neither among the roots nor appended to the certificate.
     """
     chain = load_certificates(certificate_pem, "the node's certificate")
-    roots = load_certificates(roots_pem, "the root certificates to trust")
+    roots = load_certificates(roots_pem, "the trusted root certificates")
     issuer = find_issuer(chain[0], [*chain[1:], *roots])
     if issuer is None:
-        raise InvalidError("the node's certificate was issued by nobody that is trusted here")
+        raise InvalidError("the node's certificate was not issued by a trusted CA")
     return TLSInfo(
         trust_root_digest=root_digest(roots_pem.decode("ascii", "replace")),
         issuer_subject=base64.b64encode(chain[0].issuer.public_bytes()).decode("ascii"),

@@ -105,7 +105,7 @@ def begin_rotation(cluster: Cluster, now: float, new: NewRoot = NewRoot()) -> Cl
     """
     if new.key_pem and not new.certificate_pem:
         raise InvalidError(
-            "if a signing CA key is given, the signing CA certificate has to be given as well"
+            "if a signing CA key is given, the signing CA certificate must be given as well"
         )
     spec = cluster.spec
     cluster = msgspec.structs.replace(cluster, last_forced_rotation=spec.ca_force_rotate)
@@ -160,9 +160,9 @@ def check_can_sign(cluster: Cluster) -> None:
     signer = signer_of(cluster)
     if not signer.key_pem and not authorities_for(cluster, signer.certificate_pem):
         raise InvalidError(
-            "there is no key for the root certificate, and no external authority that has it: "
-            "give the key as well (--ca-key), or an authority with the same certificate "
-            "(--external-ca protocol=cfssl,url=...,cacert=...)"
+            "there is no key for the root certificate, and no external CA holds it: specify the "
+            "key (--ca-key), or an external CA with the same certificate (--external-ca "
+            "protocol=cfssl,url=...,cacert=...)"
         )
 
 
@@ -174,27 +174,23 @@ def check_root(certificate_pem: str, now: float) -> x509.Certificate:
     """
     found = load_certificates(certificate_pem.encode(), _GIVEN)
     if len(found) != 1:
-        raise InvalidError(f"{_GIVEN} has to be one certificate, these are {len(found)}")
+        raise InvalidError(f"{_GIVEN} must be a single certificate, found {len(found)}")
     (certificate,) = found
     if not is_authority(certificate):
-        raise InvalidError(f"{_GIVEN} is not one of an authority: it may not sign certificates")
+        raise InvalidError(f"{_GIVEN} is not a CA certificate")
     if not is_issued_by(certificate, certificate):
-        raise InvalidError(
-            f"{_GIVEN} is not signed by its own key: only a root can be trusted by itself"
-        )
+        raise InvalidError(f"{_GIVEN} is not self-signed: only a root CA certificate can be used")
     if not isinstance(certificate.public_key(), ec.EllipticCurvePublicKey | rsa.RSAPublicKey):
         raise InvalidError(f"{_GIVEN} has neither an ECDSA nor an RSA key")
     constraints = extension_of(certificate, x509.BasicConstraints)
     if constraints is not None and constraints.path_length == 0:
-        raise InvalidError(
-            f"{_GIVEN} has path length 0: it could not sign the root that will follow it"
-        )
+        raise InvalidError(f"{_GIVEN} has path length 0, so it could not cross-sign the next root")
     if certificate.not_valid_before_utc.timestamp() > now:
         raise InvalidError(f"{_GIVEN} is not valid yet")
     if certificate.not_valid_after_utc.timestamp() < now + ROOT_SECONDS_LEFT_MIN:
         raise InvalidError(
-            f"{_GIVEN} ends on {certificate.not_valid_after_utc:%Y-%m-%d}: it has to be valid "
-            "for a year at least"
+            f"{_GIVEN} expires on {certificate.not_valid_after_utc:%Y-%m-%d}: it must be valid "
+            "for at least a year"
         )
     return certificate
 
@@ -204,7 +200,7 @@ def cross_sign(old_certificate_pem: str, old_key_pem: str, new_pem: str, now: fl
 
     It is valid as long as both roots are. `now` is in seconds since the epoch.
     """
-    (old,) = load_certificates(old_certificate_pem.encode(), "the present root certificate")
+    (old,) = load_certificates(old_certificate_pem.encode(), "the current root certificate")
     (new,) = load_certificates(new_pem.encode(), _GIVEN)
     moment = dt.datetime.fromtimestamp(int(now), tz=dt.UTC)
     key = new.public_key()
@@ -224,7 +220,7 @@ def cross_sign(old_certificate_pem: str, old_key_pem: str, new_pem: str, now: fl
         .add_extension(key_usage(is_authority=True), critical=True)
         .add_extension(identifier, critical=False)
         .add_extension(authority_key_identifier(old), critical=False)
-        .sign(load_signing_key(old_key_pem.encode(), "the present root's key"), hashes.SHA256())
+        .sign(load_signing_key(old_key_pem.encode(), "the current root CA key"), hashes.SHA256())
     )
     return to_pem(signed)
 
@@ -349,8 +345,8 @@ def _cross_signed(cluster: Cluster, new: NewRoot, now: float) -> str:
         )
     if not new.cross_signed_pem:
         raise InvalidError(
-            "the cluster does not hold the key of its present root certificate, so the new one "
-            "has to be signed by the external authority first"
+            "the cluster does not have the current root CA key, so the new root must first be "
+            "cross-signed by the external CA"
         )
     (old,) = load_certificates(cluster.root_ca_certificate_pem.encode(), "the root certificate")
     (root,) = load_certificates(new.certificate_pem.encode(), _GIVEN)
@@ -360,7 +356,7 @@ def _cross_signed(cluster: Cluster, new: NewRoot, now: float) -> str:
         public_key_der(root.public_key()),
     ):
         raise InvalidError(
-            "the cross-signed certificate is not that of the new root signed by the present one; "
-            "the present one may have changed meanwhile: try again"
+            "the cross-signed certificate is not the new root signed by the current root; the "
+            "current root may have changed: try again"
         )
     return to_pem(signed)

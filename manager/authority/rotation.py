@@ -190,8 +190,8 @@ async def prepare_rotation(
             return new
         if not new.key_pem:
             raise InvalidError(
-                "one external authority cannot take the place of another: the key of the new root "
-                "has to be given (--ca-key), at least until the rotation is finished"
+                "cannot rotate directly from one external CA to another: specify the key of the "
+                "new root (--ca-key), at least until the rotation is complete"
             )
         check_key(certificate, new.key_pem.encode(), "the new root certificate")
     else:
@@ -202,7 +202,7 @@ async def prepare_rotation(
         x509.CertificateSigningRequestBuilder()
         .subject_name(certificate.subject)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .sign(load_signing_key(new.key_pem.encode(), "the new root's key"), hashes.SHA256())
+        .sign(load_signing_key(new.key_pem.encode(), "the new root CA key"), hashes.SHA256())
     )
     signed = await cross_sign_externally(
         cluster,

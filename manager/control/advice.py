@@ -12,8 +12,9 @@ def warnings_about(spec: ServiceSpec) -> list[str]:
     if not policy.window_ns or needed_ns <= policy.window_ns:
         return []
     warning = (
-        f"a failing task is restarted without end: {policy.max_attempts} restarts take at least "
-        f"{needed_ns / NANOSECONDS:g} s by their delay, and only those within "
-        f"{policy.window_ns / NANOSECONDS:g} s count; make the restart window longer"
+        "a failing task will be restarted indefinitely: with the restart delay, "
+        f"{policy.max_attempts} restarts take at least {needed_ns / NANOSECONDS:g} s, but only "
+        f"restarts within {policy.window_ns / NANOSECONDS:g} s are counted; increase the restart "
+        "window"
     )
     return [warning]

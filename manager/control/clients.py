@@ -100,7 +100,7 @@ class ClientControl:
         check_name("client", name)
         if not 1 <= expiry_seconds <= EXPIRY_SECONDS_MAX:
             raise InvalidError(
-                "a client's certificate is valid for a second at least and ten years at most: give "
+                "a client certificate must be valid for between one second and ten years: specify "
                 "another expiry, such as 90d"
             )
         new = ClientID(client_id or new_id(self._rng))
@@ -116,7 +116,7 @@ class ClientControl:
                     tx.delete(ClientCertificate, old.id)
             if len(tx.clients) >= CLIENTS_MAX:
                 raise ResourceExhaustedError(
-                    f"{CLIENTS_MAX} clients have certificates: revoke those that are not used"
+                    f"the limit of {CLIENTS_MAX} client certificates is reached: revoke unused ones"
                 )
             digest = root_digest(client_signer(cluster).certificate_pem)
             tx.create(ClientCertificate(id=new, name=name, valid_until=until, root_digest=digest))

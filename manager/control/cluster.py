@@ -102,7 +102,9 @@ class ClusterControl:
             cluster = tx.require_cluster()
             check_version("cluster", cluster, version)
             if spec.name != cluster.spec.name:
-                raise InvalidError(f"the cluster's name is {cluster.spec.name}: it cannot change")
+                raise InvalidError(
+                    f"the cluster's name is {cluster.spec.name} and cannot be changed"
+                )
             tokens = self._tokens(cluster, worker=rotate_worker_token, manager=rotate_manager_token)
             key = cluster.unlock_key if spec.auto_lock_managers else ""
             if spec.auto_lock_managers and (rotate_unlock_key or not key):

@@ -129,7 +129,7 @@ def _check_mounts(mounts: tuple[Mount, ...], templates: _Templates) -> None:
         target = templates.expand(mount.target, "a mount's target")
         if not target.startswith("/"):
             raise InvalidError(
-                f"invalid mount target, must be an absolute path: {target!r}; begin it with /"
+                f"invalid mount target, must be an absolute path: {target!r}; start it with /"
             )
         path = clean_target(target)
         if path == "/":
@@ -154,8 +154,8 @@ def _check_image(image: str) -> None:
         parse_reference(image)
     except InvalidError as error:
         raise InvalidError(
-            f"image reference {image[:100]!r} cannot be used: {error.message}; "
-            "write [host[:port]/]path[:tag][@digest]"
+            f"image reference {image[:100]!r} cannot be used: {error.message}; use "
+            "[host[:port]/]path[:tag][@digest]"
         ) from error
 
 
@@ -164,8 +164,8 @@ def _check_mount(mount: Mount, source: str, templates: _Templates) -> None:
         case "bind":
             if not source.startswith("/"):
                 raise InvalidError(
-                    f"invalid mount source, must be an absolute path: {source!r}; "
-                    "a bind mount takes a directory or file of the node"
+                    f"invalid mount source, must be an absolute path: {source!r}; the source of a "
+                    "bind mount is a directory or file on the node"
                 )
             if mount.bind_propagation not in _PROPAGATIONS:
                 raise InvalidError(f"invalid bind propagation {mount.bind_propagation!r}")
@@ -198,15 +198,15 @@ def _check_read_only(mount: Mount) -> None:
         mount.bind_read_only_non_recursive or mount.bind_read_only_force_recursive
     ) and not mount.read_only:
         raise InvalidError(
-            f"the bind mount at {mount.target!r} says how far it is read-only, and is writable: "
-            "add readonly, or leave bind-recursive out"
+            f"the bind mount at {mount.target!r} has a recursive read-only option, but is "
+            "writable: add readonly, or omit bind-recursive"
         )
 
 
 def _check_subpath(subpath: str) -> None:
     parts = subpath.split("/")
     if subpath.startswith("/") or ".." in parts:
-        raise InvalidError(f"volume subpath {subpath!r} must stay inside of the volume")
+        raise InvalidError(f"volume subpath {subpath!r} must stay inside the volume")
 
 
 def _check_stop(container: ContainerSpec) -> None:
@@ -223,7 +223,7 @@ def _check_dns(config: DNSConfig) -> None:
         try:
             ipaddress.ip_address(server)
         except ValueError:
-            raise InvalidError(f"DNS server {server!r} is no IP address") from None
+            raise InvalidError(f"DNS server {server!r} is not a valid IP address") from None
 
 
 def _check_sysctls(sysctls: Mapping[str, str]) -> None:
@@ -231,8 +231,8 @@ def _check_sysctls(sysctls: Mapping[str, str]) -> None:
         dotted = name.replace("/", ".")
         if dotted not in _SYSCTLS and not dotted.startswith(_SYSCTLS_BELOW):
             raise InvalidError(
-                f"sysctl {name!r} is not allowed: a container can have its own net.*, fs.mqueue.* "
-                "and those of System V IPC, such as kernel.shmmax; set others on the node"
+                f"sysctl {name!r} is not allowed: only namespaced sysctls can be set (net.*, "
+                "fs.mqueue.* and System V IPC, such as kernel.shmmax); set others on the node"
             )
 
 
@@ -241,4 +241,6 @@ def _check_seccomp(container: ContainerSpec) -> None:
     if mode not in {"", "default", "unconfined", "custom"}:
         raise InvalidError(f"seccomp mode {mode!r} is not default, unconfined or custom")
     if (mode == "custom") != bool(profile):
-        raise InvalidError("a seccomp profile and the seccomp mode custom go together; give both")
+        raise InvalidError(
+            "a seccomp profile and the seccomp mode custom must be specified together"
+        )

@@ -87,7 +87,7 @@ def _found(view: View, kind: type[F], file_id: str, name: str) -> F:
     except NotFoundError:
         raise InvalidError(f"{noun} not found: {name or file_id}") from None
     if name and row.spec.name.lower() != name.lower():
-        raise InvalidError(f"{noun} {file_id} is called {row.spec.name}, not {name}")
+        raise InvalidError(f"{noun} {file_id} is named {row.spec.name}, not {name}")
     return row
 
 

@@ -80,13 +80,13 @@ def check_file_spec(spec: FileSpec, kind: FileKind) -> None:
     VERSIONS_KEPT.check(spec.labels)
     if spec.driver is not None and spec.driver.name:
         raise NotImplementedYetError(
-            f"{kind.noun} {spec.name} is to be kept by driver {spec.driver.name[:60]!r}: this "
-            "version of swarmd keeps it itself, leave the driver out"
+            f"{kind.noun} {spec.name} requests driver {spec.driver.name[:60]!r}: this version of "
+            "swarmd does not support external drivers, so omit it"
         )
     if spec.templating is not None and spec.templating.name not in {"", TEMPLATING}:
         raise InvalidError(
-            f"{kind.noun} {spec.name} has the template driver {spec.templating.name[:60]!r}: "
-            f"there is {TEMPLATING}"
+            f"{kind.noun} {spec.name} has the template driver {spec.templating.name[:60]!r}: only "
+            f"{TEMPLATING} is supported"
         )
     if not 0 < len(spec.data) < kind.bytes_max:
         raise InvalidError(
@@ -180,7 +180,7 @@ class FileControl(Generic[F]):
             if _without_data(spec) != msgspec.structs.replace(row.spec, labels=spec.labels):
                 raise InvalidError(
                     f"{self._kind.noun} {row.spec.name}: only updates to Labels and Data are "
-                    "allowed; for another name create another one, and give it to the services"
+                    "allowed; to rename it, create a new one and update the services"
                 )
             tx.update(msgspec.structs.replace(row, spec=_without_data(spec)))
             if spec.data and spec.data != _content(tx, row.id, row.content):
@@ -206,7 +206,7 @@ class FileControl(Generic[F]):
             earlier = [one for one in versions if one.number < row.content]
             if not earlier:
                 raise PreconditionError(
-                    f"{self._kind.noun} {row.spec.name} has no earlier content to go back to"
+                    f"{self._kind.noun} {row.spec.name} has no previous version to roll back to"
                 )
             self._change_content(tx, row.id, max(earlier, key=lambda one: one.number).data)
             return row.id

@@ -95,7 +95,8 @@ def returned_to(view: View, service: Service, number: int, *, now: float, versio
     row = next((one for one in history_of(view, service) if one.spec_version == number), None)
     if row is None:
         raise PreconditionError(
-            f"version {number} of service {name} is not kept: see swarm service history {name}"
+            f"version {number} of service {name} is not in its history: see swarm service history "
+            f"{name}"
         )
     contents = _contents_for(view, row) | contents_of(service.spec)
     spec = msgspec.structs.replace(
@@ -106,7 +107,7 @@ def returned_to(view: View, service: Service, number: int, *, now: float, versio
     )
     spec = with_network_ids(view, with_contents(spec, contents))
     if not is_job(spec.mode) and difference_of(service.spec, spec) is Difference.NONE:
-        raise PreconditionError(f"service {name} has version {number} already")
+        raise PreconditionError(f"service {name} is already at version {number}")
     is_same = spec.task == row.spec.task and difference_of(row.spec, spec) is Difference.NONE
     return returned(
         view,
@@ -141,7 +142,7 @@ def _contents_for(view: View, row: ServiceSpecVersion) -> dict[str, int]:
 def _content_of(file: File | None, row: ServiceSpecVersion, name: str) -> int:
     if file is None:
         raise PreconditionError(
-            f"service {row.spec.name} cannot go back to version {row.spec_version}, since its "
+            f"service {row.spec.name} cannot roll back to version {row.spec_version} because its "
             f"{name} was removed: update the service instead"
         )
     return file.content

@@ -71,25 +71,24 @@ def check_network_spec(spec: NetworkSpec) -> None:
     if not _NAME.fullmatch(spec.name) or len(spec.name) > NAME_LENGTH_MAX:
         raise InvalidError(
             f"invalid network name {spec.name[:60]!r}: use letters, digits, '_', '.' and '-', "
-            "a letter or digit first"
+            "starting with a letter or digit"
         )
     if spec.name in PREDEFINED:
         raise DeniedError(
-            f"operation is not permitted on predefined network {spec.name}, which each node has by "
-            "itself: choose another name"
+            f"operation is not permitted on predefined network {spec.name}, which exists on every "
+            "node: choose another name"
         )
     if spec.driver in MODES and spec.config_from:
         _check_node_made(spec)
         return
     if spec.driver != OVERLAY:
         raise NotImplementedYetError(
-            f"network {spec.name} asks for driver {spec.driver!r}, which this version of swarmd "
-            f"does not have for a cluster; use {OVERLAY}"
+            f"network {spec.name} requests driver {spec.driver!r}, which this version of swarmd "
+            f"does not support for swarm-scoped networks; use {OVERLAY}"
         )
     if spec.is_ingress and (spec.is_attachable or spec.is_internal):
         raise InvalidError(
-            f"network {spec.name} is for published ports (ingress): it can be neither attachable "
-            "nor internal"
+            f"network {spec.name} is an ingress network: it cannot be attachable or internal"
         )
     _check_options(spec)
 
@@ -99,11 +98,11 @@ def _check_node_made(spec: NetworkSpec) -> None:
     if spec.subnets or spec.options or spec.has_ipv6 or not spec.has_ipv4:
         raise DeniedError(
             "user specified configurations are not supported if the network depends on a "
-            f"configuration network: each node has the settings of network {spec.name} under the "
-            f"name {spec.config_from}, so leave out --subnet, --ipv6, --opt and the like"
+            f"configuration network: network {spec.name} takes its settings from "
+            f"{spec.config_from} on each node, so omit --subnet, --ipv6, --opt and similar options"
         )
     if spec.is_ingress:
-        raise InvalidError(f"network {spec.name} cannot be for published ports: use {OVERLAY}")
+        raise InvalidError(f"network {spec.name} cannot be an ingress network: use {OVERLAY}")
 
 
 def _check_options(spec: NetworkSpec) -> None:
@@ -111,8 +110,8 @@ def _check_options(spec: NetworkSpec) -> None:
     for name in sorted(spec.options):
         if name != OPTION_ENCRYPTED and not name.startswith(DOCKERS_OPTIONS):
             raise InvalidError(
-                f"network {spec.name} has the unknown option {name[:60]!r}: there are "
-                f"{OPTION_ENCRYPTED} and {OPTION_MTU}"
+                f"network {spec.name} has the unknown option {name[:60]!r}: the supported options "
+                f"are {OPTION_ENCRYPTED} and {OPTION_MTU}"
             )
 
 
@@ -120,7 +119,7 @@ def note_on(spec: NetworkSpec) -> str:
     """Return a sentence about options of a network that have no effect; "" if all have one."""
     known = {OPTION_ENCRYPTED, OPTION_MTU}
     names = ", ".join(sorted(spec.options.keys() - known))
-    return f"network {spec.name}: without effect in a cluster: {names}" if names else ""
+    return f"network {spec.name}: these options are ignored in a swarm: {names}" if names else ""
 
 
 class NetworkControl:
@@ -272,11 +271,12 @@ def _refuse_used(view: View, network: Network) -> None:
             if one.network_id == network.id:
                 raise PreconditionError(
                     f"network {network.spec.name} is in use by container "
-                    f"{one.request.container_id[:12]} on node {node.description.hostname}: let it "
-                    "leave the network first"
+                    f"{one.request.container_id[:12]} on node {node.description.hostname}: "
+                    "disconnect the container first"
                 )
     if services:
         raise PreconditionError(
             f"network {network.spec.name} is in use by service {', '.join(services[:5])}"
-            f"{' and others' if len(services) > 5 else ''}: remove it there first"  # noqa: PLR2004 -- enough to go on
+            f"{' and others' if len(services) > 5 else ''}: "  # noqa: PLR2004 -- enough to go on
+            "detach or remove the service first"
         )

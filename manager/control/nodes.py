@@ -111,7 +111,8 @@ class NodeControl:
                 )
             if node.status.state is NodeState.READY and not force:
                 raise PreconditionError(
-                    f"node {node.id} is not down and can't be removed; stop it first, or use force"
+                    f"node {node.id} is not down and can't be removed; stop it first, or use "
+                    "--force"
                 )
             tx.delete(Node, node.id)
             cluster = tx.require_cluster()

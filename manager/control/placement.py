@@ -14,7 +14,7 @@ from proto.ids import NodeID
 from proto.objects import Node, Service, is_global
 from scheduler import Fleet, NodeAnswer, TaskGroup, Usage, explain, find_evictions, group_of
 
-_HAS_ITS_TASK = "it has its task"
+_HAS_ITS_TASK = "it already has its task"
 
 
 def explain_service(
@@ -85,9 +85,9 @@ def _with_evictions(
     for eviction in search.evictions:
         one = found[eviction.node_id]
         names = ", ".join(victim.name for victim in eviction.victims)
-        obstacle = f"{one.obstacle}; {names} would make room (lower priority)"
+        obstacle = f"{one.obstacle}; {names} would be preempted (lower priority)"
         if not eviction.victims:
-            obstacle = f"{one.obstacle}; tasks that are being stopped make room"
+            obstacle = f"{one.obstacle}; tasks that are being stopped will free capacity"
         able.append(msgspec.structs.replace(one, turn=len(able) + 1, obstacle=obstacle))
     turns = {one.node_id for one in able}
     return able + [one for one in answers if one.node_id not in turns]

@@ -116,7 +116,7 @@ def _tasks_named(view: View, ref: str) -> Iterable[Task]:
 
 def _one(noun: str, table: TableView[T], ref: str, named: Sequence[T]) -> T:
     if not ref:
-        raise InvalidError(f"no {noun} is named: give a name or an ID")
+        raise InvalidError(f"no {noun} specified: use a name or an ID")
     exact = table.get(ref)
     if exact is not None:
         return exact

@@ -148,7 +148,7 @@ class ServiceControl:
         """
         if rollback not in {"", "previous", True, False}:
             raise InvalidError(
-                f"unrecognized rollback option {rollback!r}: the only one is previous"
+                f"unrecognized rollback option {rollback!r}: only previous is supported"
             )
 
         def change(tx: Transaction) -> None:

@@ -27,8 +27,8 @@ def refuse_unsupported(spec: ServiceSpec) -> None:
     unsupported = [*_task(spec.task), *_container(spec.task.container)]
     if unsupported:
         raise NotImplementedYetError(
-            f"service {spec.name or '(unnamed)'} asks for what this version of swarmd cannot do "
-            f"yet: {', '.join(unsupported)}; leave it out"
+            f"service {spec.name or '(unnamed)'} uses options that this version of swarmd does "
+            f"not support: {', '.join(unsupported)}; remove them"
         )
 
 
@@ -40,11 +40,11 @@ def refuse_unsupported_cluster(spec: ClusterSpec) -> None:
     """
     unsupported = []
     if spec.task_log_driver is not None and spec.task_log_driver.name:
-        unsupported.append("a log driver for all tasks (set it for each service)")
+        unsupported.append("a default log driver for all tasks (set it for each service)")
     if unsupported:
         raise NotImplementedYetError(
-            f"the cluster's settings ask for what this version of swarmd cannot do yet: "
-            f"{', '.join(unsupported)}; leave it out"
+            "the cluster spec uses options that this version of swarmd does not support: "
+            f"{', '.join(unsupported)}; remove them"
         )
 
 
@@ -53,12 +53,12 @@ def _task(task: TaskSpec) -> Iterator[str]:
         yield f"runtime {task.runtime}"
     driver = task.log_driver
     if driver is not None and driver.name and driver.name not in LOG_DRIVERS:
-        yield f"log driver {driver.name} (there are {' and '.join(LOG_DRIVERS)})"
+        yield f"log driver {driver.name} (supported: {', '.join(LOG_DRIVERS)})"
 
 
 def _container(container: ContainerSpec) -> Iterator[str]:
     if container.isolation not in {"", "default"}:
-        yield f"isolation {container.isolation} (it is for Windows)"
+        yield f"isolation {container.isolation} (Windows only)"
     privileges = container.privileges
     # Containers have no SELinux labels, so a service may switch them off.
     if any(

@@ -75,8 +75,9 @@ def _refuse_lost_quorum(view: View, killed: tuple[NodeID, ...]) -> None:
     left = sum(one.id not in killed and one.status.state is not NodeState.DOWN for one in managers)
     if left <= len(managers) // 2:
         raise PreconditionError(
-            f"{left} of {len(managers)} managers would be left, which is no quorum: tasks on other "
-            "nodes would run on, but none would start or move until enough managers are back"
+            f"{left} of {len(managers)} managers would be left, which is not a quorum: tasks on "
+            "other nodes would keep running, but none would start or move until the quorum is "
+            "restored"
         )
 
 
@@ -87,9 +88,7 @@ def _scaled(service: Service, replicas: int) -> ServiceSpec:
         case ReplicatedJobMode() as job:
             mode = msgspec.structs.replace(job, total_completions=replicas)
         case _:
-            raise InvalidError(
-                f"service {service.spec.name} has one task on each node and cannot be scaled"
-            )
+            raise InvalidError(f"service {service.spec.name} is global and cannot be scaled")
     return msgspec.structs.replace(service.spec, mode=mode)
 
 

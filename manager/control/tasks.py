@@ -159,7 +159,7 @@ def former_contents(view: View, task: Task) -> str:
         return ""
     name = service.spec.name
     return (
-        f"still has {' and '.join(old)}, since the update of {name} is paused: "
-        f"`service update --force {name}` goes on with it, `service rollback {name}` goes back; "
-        "both bring the new content"
+        f"still has {' and '.join(old)} because the update of {name} is paused: `service update "
+        f"--force {name}` resumes it, `service rollback {name}` rolls it back; both deliver the "
+        "new content"
     )

@@ -21,7 +21,7 @@ class UpdateOrder(StrEnum):
 
 _MESSAGES = {
     UpdateOrder.PAUSE: "{} paused by a user",
-    UpdateOrder.CANCEL: "{} cancelled by a user; tasks that are new stay",
+    UpdateOrder.CANCEL: "{} cancelled by a user; updated tasks are kept",
 }
 
 
@@ -41,7 +41,7 @@ def ordered(service: Service, order: UpdateOrder, *, now: float) -> Service:
     status, name = service.update_status, service.spec.name
     if order is UpdateOrder.RESUME:
         if status is None or not status.state.is_paused:
-            raise PreconditionError(f"no update of service {name} is paused")
+            raise PreconditionError(f"service {name} has no paused update")
         is_rollback = status.state.is_rollback
         status = msgspec.structs.replace(
             status,

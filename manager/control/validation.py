@@ -104,10 +104,10 @@ def check_storable(spec: _Spec, what: str) -> None:
     except (msgspec.MsgspecError, OverflowError, TypeError, UnicodeError) as error:
         raise InvalidError(f"{what} cannot be stored: {error}") from error
     if restored != spec:
-        raise InvalidError(f"{what} cannot be stored: it would be read back changed")
+        raise InvalidError(f"{what} cannot be stored: it does not survive encoding unchanged")
     if len(data) > SPEC_BYTES_MAX:
         raise InvalidError(
-            f"{what} takes {len(data)} bytes, the limit is {SPEC_BYTES_MAX}; make it smaller"
+            f"{what} is {len(data)} bytes, the limit is {SPEC_BYTES_MAX}; make it smaller"
         )
 
 
@@ -119,9 +119,7 @@ def _check_not_negative(what: str, value: int) -> None:
 def _check_count(what: str, value: int) -> None:
     _check_not_negative(what, value)
     if value > REPLICAS_MAX:
-        raise InvalidError(
-            f"{what} is {value}: a service can have at most {REPLICAS_MAX} tasks; ask for fewer"
-        )
+        raise InvalidError(f"{what} is {value}: a service can have at most {REPLICAS_MAX} tasks")
 
 
 def _check_mode(mode: ServiceMode) -> None:
@@ -139,8 +137,8 @@ def _check_scaling(spec: ServiceSpec) -> None:
         return
     if not isinstance(spec.mode, ReplicatedMode):
         raise InvalidError(
-            f"service {spec.name} is not a replicated one, so it cannot be scaled by itself: "
-            f"remove the label {AUTOSCALE}"
+            f"service {spec.name} is not replicated, so it cannot be autoscaled: remove the label "
+            f"{AUTOSCALE}"
         )
     # What nodes say of their tasks could otherwise lead to any number.
     _check_count(f"the max of the service label {AUTOSCALE}", rule.most)
@@ -148,22 +146,22 @@ def _check_scaling(spec: ServiceSpec) -> None:
     is_off = is_stopped(spec.labels) and not replicas
     if not is_off and not rule.least <= replicas <= rule.most:
         raise InvalidError(
-            f"service {spec.name} is scaled by itself between {rule.least} and {rule.most} "
-            f"replicas, and cannot have {replicas}: ask for a number between these, or change its "
-            "limits with --autoscale"
+            f"service {spec.name} is autoscaled between {rule.least} and {rule.most} replicas, "
+            f"and cannot have {replicas}: choose a number in that range, or change the range with "
+            "--autoscale"
         )
     if rule.memory and not (resources.reservations.memory_bytes or resources.limits.memory_bytes):
         raise InvalidError(
-            f"service {spec.name} is scaled by a percentage of its memory, but has none: set "
-            "--reserve-memory or --limit-memory"
+            f"service {spec.name} is autoscaled on memory usage, but has no memory reservation or "
+            "limit: set --reserve-memory or --limit-memory"
         )
 
 
 def _check_job(spec: ServiceSpec) -> None:
     if is_job(spec.mode) and (spec.update is not None or spec.rollback is not None):
         raise InvalidError(
-            f"service {spec.name} is a job, which has no rolling updates: leave the update and "
-            "rollback settings out"
+            f"service {spec.name} is a job, which has no rolling updates: omit the update and "
+            "rollback settings"
         )
 
 
@@ -173,14 +171,14 @@ def _check_schedule(spec: ServiceSpec) -> None:
         return
     if not is_job(spec.mode):
         raise InvalidError(
-            f"service {spec.name} has a schedule, which is for jobs: give it the mode "
-            "replicated-job or global-job, or leave the schedule out"
+            f"service {spec.name} has a schedule, which only jobs support: use the mode "
+            "replicated-job or global-job, or omit the schedule"
         )
     schedule.check()
     if isinstance(spec.mode, GlobalJobMode) and OVERLAP.of(spec.labels) == "allow":
         raise InvalidError(
-            f"two runs of service {spec.name} cannot overlap, since it has one task on each node: "
-            "choose forbid or replace"
+            f"runs of service {spec.name} cannot overlap because it is a global job: choose "
+            "forbid or replace"
         )
 
 
@@ -191,12 +189,13 @@ def _check_resources(resources: ResourceRequirements) -> None:
     _check_generic(resources)
     if limits.pids < -1:
         raise InvalidError(
-            f"the pids limit is {limits.pids}: give a number, -1 for no limit, 0 for the node's"
+            f"the pids limit is {limits.pids}: use a positive number, -1 for unlimited, or 0 for "
+            "the node's default"
         )
     _check_not_negative("pids reservation", reservations.pids)
     _check_not_negative("swap reservation", reservations.swap_bytes)
     if limits.swap_bytes:
-        raise InvalidError("the limit of swap is SwapBytes beside Limits, and not in them")
+        raise InvalidError("set the swap limit with SwapBytes next to Limits, not inside Limits")
     for noun, limit, reserved in (
         ("CPU", limits.nano_cpus, reservations.nano_cpus),
         ("memory", limits.memory_bytes, reservations.memory_bytes),
@@ -204,8 +203,8 @@ def _check_resources(resources: ResourceRequirements) -> None:
     ):
         if limit and reserved > limit:
             raise InvalidError(
-                f"{noun} reservation {reserved} is above the {noun} limit {limit}: "
-                "reserve at most what the limit allows"
+                f"{noun} reservation {reserved} is above the {noun} limit {limit}: lower the "
+                "reservation or raise the limit"
             )
     swap, swappiness = resources.swap_bytes, resources.memory_swappiness
     if swap is not None and swap < -1:
@@ -218,10 +217,7 @@ def _check_resources(resources: ResourceRequirements) -> None:
 
 def _check_generic(resources: ResourceRequirements) -> None:
     if resources.limits.generic:
-        raise InvalidError(
-            "generic resources have no limit, as a task gets them whole: put them into the "
-            "reservations"
-        )
+        raise InvalidError("generic resources cannot be set as limits: set them as reservations")
     for one in resources.reservations.generic:
         if not one.kind or not one.value:
             raise InvalidError("a generic resource needs a kind and a value, such as gpu=1")
@@ -246,17 +242,17 @@ def _check_amounts(noun: str, amounts: Resources) -> None:
 def _check_restart(policy: RestartPolicy) -> None:
     _check_not_negative("restart delay", policy.delay_ns)
     _check_not_negative("restart window", policy.window_ns)
-    _check_not_negative("maximum of restart attempts", policy.max_attempts)
+    _check_not_negative("maximum restart attempts", policy.max_attempts)
 
 
 def _check_placement(placement: Placement) -> None:
-    _check_not_negative("maximum of replicas per node", placement.max_replicas_per_node)
+    _check_not_negative("maximum replicas per node", placement.max_replicas_per_node)
     for constraint in placement.constraints:
         parse_constraint(constraint)
     for preference in placement.spread_preferences:
         if not preference:
             raise InvalidError(
-                "a placement preference is empty: write for example spread=node.labels.zone"
+                "a placement preference is empty: use a value such as spread=node.labels.zone"
             )
 
 
@@ -270,7 +266,7 @@ def _check_update(word: str, config: UpdateConfig) -> None:
         )
     if word == "rollback" and config.failure_action == "rollback":
         raise InvalidError(
-            "a rollback cannot be rolled back: its failure action is pause or continue"
+            "a rollback cannot be rolled back: its failure action must be pause or continue"
         )
 
 
@@ -281,14 +277,14 @@ def _check_endpoint(endpoint: EndpointSpec) -> None:
             raise InvalidError(f"target port {port.target_port} must be from 1 to {PORT_MAX}")
         if not 0 <= port.published_port <= PORT_MAX:
             raise InvalidError(
-                f"published port {port.published_port} must be from 1 to {PORT_MAX}, "
-                "or 0 to have one chosen"
+                f"published port {port.published_port} must be from 1 to {PORT_MAX}, or 0 to "
+                "assign one automatically"
             )
         key = (port.protocol, port.published_port)
         if port.published_port and key in taken:
             raise InvalidError(
-                f"duplicate published ports provided: "
-                f"{port.published_port}/{port.protocol} is there twice"
+                f"duplicate published ports provided: {port.published_port}/{port.protocol} is "
+                "listed twice"
             )
         taken.add(key)
         if endpoint.mode is EndpointMode.DNSRR and port.publish_mode is PortMode.INGRESS:
@@ -351,7 +347,8 @@ def check_cluster_spec(spec: ClusterSpec) -> None:
     if not 1 <= spec.raft_heartbeat_tick < spec.raft_election_tick:
         raise InvalidError(
             f"election tick is {spec.raft_election_tick}, heartbeat tick "
-            f"{spec.raft_heartbeat_tick}: the first must be greater, the second at least 1"
+            f"{spec.raft_heartbeat_tick}: the election tick must be greater than the heartbeat "
+            "tick, which must be at least 1"
         )
     heartbeat = spec.dispatcher_heartbeat_ns / NANOSECONDS
     if not HEARTBEAT_SECONDS_MIN <= heartbeat <= HEARTBEAT_SECONDS_MAX:

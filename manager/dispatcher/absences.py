@@ -15,7 +15,7 @@ from proto.ids import NodeID, TaskID
 from proto.levels import ABSENCE_LEVEL
 from proto.objects import Absence, Departure, Node, NodeState, ObservedDelay
 
-SILENT = "heartbeats are missing; its tasks get no traffic, and are not replaced yet"
+SILENT = "heartbeats are missing; its tasks receive no traffic, but are not rescheduled yet"
 _ANNOUNCED = {
     Departure.RESTART: "swarmd is restarting; its tasks keep running",
     Departure.SHUTDOWN: "the host is shutting down",

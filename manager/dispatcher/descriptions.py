@@ -24,7 +24,7 @@ def accepted(node_id: NodeID, description: NodeDescription) -> NodeDescription:
     """
     if len(msgspec.msgpack.encode(description)) > DESCRIPTION_BYTES_MAX:
         raise InvalidError(
-            f"the description of node {node_id} takes more than {DESCRIPTION_BYTES_MAX} bytes"
+            f"the description of node {node_id} is larger than {DESCRIPTION_BYTES_MAX} bytes"
         )
     return checked_description(description)
 

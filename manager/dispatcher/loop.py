@@ -281,7 +281,7 @@ class Dispatcher:
         if answer.result is None:
             raise RuntimeFailedError(checked_text(answer.problem))
         if not isinstance(answer.result, RESULTS[type(examination)]):
-            raise RuntimeFailedError(f"node {node_id} has answered something else")
+            raise RuntimeFailedError(f"node {node_id} sent an unexpected response")
         return answer.result
 
     def has_session(self, node_id: NodeID) -> bool:
@@ -300,7 +300,7 @@ class Dispatcher:
                 await self._started.wait()
         except TimeoutError:
             self._check_leader()
-            raise UnavailableError("this manager's dispatcher has not begun yet") from None
+            raise UnavailableError("this manager's dispatcher has not started yet") from None
         if self._leadership is None:
             raise self._not_leading()
         return self._leadership
@@ -311,7 +311,7 @@ class Dispatcher:
 
     def _not_leading(self) -> SwarmError:
         """Return the error of the store, which names the leader if there is one."""
-        return self._store.refusal() or UnavailableError("this manager's dispatcher begins anew")
+        return self._store.refusal() or UnavailableError("this manager's dispatcher is restarting")
 
     def _facts(self) -> ClusterFacts:
         return ClusterFacts(
@@ -497,7 +497,9 @@ class _Leadership:
     def _outcome(
         self, call: CallID, write: Write, done: asyncio.Future[list[Any]]
     ) -> WriteStored | WriteFailed:
-        error = UnavailableError("the write was given up") if done.cancelled() else done.exception()
+        error = (
+            UnavailableError("the write was abandoned") if done.cancelled() else done.exception()
+        )
         if error is None:
             _log_stored(write, done.result())
             return WriteStored(call, write, tuple(done.result()), self.facts)

@@ -751,7 +751,7 @@ class DispatcherMachine:
 
     def _subscribe(self, request: TaskRequest) -> None:
         if self._subscriptions.is_full:
-            obstacle = f"the output of {SUBSCRIPTIONS_MAX} tasks is being read already"
+            obstacle = f"the logs of {SUBSCRIPTIONS_MAX} tasks are already being streamed"
             self._out.append(AnswerSubscriber(request.id, obstacle))
             return
         self._subscriptions.add(request)
@@ -779,7 +779,7 @@ class DispatcherMachine:
     def _examine(self, event: ExaminationAsked) -> None:
         session = self._of_node.get(event.node_id)
         if session is None:
-            error = UnavailableError(f"node {event.node_id} has no connection with the managers")
+            error = UnavailableError(f"node {event.node_id} is not connected to a manager")
             self._out.append(Refuse(event.call, error))
             return
         session.examine(ExaminationRequest(event.call, event.examination))
@@ -850,7 +850,7 @@ class DispatcherMachine:
             if session is not None:
                 self._close(session, UnavailableError(f"node {node_id} sent no heartbeat in time"))
                 self._connection_changed(node_id)
-        self._fail(expired.missing, "the node did not come back after a change of the leader")
+        self._fail(expired.missing, "the node did not reconnect after a leader change")
         reasons: dict[str, list[NodeID]] = {}
         for node_id in expired.silent:
             reasons.setdefault(self._reason_for(node_id), []).append(node_id)
@@ -879,7 +879,7 @@ class DispatcherMachine:
         if absence is None:
             return fixed
         if absence.departure is None:
-            return f"{fixed}, nor in the extra time for slow nodes"
+            return f"{fixed}, nor in the grace period for slow nodes"
         is_restart = absence.departure is Departure.RESTART
         return (
             "swarmd was stopped and did not come back" if is_restart else "the host was shut down"

@@ -102,7 +102,7 @@ def write_status(tx: Transaction, node_id: NodeID, update: StatusUpdate) -> Igno
     status = merge_status(task.status, reported, now=tx.now)
     if status is None:
         old, new = task.status.state.name, update.status.state.name
-        return Ignored(task.id, f"a task does not go from {old} to {new}")
+        return Ignored(task.id, f"invalid task state transition from {old} to {new}")
     if task.desired_state > TaskState.RUNNING and not status.err:
         # The manager has said why it stops the task, which the node does not know.
         status = msgspec.structs.replace(status, err=task.status.err)

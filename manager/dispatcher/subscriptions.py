@@ -74,12 +74,12 @@ def obstacle_to(request: TaskRequest, view: View) -> str:
     """Return the reason why no node can be asked for the output of a task."""
     task = view.tasks.get(request.task_id)
     if task is None:
-        return f"task {request.task_id} does not exist any more"
+        return f"task {request.task_id} no longer exists"
     if not task.node_id:
-        return f"task {request.task_id} is on no node yet"
+        return f"task {request.task_id} is not assigned to a node yet"
     node = view.nodes.get(task.node_id)
     if node is None:
-        return f"node {task.node_id} is not in the swarm any more"
+        return f"node {task.node_id} is no longer in the swarm"
     hostname = node.description.hostname
     name = f"{hostname} ({node.id})" if hostname else node.id
-    return f"node {name} has no connection with the managers"
+    return f"node {name} is not connected to a manager"

@@ -163,7 +163,7 @@ class DispatcherSwitch:
             self._own = own
             if own is not None and self._searching is not None and not self._searching.expired():
                 self._searching.reschedule(0)
-            self._changed("the leadership moved")
+            self._changed("the leader changed")
 
     def use(self, client: Client | None) -> None:
         """Use this client while this manager does not lead; None if there is no client."""
@@ -193,7 +193,7 @@ class DispatcherSwitch:
             session = await own.register(node_id, description, is_local=True, state=self._state())
             if own is not self._own:
                 session.close()
-                raise UnavailableError("the leadership moved")
+                raise UnavailableError("the leader changed")
             self._current = _Local(
                 session,
                 self._on_session,
@@ -206,8 +206,8 @@ class DispatcherSwitch:
             raise UnavailableError("no manager can be reached")
         node = await self._search(client, node_id, description)
         if client is not self._client or self._own is not None:
-            client.interrupt("the leadership moved")
-            raise UnavailableError("the leadership moved")
+            client.interrupt("the leader changed")
+            raise UnavailableError("the leader changed")
         self._current = client
         return node
 
@@ -217,7 +217,7 @@ class DispatcherSwitch:
             async with asyncio.timeout(None) as self._searching:
                 return await client.register(node_id, description)
         except TimeoutError:
-            raise UnavailableError("the leadership moved") from None
+            raise UnavailableError("the leader changed") from None
         finally:
             self._searching = None
 

@@ -71,7 +71,7 @@ class Writer:
         caller: asyncio.Future[list[Any]] = asyncio.get_running_loop().create_future()
         if self._waiting + len(writes) > WAITING_MAX:
             caller.set_exception(
-                ResourceExhaustedError("too many reports of nodes wait to be stored; try again")
+                ResourceExhaustedError("too many node reports are waiting to be stored; try again")
             )
             return caller
         self._waiting += len(writes)
@@ -125,7 +125,7 @@ def _apply(tx: Transaction, item: tuple[_Job, int]) -> None:
     if tx.byte_count - before > WRITE_BYTES_MAX:
         tx.roll_back(savepoint)
         job.error = InvalidError(
-            f"what the node reports takes more than {WRITE_BYTES_MAX} bytes in the log"
+            f"the node's report exceeds {WRITE_BYTES_MAX} bytes in the Raft log"
         )
 
 

@@ -117,7 +117,7 @@ def mark_disconnected(tx: Transaction, node_id: NodeID, is_present: IsPresent) -
     node = tx.nodes.get(node_id)
     if node is None or is_present(node_id) or node.status.state is not NodeState.READY:
         return
-    reason = "the node has not come back since the leader changed"
+    reason = "the node has not reconnected since the leader changed"
     status = msgspec.structs.replace(node.status, state=NodeState.DISCONNECTED, message=reason)
     tx.update(msgspec.structs.replace(node, status=status))
 

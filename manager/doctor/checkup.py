@@ -54,7 +54,9 @@ async def check_cluster(
 
     async def ask(node: Node) -> list[Check]:
         if not has_session(node.id):
-            remedy = "Run swarm doctor on it; if it is gone for good, swarm node rm."
+            remedy = (
+                "Run swarm doctor on it; if it is permanently lost, remove it with swarm node rm."
+            )
             return [Check("node", "failure", "The node is not connected to the leader.", remedy)]
         async with turns:
             return await _of_node(node, examine, clock)
@@ -80,7 +82,9 @@ async def check_cluster(
         *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
-        *or_else_ok("networks", faults, "Connected nodes on an overlay network reach each other."),
+        *or_else_ok(
+            "networks", faults, "Connected nodes can reach each other on their overlay networks."
+        ),
         *(msgspec.structs.replace(one, nodes=cluster.names_of(on)) for one, on in shared.items()),
     ]
 
@@ -88,7 +92,7 @@ async def check_cluster(
 async def _of_node(node: Node, examine: Examine, clock: Clock) -> list[Check]:
     if node.description.engine.feature_level < MACHINE_CHECKS_LEVEL:
         # It would end its session at a request that it cannot read.
-        return [Check("node", "warning", "Its swarmd is too old to check it.", "Upgrade swarmd.")]
+        return [Check("node", "warning", "Its swarmd is too old to run checks.", "Upgrade swarmd.")]
     begun = clock.wall()
     try:
         async with asyncio.timeout(ANSWER_SECONDS_MAX):
@@ -96,7 +100,7 @@ async def _of_node(node: Node, examine: Examine, clock: Clock) -> list[Check]:
     except NotLeaderError:
         raise
     except (SwarmError, TimeoutError) as error:
-        what = f"The node has not checked itself: {reason_of(error)}."
+        what = f"The node could not run its checks: {reason_of(error)}."
         return [Check("node", "failure", what, "Run swarm doctor --node on it.")]
     assert isinstance(report, MachineReport)
     return [

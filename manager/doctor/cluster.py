@@ -33,15 +33,21 @@ def quorum_checks(reachable: int, total: int) -> Iterator[Check]:
     """Say how many more of the managers with a vote may fail."""
     margin = reachable - (total // 2 + 1)
     what = f"{reachable} of {total} managers are reachable"
-    left = f"{margin} more may fail" if margin > 0 else "the next failure stops all changes"
+    left = f"{margin} more may fail" if margin > 0 else "the next failure loses the quorum"
     if reachable < total:
-        remedy = "Bring the others back, or demote them and promote other nodes (swarm node ls)."
+        remedy = (
+            "Restore the unreachable managers, or demote them and promote other nodes (swarm node "
+            "ls)."
+        )
         yield Check("quorum", "warning" if margin > 0 else "failure", f"{what}; {left}.", remedy)
     elif margin == 0:
-        remedy = "Have three managers (swarm node promote), and take backups (swarm backup)."
+        remedy = "Run three managers (swarm node promote), and take backups (swarm backup)."
         yield Check("quorum", "advice" if total == 1 else "warning", f"{what}; {left}.", remedy)
     elif total % 2 == 0 or total > MANAGERS_MAX:
-        remedy = "Have 3, 5 or 7 managers: an even number bears no more failures than one fewer."
+        remedy = (
+            "Run 3, 5 or 7 managers: an even number tolerates no more failures than the odd number "
+            "below it."
+        )
         yield Check("quorum", "advice", f"{what}; {left}.", remedy)
     else:
         yield Check("quorum", "ok", f"{what}; {left}.")
@@ -54,7 +60,7 @@ def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterato
         yield Check(
             "versions",
             "warning",
-            f"The cluster stays at feature level {level}, until these nodes know the next one.",
+            f"The cluster stays at feature level {level} until these nodes support the next one.",
             "Upgrade, start or unlock swarmd on them, or remove them.",
             names_of(holding_back(view.nodes, level + 1, has_session)),
         )
@@ -64,18 +70,18 @@ def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterato
         if engine.version:
             versions.setdefault((engine.version, engine.feature_level), []).append(node)
     for (version, known), nodes in sorted(versions.items()):
-        what = f"swarmd {version} knows feature level {known}; the cluster has level {level}."
+        what = f"swarmd {version} supports feature level {known}; the cluster has level {level}."
         if len(versions) == 1:
             yield Check("versions", "ok", what)
         else:
-            remedy = "Bring all nodes to one version, the managers first."
+            remedy = "Upgrade all nodes to the same version, managers first."
             yield Check("versions", "warning", what, remedy, names_of(nodes))
 
 
 def clock_check(seconds_ahead: float) -> Check:
     """Judge how far a node's clock is ahead of the leader's at least; below 0 it is behind."""
     if abs(seconds_ahead) < CLOCK_SECONDS_MAX:
-        return Check("clock", "ok", "The clock agrees with the leader's.")
+        return Check("clock", "ok", "The clock is in sync with the leader's.")
     word = "ahead of" if seconds_ahead > 0 else "behind"
     what = f"The clock is at least {abs(seconds_ahead):.0f} s {word} the leader's."
     return Check("clock", "warning", what, TIME_SERVICE)
@@ -84,8 +90,8 @@ def clock_check(seconds_ahead: float) -> Check:
 def slowness_checks(nodes: Iterable[Node], now: float) -> list[Check]:
     """Name the nodes that were slow lately; `now` is in seconds since the epoch."""
     remedy = (
-        "Look for CPU steal time, swapping or an overloaded network there; until the delays end, "
-        "failures are detected later."
+        "Look for CPU steal time, swapping or an overloaded network on that node; until the delays "
+        "end, failures are detected later."
     )
     found = (
         Check(
@@ -106,8 +112,8 @@ def root_checks(cluster: Cluster, now: float) -> Iterator[Check]:
     root = load_certificates(cluster.root_ca_certificate_pem.encode(), "the root certificate")[0]
     what = f"The root certificate is valid until {root.not_valid_after_utc:%Y-%m-%d}."
     if cluster.root_rotation is not None:
-        remedy = "It waits for every node: start those that are down, or remove them."
-        yield Check("certificates", "warning", "The root certificate is being replaced.", remedy)
+        remedy = "The rotation waits for every node: start the nodes that are down, or remove them."
+        yield Check("certificates", "warning", "Root CA rotation is in progress.", remedy)
     elif root.not_valid_after_utc.timestamp() - now < ROOT_DAYS_MIN * _DAY_SECONDS:
         yield Check("certificates", "warning", what, "Replace it with swarm ca --rotate.")
     else:
@@ -128,20 +134,28 @@ def security_checks(view: View) -> list[Check]:
         for applies, what, remedy in (
             (
                 not spec.auto_lock_managers,
-                "Whoever gets a manager's disk can read all secrets",
+                "Autolock is off, so anyone with access to a manager's disk can read all secrets",
                 "Run swarm update --autolock=true, and store the key elsewhere.",
             ),
             (
                 bool(plain),
                 f"These networks are not encrypted between nodes: {some_of(plain)}",
-                "Create them anew with --opt encrypted, unless you trust the nodes' own network.",
+                (
+                    "Recreate them with --opt encrypted, unless you trust the network between the "
+                    "nodes."
+                ),
             ),
             (
                 spec.node_cert_expiry_ns > ClusterSpec().node_cert_expiry_ns,
-                "Certificates of nodes are valid for longer than by default",
-                "Shorten that with swarm update --cert-expiry.",
+                "Node certificates are valid for longer than the default",
+                "Shorten their validity with swarm update --cert-expiry.",
             ),
         )
         if applies
     )
-    return or_else_ok("security", found, "The cluster is hardened.")
+    # Only what was checked here: the nodes add their own security findings.
+    passed = (
+        "Autolock is on, no user-defined overlay network is unencrypted, and node certificates "
+        "are valid for no longer than the default."
+    )
+    return or_else_ok("security", found, passed)

@@ -181,7 +181,7 @@ class _NetworkFindings:
             found += [self._of_difference(node_id, one) for one in report.differences]
             more = report.differences_count - len(report.differences)
             if more > 0:
-                problem = f"{self._name(node_id)} has {more} more entries that are not right."
+                problem = f"{self._name(node_id)} has {more} more incorrect entries."
                 found.append(self._finding("entry", [node_id], problem, HEALING))
         return found
 
@@ -196,13 +196,13 @@ class _NetworkFindings:
             report = self._reports[node_id]
             least = min(one.underlay_mtu - one.overhead for one in self._reports.values())
             problem = (
-                f"Packets of network {self._network.name} between nodes have up to {self._need()} "
-                f"bytes, but the link of {self._name(node_id)} with the address "
-                f"{self._nodes[node_id].address} takes {report.underlay_mtu} only: larger ones are "
-                "lost."
+                f"Network {self._network.name} sends packets of up to {self._need()} bytes between "
+                f"nodes, but the interface of {self._name(node_id)} with the address "
+                f"{self._nodes[node_id].address} has an MTU of only {report.underlay_mtu}: larger "
+                "packets are lost."
             )
             remedy = (
-                f"Set the MTU of that link to {self._need()}, or make the network anew with "
+                f"Set the MTU of that interface to {self._need()}, or recreate the network with "
                 f"--opt com.docker.network.driver.mtu={least}."
             )
             found.append(self._finding("mtu", [node_id], problem, remedy))
@@ -226,8 +226,8 @@ class _NetworkFindings:
         dead = {way for way in silent if not self._faults[way].has_answered}
         found = []
         for nodes, where, _ in self._grouped(dead):
-            problem = f"Nothing passes {where}, not even pings."
-            remedy = "Check the links there, and the firewalls on the way."
+            problem = f"No traffic passes {where}, not even pings."
+            remedy = "Check the network interfaces of these nodes, and the firewalls between them."
             found.append(self._finding("unreachable", nodes, problem, remedy))
         return [*found, *self._of_closed(silent - dead)]
 
@@ -275,7 +275,7 @@ class _NetworkFindings:
                     f"No packets from {self._at(node_id)} to {port} of the other nodes arrive, "
                     "although pings do: a firewall drops them."
                 )
-                remedy = f"Allow {port} of all nodes of the swarm on {self._name(node_id)}."
+                remedy = f"Allow traffic to {port} of all swarm nodes on {self._name(node_id)}."
                 found.append(self._finding("port", [node_id], problem, remedy))
                 closed = closed - out
         for receiver in sorted({way.receiver for way in closed}):
@@ -286,8 +286,8 @@ class _NetworkFindings:
                 "a firewall drops them."
             )
             remedy = (
-                f"Allow {port} from all nodes of the swarm on {self._name(receiver)}, and on the "
-                "way to it."
+                f"Allow {port} from all swarm nodes on {self._name(receiver)}, and in any firewall "
+                "in between."
             )
             found.append(self._finding("port", [receiver], problem, remedy))
         return found
@@ -305,8 +305,8 @@ class _NetworkFindings:
                 f"{self._network.name} sends up to {mtu}."
             )
             remedy = (
-                f"Let the links there carry packets of {need} bytes, or make the network anew with "
-                f"--opt com.docker.network.driver.mtu={least}."
+                f"Raise the path MTU to {need} bytes, or recreate the network with --opt "
+                f"com.docker.network.driver.mtu={least}."
             )
             found.append(self._finding("mtu", nodes, problem, remedy))
         return found
@@ -335,24 +335,25 @@ class _NetworkFindings:
                 if way.sender == sender and fault.has_small and not fault.has_checksum
             ]
             problem = (
-                f"Packets whose checksums {self._name(sender)} leaves to its network card arrive "
-                f"damaged or not at all at {_listed(receivers)}."
+                f"Packets that {self._name(sender)} sends with checksum offloading arrive corrupt "
+                f"or not at all at {_listed(receivers)}."
             )
             remedy = (
-                f"Turn that off on {self._name(sender)}: ethtool -K LINK tx-checksum-ip-generic "
-                f"off, with the link that has the address {self._nodes[sender].address}."
+                f"Disable checksum offloading on {self._name(sender)}: ethtool -K INTERFACE "
+                "tx-checksum-ip-generic off, for the interface with the address "
+                f"{self._nodes[sender].address}."
             )
             found.append(self._finding("checksum", [sender], problem, remedy))
         return found
 
 
 TIME_SERVICE = (
-    "Let a time service (NTP) set the clocks of all nodes; timedatectl shows whether one does. A "
-    "node whose clock is far off cannot connect to others, as certificates seem to be invalid."
+    "Synchronize the clocks of all nodes with NTP; timedatectl shows the status. A node whose "
+    "clock is far off cannot connect to others, because certificates appear invalid."
 )
 
 HEALING = (
-    f"swarmd repairs this within {HEAL_SECONDS} s. If it comes back, another program changes the "
+    f"swarmd repairs this within {HEAL_SECONDS} s. If it recurs, another program is changing the "
     "node's networks: find and stop it."
 )
 
@@ -361,15 +362,15 @@ def described(one: KernelDifference) -> str:
     """Describe a difference between a kernel and the cluster's state, as a part of a sentence."""
     match one.kind:
         case "device":
-            return f"the link {one.subject} of the network is missing or down"
+            return f"the network's interface {one.subject} is missing or down"
         case "port":
             return f"the rules for the published port {one.subject} are missing"
         case "node":
-            what = f"the rule that lets packets of containers on {one.subject} in"
+            what = f"the rule that accepts container traffic on {one.subject}"
         case "service" if not one.subject:
-            what = f"the table with the rules for services in container {one.where[:12]}"
+            what = f"the load-balancing table in container {one.where[:12]}"
         case "service":
-            what = f"the rule for the service address {one.subject} in container {one.where[:12]}"
+            what = f"the rule for the VIP {one.subject} in container {one.where[:12]}"
         case "forwarding" | "neighbour":
             what = f"the {one.kind} entry for {one.subject}"
         case _:
@@ -379,11 +380,11 @@ def described(one: KernelDifference) -> str:
 
 def _state_of(one: KernelDifference) -> str:
     if not one.found:
-        aim = f", which has to lead to {one.wanted}" if one.wanted not in {"", one.subject} else ""
+        aim = f", which should point to {one.wanted}" if one.wanted not in {"", one.subject} else ""
         return f"is missing{aim}"
     if not one.wanted:
-        return "ought not to exist"
-    return f"leads to {one.found} instead of {one.wanted}"
+        return "should not exist"
+    return f"points to {one.found} instead of {one.wanted}"
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -123,23 +123,24 @@ def _of_name(trip: Trip, report: TraceReport) -> list[Hop]:
             more = len(report.addresses) - ADDRESSES_MAX
             rest = f" and {more} more" if more > 0 else ""
             shown = ", ".join(report.addresses[:ADDRESSES_MAX])
-            return [Hop("name", True, f"{host} is {shown}{rest}.")]
+            return [Hop("name", True, f"{host} resolves to {shown}{rest}.")]
         case "empty":
-            what = f"{host} has no address: no task of the service runs and is healthy."
+            what = f"{host} has no address: the service has no running, healthy task."
             remedy = f"See swarm service ps {host.removeprefix('tasks.')}"
         case "unknown" | "failed" | "silent" if host.lower() in trip.names:
-            what = f"The container's name server, 127.0.0.11, does not say what {host} is."
-            remedy = f"If it lasts for some seconds, see the log of swarmd on {trip.node}."
+            what = f"The container's DNS server, 127.0.0.11, did not answer the query for {host}."
+            remedy = (
+                "If this persists for more than a few seconds, see the log of swarmd on "
+                f"{trip.node}."
+            )
         case "unknown":
             what, remedy = _unknown(trip)
         case "failed" | "silent":
             what, remedy = _unknown(trip)
-            what += (
-                " The name servers outside of the swarm do not know it either, or do not answer."
-            )
+            what += " The upstream DNS servers cannot resolve it either, or are not responding."
             remedy += (
-                f" If it is a name outside, check the name servers in /etc/resolv.conf on "
-                f"{trip.node}, or those of the service."
+                " If it is an external name, check the DNS servers in /etc/resolv.conf on "
+                f"{trip.node}, or the service's DNS settings."
             )
         case _:
             assert_never(report.lookup)
@@ -149,14 +150,14 @@ def _of_name(trip: Trip, report: TraceReport) -> list[Hop]:
 def _unknown(trip: Trip) -> tuple[str, str]:
     """Explain why no network of the container has a name, with the remedy."""
     if trip.namesake is None:
-        what = f"Nothing on the networks of service {trip.service} is called {trip.host}."
+        what = f"Nothing on the networks of service {trip.service} is named {trip.host}."
         return what, "Check the name with swarm service ls."
     name = trip.host.removeprefix("tasks.")
-    join = "Put both on one: swarm service update --network-add"
+    join = "Attach both to the same network: swarm service update --network-add"
     if not trip.namesake:
-        what = f"Service {name} is on no overlay network, so that containers cannot find it."
+        what = f"Service {name} is not on an overlay network, so containers cannot discover it."
         return what, f"{join} NETWORK {name}"
-    what = f"Service {name} is on none of the networks of service {trip.service}."
+    what = f"Service {name} shares no network with service {trip.service}."
     return what, f"{join} {trip.namesake[0]} {trip.service}"
 
 
@@ -172,12 +173,14 @@ def _of_services(trip: Trip, report: TraceReport) -> list[Hop]:
         if address in changed:
             continue
         if not count:
-            what = f"{address} leads to no task: none of {name} runs and is healthy."
+            what = f"{address} has no backends: {name} has no running, healthy task."
             hops.append(Hop("service", False, what, f"See swarm service ps {name}"))
             continue
         rest = f", of which {tried} were tried" if tried < count else ""
         noun = "task" if count == 1 else "tasks"
-        hops.append(Hop("service", True, f"{address} leads to {count} {noun} of {name}{rest}."))
+        hops.append(
+            Hop("service", True, f"{address} is load-balanced to {count} {noun} of {name}{rest}.")
+        )
     return hops
 
 
@@ -209,14 +212,14 @@ def _of_tunnel(
     has_small = any(one.has_answered for one in containers)
     has_full = any(one.has_answered_full for one in containers)
     if has_full:
-        what = f"{node} gets packets of up to {report.mtu} bytes from {trip.node}, and answers."
+        what = f"{node} receives packets of up to {report.mtu} bytes from {trip.node}, and replies."
         return Hop("tunnel", True, what)
     if not has_small and any(one.connection != "silent" for one in containers):
-        return Hop("tunnel", True, f"{node} gets packets from {trip.node}, and answers.")
+        return Hop("tunnel", True, f"{node} receives packets from {trip.node}, and replies.")
     if has_small:
         what = f"Packets of {report.mtu} bytes are lost between {trip.node} and {node}."
     else:
-        what = f"Nothing passes between containers on {trip.node} and {node}."
+        what = f"No traffic passes between containers on {trip.node} and {node}."
     causes = [one for one in findings if {trip.node, node} & set(one.nodes)]
     if not causes:
         return Hop("tunnel", False, what, "See swarm network doctor")
@@ -228,7 +231,7 @@ def _of_tunnel(
 def _of_task(trip: Trip, one: TracedContainer, listeners: Sequence[ProgramPort] | None) -> Hop:
     holder = trip.holders.get(one.address)
     if holder is None:
-        what = f"Nobody on the network has the address {one.address}."
+        what = f"No container on the network has the address {one.address}."
         return Hop("task", False, what, f"Connect to a service by its name instead of {trip.host}.")
     who = f"{holder.name} ({one.address}) on {holder.node}"
     match one.connection:
@@ -239,9 +242,9 @@ def _of_task(trip: Trip, one: TracedContainer, listeners: Sequence[ProgramPort] 
             what = f"{who} refuses connections to port {trip.port}: {reason}."
         case "silent" if one.has_answered:
             what = f"{who} answers pings, but not on port {trip.port}."
-            remedy = "Look for a firewall in the container, and whether its program hangs."
+            remedy = "Check for a firewall in the container, and whether its process is hung."
         case "silent":
-            what = f"{who} does not answer."
+            what = f"{who} does not respond."
             is_near = holder.node == trip.node
             remedy = "See swarm network doctor, and look for a firewall in the container."
             remedy = remedy if is_near else ""
@@ -253,18 +256,18 @@ def _of_task(trip: Trip, one: TracedContainer, listeners: Sequence[ProgramPort] 
 def _refusal(port: int, listeners: Sequence[ProgramPort] | None) -> tuple[str, str]:
     """Explain why a container refuses a port by where its programs listen; None: not known."""
     if listeners is None:
-        return "no program listens there", "Take the port on which the program listens."
+        return "no process is listening on it", "Use the port on which the process listens."
     if not listeners:
-        return "no program listens on any port", "See what it says with swarm service logs."
+        return "no process is listening on any port", "Check its output with swarm service logs."
     there = [one.address for one in listeners if one.port == port]
     if not there:
         ports = ", ".join(str(one) for one in sorted({one.port for one in listeners}))
-        return f"its programs listen on {ports}", "Take the port on which the program listens."
+        return f"its processes listen on {ports}", "Use the port on which the process listens."
     if all(one == "::1" or one.startswith("127.") for one in there):
-        reason = f"its program listens on {there[0]} only, where nobody else reaches it"
-        return reason, "Let the program listen on 0.0.0.0."
+        reason = f"its process listens only on {there[0]}, which other containers cannot reach"
+        return reason, "Configure the process to listen on 0.0.0.0."
     return (
-        f"a program listens on {there[0]}, but does not get them",
+        f"a process listens on {there[0]}, but does not receive them",
         "If it has not just been started, look for a firewall in the container.",
     )
 
@@ -276,11 +279,15 @@ def _of_connection(trip: Trip, report: TraceReport, *, is_explained: bool) -> Ho
         return Hop("connection", True, f"{where} accepts connections.")
     what = f"{where} refuses connections."
     if report.connection == "silent":
-        what = f"{where} does not answer."
+        what = f"{where} does not respond."
     if is_explained:
         return Hop("connection", False, what)
     if report.network_id:
-        remedy = f"Look for other rules in the network of the container on {trip.node}."
+        remedy = (
+            f"Check for other firewall rules in the container's network namespace on {trip.node}."
+        )
     else:
-        remedy = "Check whether a program listens there, and the firewalls on the way."
+        remedy = (
+            "Check that a process is listening at that address, and check the firewalls in between."
+        )
     return Hop("connection", False, what, remedy)

@@ -178,7 +178,7 @@ class NetworkDoctor:
             except NotLeaderError:
                 raise
             except TimeoutError:
-                problem = f"it did not answer within {ANSWER_SECONDS_MAX:.0f} s"
+                problem = f"it did not respond within {ANSWER_SECONDS_MAX:.0f} s"
             except SwarmError as error:
                 problem = error.message
             else:

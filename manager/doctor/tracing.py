@@ -76,8 +76,8 @@ class Tracer:
         networks = _networks_of(view, service)
         if not networks:
             raise ConflictError(
-                f"service {name} is on no overlay network: put it on one with swarm service update "
-                f"--network-add NETWORK {name}"
+                f"service {name} is not on an overlay network: attach it with swarm service "
+                f"update --network-add NETWORK {name}"
             )
         tasks = clients(view.tasks.find("service_id", service.id))
         if not tasks:
@@ -141,9 +141,9 @@ class Tracer:
         except NotLeaderError:
             raise
         except TimeoutError:
-            return f"The node did not answer within {ANSWER_SECONDS_MAX:.0f} s."
+            return f"The node did not respond within {ANSWER_SECONDS_MAX:.0f} s."
         except SwarmError as error:
-            return f"The node could not follow the connection: {error.message}."
+            return f"The node could not trace the connection: {error.message}."
         assert isinstance(report, TraceReport)
         return report
 

@@ -127,7 +127,7 @@ class Subscription:
             broken.cancel()
         if not self._batches.empty():
             return self._batches.get_nowait()
-        raise UnavailableError("the stream of its output broke")
+        raise UnavailableError("its log stream was interrupted")
 
 
 class Collector:
@@ -181,9 +181,13 @@ class Collector:
             raise NotFoundError("log request", request_id)
         task = self._view().tasks.get(subscription.request.task_id)
         if task is None or task.node_id != node_id:
-            raise DeniedError(f"task {subscription.request.task_id} is not one of node {node_id}")
+            raise DeniedError(
+                f"task {subscription.request.task_id} is not assigned to node {node_id}"
+            )
         if subscription.is_open:
-            raise DeniedError(f"the output of task {subscription.request.task_id} comes already")
+            raise DeniedError(
+                f"the logs of task {subscription.request.task_id} are already being streamed"
+            )
         subscription.open()
         return subscription
 
@@ -287,8 +291,8 @@ def _deadline_of(
     if subscription.obstacle == "":
         # A client that follows the output subscribes again after this time.
         deadline = subscription.answered_at + START_SECONDS_MAX
-        return deadline, f"node {task.node_id} was asked for the output, but did not answer"
+        return deadline, f"node {task.node_id} did not respond to the log request"
     if is_patient:
         return None, ""
     deadline = subscription.answered_at + LEADER_SECONDS_MAX
-    return deadline, "no manager leads, so the task's node cannot be asked for the output"
+    return deadline, "there is no leader, so the logs cannot be requested from the task's node"

@@ -74,20 +74,20 @@ class Connector:
         """
         node = self._view().nodes.get(task.node_id)
         if node is None or node.status.state is NodeState.DOWN:
-            state = "is not in the swarm any more" if node is None else "is down"
-            raise UnavailableError(f"node {task.node_id}, which has the task {task.id}, {state}")
+            state = "is no longer in the swarm" if node is None else "is down"
+            raise UnavailableError(f"node {task.node_id}, which runs task {task.id}, {state}")
         known = self._nodes.setdefault(task.node_id, _OfNode())
         if known.idle:
             return known.idle.pop()
         if len(known.open) >= CONNECTIONS_MAX:
             raise UnavailableError(
-                f"node {task.node_id} has {CONNECTIONS_MAX} connections with clients of this "
+                f"node {task.node_id} has {CONNECTIONS_MAX} client connections through this "
                 "manager, which is the limit: close some of them, or use another manager"
             )
         return await self._requested(task, known)
 
     async def _requested(self, task: Task, known: _OfNode) -> NodeConnection:
-        obstacle: str | None = "no manager leads"
+        obstacle: str | None = "there is no leader"
 
         def answer(text: str) -> None:
             nonlocal obstacle
@@ -106,7 +106,7 @@ class Connector:
             async with asyncio.timeout(START_SECONDS_MAX):
                 return await arrival
         except TimeoutError:
-            reason = obstacle or "it was asked to connect with this manager, and did not"
+            reason = obstacle or "it did not connect to this manager when requested"
             raise UnavailableError(f"cannot reach node {task.node_id}: {reason}") from None
         finally:
             self._subscriber.unsubscribe(request.id)
@@ -121,7 +121,7 @@ class Connector:
         """
         known = self._nodes.get(node_id)
         if known is None or len(known.idle) >= IDLE_MAX:
-            raise NotFoundError("request for a connection of node", node_id)
+            raise NotFoundError("connection request for node", node_id)
 
     def is_short(self, node_id: NodeID) -> bool:
         """Tell whether no connection of a node is left for the next client."""

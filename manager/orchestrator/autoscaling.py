@@ -73,12 +73,14 @@ class ScalingWindow:
         rule = self.rule
         within = rule.within(replicas)
         if within != replicas:
-            return Verdict(within, f"it has between {rule.least} and {rule.most} tasks")
+            return Verdict(
+                within, f"the replica count must be between {rule.least} and {rule.most}"
+            )
         known = [share for share in shares if share is not None]
         if not known:
             self._began = None
             self._needs.clear()
-            return Verdict(replicas, "no node has said lately what its tasks use")
+            return Verdict(replicas, "no recent resource usage reported for its tasks")
         total, mean = sum(known), sum(known) / len(known)
         need = replicas if abs(mean - 1) <= TOLERANCE else math.ceil(total - 1e-9)
         has_all = len(known) == len(shares) == replicas
@@ -86,9 +88,9 @@ class ScalingWindow:
             need = max(need, replicas)
         need = rule.within(need)
         self._note(need, now)
-        use = f"its tasks use {mean:.0%} of what they are to use"
+        use = f"its tasks use {mean:.0%} of the target"
         if not has_all:
-            use = f"{use}, as far as is known ({len(known)} of {replicas})"
+            use = f"{use}, based on partial metrics ({len(known)} of {replicas})"
         return self._within_windows(replicas, need, use, now)
 
     def _note(self, need: int, now: float) -> None:
@@ -111,4 +113,4 @@ class ScalingWindow:
         is_agreed = agreed > replicas if is_more else agreed < replicas
         if now - self._began >= seconds and is_agreed:
             return Verdict(agreed, f"{use}, for {seconds:g} s")
-        return Verdict(replicas, f"{use}; {need} tasks would do, if that lasts for {seconds:g} s")
+        return Verdict(replicas, f"{use}; scaling to {need} tasks if this lasts for {seconds:g} s")

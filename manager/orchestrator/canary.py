@@ -96,8 +96,10 @@ def _pass(draft: Draft, *, is_paused: bool, of: str) -> None:
         status = msgspec.structs.replace(
             status,
             state=UpdateState.PAUSED,
-            message=f"{UPDATE_PAUSED_AS_ASKED}, {of} tasks are new: go on with "
-            f"swarm service update --resume {service.spec.name}",
+            message=(
+                f"{UPDATE_PAUSED_AS_ASKED}, {of} tasks are updated: resume with swarm service "
+                f"update --resume {service.spec.name}"
+            ),
         )
     draft.service = msgspec.structs.replace(service, update_status=status)
 
@@ -108,7 +110,7 @@ def _progress(service: Service, tasks: str, until: float | None) -> str:
     text = f"{UPDATE_IN_PROGRESS}; step {step} of {count}, {tasks}"
     if until is None:
         return text
-    return f"{text}, under observation until {datetime.fromtimestamp(until, UTC):%H:%M:%S} UTC"
+    return f"{text}, monitoring until {datetime.fromtimestamp(until, UTC):%H:%M:%S} UTC"
 
 
 def _tell(draft: Draft, message: str) -> None:

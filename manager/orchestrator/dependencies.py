@@ -105,7 +105,7 @@ def obstacle_of(
     if service is None:
         return None
     if _has_namesake(view, service):
-        reason = "waits for the end of the removed service's tasks, which have its volumes"
+        reason = "waiting for the removed service's tasks to stop and release its volumes"
         return Obstacle((), reason, now + HEARD_SECONDS)
     if not dependencies_of(service.spec.labels):
         return None
@@ -123,11 +123,11 @@ def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None
         names = _names(service, name)
         other = _find(view, names)
         if other is None:
-            reason, is_limited = f"waits for service {name} to be created", True
+            reason, is_limited = f"waiting for service {name} to be created", True
         elif _is_met(view, other, condition):
             continue
         else:
-            reason = f"waits for service {name} to {_VERBS.get(condition, 'start')}"
+            reason = f"waiting for service {name} to {_VERBS.get(condition, 'start')}"
             is_strict = condition is not Condition.ORDER
             is_limited = (
                 not is_strict
@@ -137,7 +137,7 @@ def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None
         if not is_limited:
             return Obstacle(names, reason)
         if is_early:
-            return Obstacle(names, f"{reason}, for {ORDER_SECONDS_MAX:.0f} s at most", until)
+            return Obstacle(names, f"{reason}, for at most {ORDER_SECONDS_MAX:.0f} s", until)
     return None
 
 
@@ -169,7 +169,7 @@ def _restart_obstacle(
         return None
     for name, other, condition in _conditions(view, service):
         if not _is_up(view, other, condition, is_heard):
-            reason = f"waits for service {name} to run, for {ORDER_SECONDS_MAX:.0f} s at most"
+            reason = f"waiting for service {name} to run, for at most {ORDER_SECONDS_MAX:.0f} s"
             if _is_up(view, other, condition):
                 # No task changes if the node comes back and still has it.
                 until = min(until, now + HEARD_SECONDS)
@@ -187,10 +187,10 @@ def update_obstacle_of(view: View, service_id: ServiceID) -> Obstacle | None:
             continue  # Both updates would wait for each other.
         names, status = _names(service, name), other.update_status
         if status is not None and (status.state.is_active or status.state.is_paused):
-            return Obstacle(names, f"waits for the update of service {name} to end")
+            return Obstacle(names, f"waiting for the update of service {name} to finish")
         if not _is_up(view, other, condition):
             verb = "complete" if condition is Condition.COMPLETED else "run"
-            return Obstacle(names, f"waits for service {name} to {verb}")
+            return Obstacle(names, f"waiting for service {name} to {verb}")
     return None
 
 

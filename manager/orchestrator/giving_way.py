@@ -18,7 +18,11 @@ from proto.objects import Task
 from proto.states import TaskState
 from scheduler import NodeChoice, TaskGroup, Usage, confirm, needs_of
 
-GIVEN_WAY = "stopped before its successor runs, which needs its port or its place on the node"
+GIVEN_WAY = "stopped before its replacement started, to free its port or its capacity on the node"
+_GIVEN_WAY_ERRORS = frozenset(
+    {GIVEN_WAY, "stopped before its successor runs, which needs its port or its place on the node"}
+)
+"""Includes the text that managers of older versions store in the task."""
 
 
 def is_awaiting_way(draft: Draft, task: Task) -> bool:
@@ -27,7 +31,7 @@ def is_awaiting_way(draft: Draft, task: Task) -> bool:
     The limit of tasks on a node counts only those that are wanted, and would let both run.
     """
     rows = draft.former(slot_of(task))
-    return any(old.status.err == GIVEN_WAY and not draft.is_gone(old) for old in rows)
+    return any(old.status.err in _GIVEN_WAY_ERRORS and not draft.is_gone(old) for old in rows)
 
 
 def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:

@@ -41,7 +41,7 @@ from scheduler import Usage, group_of, moved, next_move
 RANKED_MAX = 20_000
 """How many tasks and nodes a pass looks at for its moves; the search for each looks at all."""
 
-_AN_UPDATE = "an update began, which places its tasks anew"
+_AN_UPDATE = "an update started, which reschedules its tasks"
 
 
 def may_leave_late(draft: Draft, task: Task) -> bool:

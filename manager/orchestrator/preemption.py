@@ -141,13 +141,13 @@ def _claim(draft: Draft, task: Task, eviction: Eviction, usage: Usage) -> bool:
     name = task_name(draft.service.spec.name, task.slot, task.node_id)
     for victim in eviction.victims:
         reason = (
-            f"stopped to make room for {name}, whose service has the priority {priority}, and this "
-            f"one {victim.priority}"
+            f"preempted by {name}, whose service has priority {priority}; this service has "
+            f"priority {victim.priority}"
         )
         usage.apply(victim.task, draft.evict(victim, reason))
     hostname = draft.nodes.by_id[eviction.node_id].name
     names = _listed([victim.name for victim in eviction.victims])
-    draft.explain(task, f"waits on node {hostname} for the end of {names} (lower priority)")
+    draft.explain(task, f"waiting on node {hostname} for {names} to stop (lower priority)")
     usage.apply(None, draft.claim(task, eviction.node_id))
     return True
 

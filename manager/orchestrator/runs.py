@@ -145,7 +145,7 @@ def follow_schedule(
     if due_at is not None:
         labels = service.spec.labels
         is_late = now - due_at > max(STARTING_DEADLINE.of(labels), PUNCTUAL_SECONDS)
-        run = _not_begun(due_at, now, RunOutcome.MISSED, "no manager was there in time")
+        run = _not_begun(due_at, now, RunOutcome.MISSED, "no manager was available in time")
         if not is_late:
             runs, run = _begin(runs, OVERLAP.of(labels), service.spec, due_at, now, version)
         runs = _latest((*runs, run))
@@ -182,9 +182,9 @@ def _begin(  # noqa: PLR0917 -- all that the new run depends on
         # Without slots a run would be taken for one on each node.
         obstacle = "the job has no tasks"
     elif present and overlap == "forbid":
-        obstacle = "the run before had not ended"
+        obstacle = "the previous run was still active"
     elif overlap == "allow" and len(present) >= RUNS_AT_ONCE_MAX:
-        obstacle = f"{len(present)} runs had not ended"
+        obstacle = f"{len(present)} runs were still active"
     if obstacle:
         return runs, _not_begun(due_at, now, RunOutcome.LEFT_OUT, obstacle)
     if not present:

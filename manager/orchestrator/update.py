@@ -43,7 +43,9 @@ from scheduler import must_be_replaced
 
 _FAILURES = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
 _HELD = "; it "
-_OBSERVED = "; first batch under observation until "
+_OBSERVED = "; monitoring the canary until "
+_OBSERVED_LEGACY = "; first batch under observation until "
+"""The same marker in a status that a manager of an older version has stored."""
 
 
 def is_dirty(draft: Draft, task: Task) -> bool:
@@ -146,13 +148,13 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
     is_held = bool(draft.update_waits) and status.state is UpdateState.UPDATING
     is_held = is_held and not is_begun and message != UPDATE_RESUMED
     if is_held and until <= draft.now:
-        reason = f"update paused, since it still {draft.update_waits}"
+        reason = f"update paused while still {draft.update_waits}"
         _set_status(draft, UpdateState.PAUSED, reason)
         return True
     if is_held:
         if until < inf:
             draft.wake(until)
-        message += f"{_HELD}{draft.update_waits}"
+        message += f"{_HELD}is {draft.update_waits}"
     if message != status.message:
         status = msgspec.structs.replace(status, message=message)
         draft.service = msgspec.structs.replace(service, update_status=status)
@@ -227,7 +229,7 @@ def _has_first_batch_passed(
     assert service.update_status is not None
     size = min(config_of(service).parallelism or slot_count, slot_count)
     due = sorted(_proven_at(draft, t) for t in fresh if t.status.state is TaskState.RUNNING)
-    message, _, _ = service.update_status.message.partition(_OBSERVED)
+    message = service.update_status.message.partition(_OBSERVED)[0].partition(_OBSERVED_LEGACY)[0]
     is_passed = False
     if 0 < size <= len(due):
         is_passed = due[size - 1] <= draft.now
@@ -431,9 +433,9 @@ def _has_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_count:
         first = min(stuck, key=lambda task: (task.created_at, task.id))
         reason = first.status.err or f"it is {first.status.state.name.lower()}"
         if first.desired_state is TaskState.READY:
-            reason = "the task before it does not end"
+            reason = "the previous task has not stopped"
         seconds = UPDATE_TIMEOUT.of(service.spec.labels)
-        cause = f"since task {first.id} did not run within {seconds:g} s: {reason}"
+        cause = f"because task {first.id} did not start within {seconds:g} s: {reason}"
     if config.failure_action == "rollback" and not is_rollback and service.previous_spec:
         _roll_back(draft, f"update rolled back {cause}")
     else:
@@ -481,7 +483,7 @@ def rollback_refused(service: Service, reason: str) -> Service:
     status = msgspec.structs.replace(
         service.update_status,
         state=UpdateState.PAUSED,
-        message=f"update paused since it cannot be rolled back: {reason}",
+        message=f"update paused because it cannot be rolled back: {reason}",
     )
     return msgspec.structs.replace(service, update_status=status)
 

@@ -64,8 +64,8 @@ async def seal_backup(backup: Backup, key: bytes, rng: random.Random) -> bytes:
     plain = msgspec.msgpack.encode(_BackupBody(backup.taken_at, chunks, credentials))
     if len(plain) > BACKUP_BYTES_MAX - 1024:
         raise ResourceExhaustedError(
-            f"the state takes more than the {BACKUP_BYTES_MAX >> 20} MiB of a backup: remove "
-            "unused configs and secrets, or lower swarm update --task-history-limit"
+            f"the state exceeds the backup limit of {BACKUP_BYTES_MAX >> 20} MiB: remove unused "
+            "configs and secrets, or lower swarm update --task-history-limit"
         )
     nonce = rng.randbytes(NONCE_BYTES)
     return nonce + await asyncio.to_thread(AESGCM(key).encrypt, nonce, plain, _PURPOSE)
@@ -84,10 +84,10 @@ def open_backup(body: bytes | bytearray, key: bytes) -> Backup:
         saved = msgspec.msgpack.decode(plain, type=_BackupBody)
         restorer.load_snapshot(saved.chunks)
     except (InvalidTag, ValueError, CorruptError) as error:
-        raise InvalidError("the backup is damaged or incomplete: use another copy") from error
+        raise InvalidError("the backup is corrupt or incomplete: use another copy") from error
     view = restorer.to_view()
     if len(view.clusters) != 1:
-        raise InvalidError("the backup holds no cluster: use another one")
+        raise InvalidError("the backup contains no cluster: use another backup")
     return Backup(saved.taken_at, view, saved.credentials)
 
 

@@ -147,7 +147,9 @@ def encode_operation(position: int, old: Object | None, new: Object | None) -> b
     except (msgspec.MsgspecError, OverflowError, TypeError, UnicodeError) as error:
         raise InvalidError(f"{spec.noun} {new.id} cannot be stored: {error}") from error
     if restored != new:
-        raise InvalidError(f"{spec.noun} {new.id} cannot be stored: it would be read back changed")
+        raise InvalidError(
+            f"{spec.noun} {new.id} cannot be stored: it does not survive encoding unchanged"
+        )
     return data
 
 

@@ -31,8 +31,8 @@ def check_storable(row: Object, level: int) -> None:
     for name in _used_names(row):
         if name in newer:
             raise PreconditionError(
-                f"{name} needs feature level {newer[name]}, and the cluster has level {level}: "
-                "finish the upgrade first; swarm doctor names the nodes that it waits for"
+                f"{name} requires feature level {newer[name]}, but the cluster has level {level}: "
+                "finish the upgrade first; swarm doctor lists the nodes that still need it"
             )
 
 

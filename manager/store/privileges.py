@@ -30,7 +30,7 @@ def refuse_disallowed(view: View, spec: ServiceSpec, former: ServiceSpec | None 
     missing = [word for word in wanted if word not in allowed]
     if missing:
         raise PreconditionError(
-            f"service {spec.name} wants {', '.join(missing)}, which this cluster does not allow: "
-            "whoever may change services would control the nodes by it. To allow it: "
-            f"swarm update --allow {','.join(policy_of((*allowed, *missing)))}"
+            f"service {spec.name} requests {', '.join(missing)}, which this cluster does not "
+            "allow because it gives control of the nodes to anyone who can change services. To "
+            f"allow it: swarm update --allow {','.join(policy_of((*allowed, *missing)))}"
         )

@@ -531,5 +531,5 @@ def _load(chunks: Iterator[bytes]) -> View:
 
 def _error_of(proposal: asyncio.Future[int]) -> BaseException | None:
     if proposal.cancelled():
-        return UnavailableError("the log gave up the proposal")
+        return UnavailableError("the Raft log dropped the proposal")
     return proposal.exception()

@@ -476,7 +476,7 @@ class View:
         """
         cluster = self.cluster
         if cluster is None:
-            raise UnavailableError("this manager holds no cluster yet; begin one with: swarm init")
+            raise UnavailableError("this manager has no cluster yet; create one with: swarm init")
         return cluster
 
     @property

@@ -66,7 +66,7 @@ def _check(files: Sequence[PlannedFile], daemon: Path) -> None:
         raise InvalidError("only root can install units; run it with sudo")
     if _PACKAGED_UNIT.exists():
         raise ConflictError(
-            f"a package has installed {_PACKAGED_UNIT} already; use that, or remove the package"
+            f"a package has already installed {_PACKAGED_UNIT}; use that, or remove the package"
         )
     if not daemon.is_file():
         raise InvalidError(f"{daemon} does not exist; install Swarm with pipx")

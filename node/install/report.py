@@ -13,7 +13,7 @@ from node.install.requirements import REINSTALL, module_problem
 from proto.errors import SwarmError
 
 _STDERR = 2
-_ELSEWHERE = "or choose another place with --state-dir, --run-dir or --host"
+_ELSEWHERE = "or choose another location with --state-dir, --run-dir or --host"
 _REMEDIES = {
     errno.EROFS: f"mount it read-write, {_ELSEWHERE}",
     errno.EACCES: f"check its permissions and that swarmd runs as root, {_ELSEWHERE}",
@@ -21,7 +21,7 @@ _REMEDIES = {
     errno.ENOSPC: f"free some space, {_ELSEWHERE}",
     errno.EDQUOT: f"free some space, {_ELSEWHERE}",
     errno.EEXIST: f"move that file away, {_ELSEWHERE}",
-    errno.ENOTDIR: f"a part of that path is a file: move it away, {_ELSEWHERE}",
+    errno.ENOTDIR: f"a component of that path is a file: move it away, {_ELSEWHERE}",
     errno.EISDIR: f"move that directory away, {_ELSEWHERE}",
     errno.ENAMETOOLONG: "choose a shorter path",
     errno.EMFILE: "raise the limit of open files (ulimit -n)",

@@ -19,19 +19,19 @@ from typing import NamedTuple
 
 MESH_KERNEL_MIN = (5, 16)
 """The routing mesh uses the egress hook of nftables, which came with this version."""
-REINSTALL = "reinstall Swarm in an environment of its own (pipx reinstall swarm-orchestrator)"
+REINSTALL = "reinstall Swarm in its own virtual environment (pipx reinstall swarm-orchestrator)"
 
 # Each has alternative programs, the Debian and Ubuntu package, and what fails without it.
 _OPTIONAL_PROGRAMS = (
-    (("nft",), "nftables", "containers get no network"),
+    (("nft",), "nftables", "containers have no networking"),
     (("skopeo",), "skopeo", "images cannot be pulled or pushed"),
     (("zstd",), "zstd", "layers compressed with zstd cannot be unpacked"),
     (("docker-init", "tini-static", "catatonit"), "tini", "--init fails"),
     (("ps",), "procps", "docker top fails"),
 )
 _LINK_KINDS = {
-    "bridge": "containers get no network",
-    "veth": "containers get no network",
+    "bridge": "containers have no networking",
+    "veth": "containers have no networking",
     "vxlan": "overlay networks and the routing mesh fail",
 }
 # Optional parts of Python, and dependencies that are loaded only when they are used.
@@ -154,7 +154,7 @@ def _program_problems(runtimes: tuple[str, ...]) -> Iterator[Problem]:
     for names in (("conmon",), runtimes):
         if not any(map(shutil.which, names)):
             yield Problem(
-                f"no container can be run: {' or '.join(names)} is not installed",
+                f"cannot run containers: {' or '.join(names)} is not installed",
                 f"apt-get install {names[0]}",
                 is_fatal=True,
             )

@@ -69,7 +69,9 @@ class LogPublisher:
             log.warning("log_request_refused", task_id=request.task_id, streams_max=STREAMS_MAX)
             if len(self._running) >= STREAMS_MAX + REFUSALS_MAX:
                 return
-        refusal = "" if has_room else f"the node already sends the output of {STREAMS_MAX} tasks"
+        refusal = (
+            "" if has_room else f"the node is already streaming the logs of {STREAMS_MAX} tasks"
+        )
         task = asyncio.create_task(self._respond(request, refusal))
         self._running[request.id] = task
         task.add_done_callback(lambda done: self._done(request.id, done))

@@ -64,7 +64,7 @@ class LogsService(logs_pb2_grpc.LogsServicer):
             conversation = _Conversation(subscribers, context, identity_of(context).node_id)
             await until_first(conversation.read(), conversation.write(), subscribers.ended.wait())
             if subscribers.ended.is_set():
-                raise UnavailableError("this manager is not the leader any more")
+                raise UnavailableError("this manager is no longer the leader")
         except NotLeaderError as error:
             await abort(context, NotLeaderError(self._leader() or error.leader_address))
         except SwarmError as error:
@@ -138,4 +138,4 @@ def _request_id(context: Context) -> str:
     for key, value in context.invocation_metadata() or ():
         if key == REQUEST_KEY and isinstance(value, str):
             return value
-    raise InvalidError("a stream of output has to name the request that it answers")
+    raise InvalidError("a log stream must identify the request that it responds to")

@@ -170,7 +170,7 @@ class LogSubscriber:
 
     async def _subscribe_with_leader(self) -> None:
         search = LeaderSearch(self._remotes, self._rng)
-        reason = "this manager knows no other"
+        reason = "this manager has no addresses of other managers"
         while (peer := search.next()) is not None:
             try:
                 async with self._admitted(peer) as call:
@@ -180,7 +180,7 @@ class LogSubscriber:
             except UnavailableError as error:
                 search.failed(peer, error)
                 reason = f"{peer.address}: {error.message}"
-        raise UnavailableError(f"no manager answered as leader ({reason})")
+        raise UnavailableError(f"no manager responded as leader ({reason})")
 
     @contextlib.asynccontextmanager
     async def _admitted(self, peer: ManagerPeer) -> AsyncGenerator[Call]:
@@ -197,7 +197,7 @@ class LogSubscriber:
                 async with asyncio.timeout(ADMIT_SECONDS_MAX):
                     admitted = await call.initial_metadata()
             except TimeoutError as error:
-                raise UnavailableError("the manager did not answer in time") from error
+                raise UnavailableError("the manager did not respond in time") from error
             if not is_admitted(admitted):
                 raise await _reason(call)
             yield call

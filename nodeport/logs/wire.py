@@ -108,4 +108,4 @@ def lines_of(message: pb.LogLines) -> list[LogRecord]:
 
 
 def _decoded(decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
-    return decoded(decoder, data, "a message about logs")
+    return decoded(decoder, data, "a log message")

@@ -71,7 +71,7 @@ class Rules(msgspec.Struct, frozen=True):
         """
         check_manager(peer, self.cluster_id, now)
         if not self.is_allowed(peer.node_id):
-            raise DeniedError(f"node {peer.node_id} is not a member of the managers' group")
+            raise DeniedError(f"node {peer.node_id} is not a Raft member")
 
 
 class Inbound(raft_pb2_grpc.RaftServicer):
@@ -190,7 +190,7 @@ class Inbound(raft_pb2_grpc.RaftServicer):
         except TimeoutError as error:
             raise UnavailableError(f"the snapshot from node {peer.node_id} stalled") from error
         if not isinstance(chunk, raft_pb2.SnapshotChunk):
-            raise UnavailableError(f"the snapshot from node {peer.node_id} was cut short")
+            raise UnavailableError(f"the snapshot from node {peer.node_id} was truncated")
         self._rules.check(peer, self._shared.clock.wall())
         self._on_contact(peer.node_id, None)
         return chunk
@@ -208,7 +208,7 @@ def _identity_of(context: Context) -> CertificateIdentity:
     certificates = context.auth_context().get("x509_pem_cert", ())
     for certificate in certificates:
         return read_identity(certificate)
-    raise DeniedError("a manager needs a certificate of this cluster")
+    raise DeniedError("a manager needs a certificate issued by this cluster")
 
 
 def _metadata(context: Context, key: str) -> str:

@@ -278,12 +278,12 @@ async def outcome_of(call: AnyCall, timeout: float) -> raft_pb2.Outcome:
     if call.cancelled():
         # This node cancelled the call before. Awaiting it would raise `CancelledError`, as if the
         # current task were cancelled.
-        return raft_pb2.Outcome(refusal="it did not answer in time")
+        return raft_pb2.Outcome(refusal="it did not respond in time")
     try:
         async with asyncio.timeout(timeout):
             return await call
     except TimeoutError:
-        return raft_pb2.Outcome(refusal="it did not answer in time")
+        return raft_pb2.Outcome(refusal="it did not respond in time")
     except aio.AioRpcError as error:
         details = error.details()
         if details == _WRITE_FAILED or not details:

@@ -35,12 +35,12 @@ async def send_snapshot(
             await _write_all(call, shared.limits, header, chunks)
         outcome = await outcome_of(call, shared.limits.snapshot_finish_seconds_max)
     except TimeoutError as error:
-        raise UnavailableError(f"node {target.node_id} stopped taking the snapshot") from error
+        raise UnavailableError(f"node {target.node_id} stopped receiving the snapshot") from error
     finally:
         call.cancel()
         await channel.close(None)
     if outcome.refusal:
-        reason = f"node {target.node_id} did not take the snapshot: {outcome.refusal}"
+        reason = f"node {target.node_id} rejected the snapshot: {outcome.refusal}"
         raise DeniedError(reason) if outcome.is_denied else UnavailableError(reason)
 
 

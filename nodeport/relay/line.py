@@ -116,7 +116,7 @@ class _Line:
         """
         piece = await self._stream.read()
         if not isinstance(piece, pb.RelayPiece):
-            raise UnavailableError("the connection between manager and node broke")
+            raise UnavailableError("lost the connection between manager and node")
         self._ahead_bytes_max = piece.ahead_bytes_max or self._ahead_bytes_max
         if piece.is_closed:
             self._ahead_bytes_max = 0  # Nothing more is taken, and nobody has to wait for that.
@@ -184,7 +184,7 @@ async def carry(
         await asyncio.wait({sending, receiving}, return_when=asyncio.FIRST_COMPLETED)
         await asyncio.wait({receiving}, timeout=CLOSE_SECONDS_MAX)
         if not receiving.done():
-            raise UnavailableError("the other side does not close the connection")
+            raise UnavailableError("the peer did not close the connection")
         receiving.result()
         over.set()
         await sending

@@ -63,7 +63,7 @@ class ConnectionOffers:
         """End the connections with nodes that are not managers any more."""
         for task, peer in list(self._open.items()):
             if peer.node_id not in managers:
-                log.info("relay_ended", peer_id=peer.node_id, reason="it is not a manager any more")
+                log.info("relay_ended", peer_id=peer.node_id, reason="it is no longer a manager")
                 task.cancel()
 
     async def close(self) -> None:
@@ -127,4 +127,4 @@ class ConnectionOffers:
 
 async def _until_gone(broken: asyncio.Event) -> None:
     await broken.wait()
-    raise UnavailableError("the manager has gone")
+    raise UnavailableError("the manager disconnected")

@@ -76,7 +76,7 @@ class OfferedConnection:
         self.is_free.clear()
         self.is_used.set()
         self._has_answered = False
-        reason = "it has closed the connection"
+        reason = "it closed the connection"
         try:
             await self.write(
                 pb.RelayPiece(
@@ -87,12 +87,12 @@ class OfferedConnection:
             )
             await until_first(self._carry(client), self.is_broken.wait())
         except (aio.BaseError, UnavailableError) as error:
-            reason = str(error) or "the connection broke"
+            reason = str(error) or "the connection was lost"
         finally:
             if not self.is_free.is_set():
                 self.is_broken.set()
         if not self._has_answered:
-            raise UnavailableError(f"node {self._node_id} did not answer: {reason}")
+            raise UnavailableError(f"node {self._node_id} did not respond: {reason}")
         if self.is_broken.is_set():
             log.info("relay_broken", peer_id=self._node_id, reason=reason)
 

@@ -191,7 +191,7 @@ class DispatcherClient:
     async def _search(self, description: NodeDescription) -> Node:
         """Ask one manager after the other for a session."""
         search = LeaderSearch(self._remotes, self._rng, doubtful=self._doubtful)
-        reason = "this node knows no manager"
+        reason = "this node has no manager addresses"
         while (peer := search.next()) is not None:
             # To give up costs more in a large cluster: the next turn is far away.
             seconds = min(max(self._register_seconds, self._spread_seconds), REGISTER_SECONDS_MAX)
@@ -199,14 +199,14 @@ class DispatcherClient:
                 return await self._open(peer, description, timeout=seconds)
             except TimeoutError:
                 self._register_seconds = min(seconds * 2, REGISTER_SECONDS_MAX)
-                search.failed(peer, UnavailableError("the manager did not answer in time"))
-                reason = f"{peer.address} did not answer within {seconds:g} s"
+                search.failed(peer, UnavailableError("the manager did not respond in time"))
+                reason = f"{peer.address} did not respond within {seconds:g} s"
             except DuplicateNodeError:
                 raise
             except UnavailableError as error:
                 search.failed(peer, error)
                 reason = f"{peer.address}: {error.message}"
-        raise UnavailableError(f"no manager lets this node in ({reason})")
+        raise UnavailableError(f"no manager accepts this node ({reason})")
 
     async def _open(
         self, peer: ManagerPeer, description: NodeDescription, *, timeout: float

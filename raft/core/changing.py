@@ -56,12 +56,12 @@ class Changing(Replication):
         if self.role is not Role.LEADER:
             return NotLeader(self.leader)
         if to == self.id:
-            return Refused(RefusalCode.INVALID, f"member {to} leads already")
+            return Refused(RefusalCode.INVALID, f"member {to} is already the leader")
         progress = self._peers.get(to)
         if progress is None or not progress.is_voter:
             return Refused(RefusalCode.INVALID, f"member {to} is not a voter")
         if to not in self._reachable():
-            return Refused(RefusalCode.NOT_READY, f"member {to} did not answer lately")
+            return Refused(RefusalCode.NOT_READY, f"member {to} has not responded recently")
         if self._transferee != NOBODY:
             return self._handing_over()
         self._transferee = to
@@ -104,7 +104,9 @@ class Changing(Replication):
         if not isinstance(change, Promote):
             return None
         if change.member_id not in self._reachable():
-            return Refused(RefusalCode.LAGGING, f"member {change.member_id} did not answer lately")
+            return Refused(
+                RefusalCode.LAGGING, f"member {change.member_id} has not responded recently"
+            )
         progress = self._peers.get(change.member_id)
         # A leader without a vote has a change pending, so it is refused before this method.
         assert progress is not None, f"learner {self.id} leads and promotes itself"

@@ -125,8 +125,8 @@ def quorum_refusal(after: Membership, reachable: Collection[RaftID]) -> Refused 
     if alive < needed:
         return Refused(
             RefusalCode.QUORUM_LOSS,
-            f"{alive} of the {len(voters)} voters that would be left can be reached, "
-            f"{needed} are needed; bring others back first",
+            f"{alive} of the {len(voters)} remaining voters would be reachable, but {needed} are "
+            "needed; restore the unreachable managers first",
         )
     return None
 

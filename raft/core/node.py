@@ -155,7 +155,7 @@ class Core(Changing):
         if log.size(log.commit + 1, log.last) >= self.config.uncommitted_bytes_max:
             return Refused(
                 RefusalCode.BUSY,
-                f"{log.last - log.commit} entries wait to be committed; try again",
+                f"{log.last - log.commit} entries are waiting to be committed; try again",
             )
         log.append(self.term, data)
         self._is_dirty = True

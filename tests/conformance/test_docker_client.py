@@ -459,9 +459,9 @@ async def test_what_is_not_served_says_so(docker: Docker) -> None:
     """A sentence, not a missing page."""
     ran = await docker.run("plugin", "disable", "x")
     assert ran.code != 0
-    assert "not served by this version of Swarm" in ran.err
+    assert "not supported by this version of Swarm" in ran.err
     searched = await docker.run("search", "x")
-    assert "searching for images: not served" in searched.err
+    assert "searching for images: not supported" in searched.err
 
 
 async def test_cleaning_up_everything(swarm: Docker) -> None:

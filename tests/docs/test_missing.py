@@ -20,12 +20,16 @@ def service(container=(), **task):
 @pytest.mark.parametrize(
     ("url", "body", "sentence"),
     [
-        ("/build", {}, "not served"),
-        ("/plugins/pull", {}, "not served"),
-        ("/images/search?term=web", None, "not served"),
+        ("/build", {}, "not supported"),
+        ("/plugins/pull", {}, "not supported"),
+        ("/images/search?term=web", None, "not supported"),
         ("/services/create", service({"Mounts": [{"Type": "cluster", "Target": "/x"}]}), "CSI"),
-        ("/secrets/create", {"Name": "x", "Driver": {"Name": "vault"}}, "leave the driver out"),
-        ("/networks/create", {"Name": "x", "Driver": "bridge", "Scope": "swarm"}, "not served"),
+        (
+            "/secrets/create",
+            {"Name": "x", "Driver": {"Name": "vault"}},
+            "does not support external drivers",
+        ),
+        ("/networks/create", {"Name": "x", "Driver": "bridge", "Scope": "swarm"}, "not supported"),
         ("/services/create", service(LogDriver={"Name": "awslogs"}), "awslogs"),
         ("/services/create", service({"Isolation": "hyperv"}), "Windows"),
     ],

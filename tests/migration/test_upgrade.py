@@ -189,7 +189,7 @@ def test_nothing_newer_is_stored_while_a_node_would_lose_it(cluster, install, co
     with nothing_lost(cluster):
         for name in MANAGERS:
             install(name, coming)
-    with pytest.raises(EngineRefusedError, match=f"colour needs feature level {NEXT_LEVEL}"):
+    with pytest.raises(EngineRefusedError, match=f"colour requires feature level {NEXT_LEVEL}"):
         cluster.api("m1", "POST", "/services/create", COLOURED)
     cluster.swarm("m1", "update", "--dispatcher-heartbeat", "3s")
     cluster.lab.kill_daemon("w1")

@@ -185,7 +185,7 @@ def _act_to_move(world, kind, value):
     elif kind == "set the clock":
         world.now = max(world.now + value, 1.0)
     elif kind == "waits":
-        world.obstacle = Obstacle(("db",), "waits for service db to run") if value else None
+        world.obstacle = Obstacle(("db",), "waiting for service db to run") if value else None
     elif kind != "leave":
         _act(world, kind, value)
     elif world.nodes:

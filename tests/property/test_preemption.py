@@ -101,7 +101,7 @@ def test_an_important_service_gets_the_room_of_others():
     assert running(view) == {"batch": 2, "web": 4, "db": 1}
     reasons = {t.status.err for t in view.tasks if t.desired_state is TaskState.SHUTDOWN}
     assert reasons == {
-        "stopped to make room for db.1, whose service has the priority 90, and this one 10"
+        "preempted by db.1, whose service has priority 90; this service has priority 10"
     }
 
 
@@ -116,7 +116,7 @@ def test_the_room_is_kept_until_the_others_have_ended():
             t.status.err for t in simulation.view.tasks if t.service_id == "db" and t.has_claim
         )
     )
-    assert {"waits on node host0 for the end of batch.3, batch.4 (lower priority)"} == set(seen)
+    assert {"waiting on node host0 for batch.3, batch.4 to stop (lower priority)"} == set(seen)
     assert running(simulation.view) == {"batch": 2, "db": 1}
 
 
@@ -144,9 +144,9 @@ def test_explain_says_who_would_make_room():
         for _, one in explain(view, "db", BEGAN, lambda: None)
     ]
     assert answers == [
-        (1, "batch.1 would make room (lower priority)"),
-        (2, "a.1 would make room (lower priority)"),
-        (3, "web.1 would make room (lower priority)"),
+        (1, "batch.1 would be preempted (lower priority)"),
+        (2, "a.1 would be preempted (lower priority)"),
+        (3, "web.1 would be preempted (lower priority)"),
     ]
     answers = [(one.turn, one.obstacle) for _, one in explain(view, "web", BEGAN, lambda: None)]
     assert [turn for turn, _ in answers] == [1, 2, 0]

@@ -47,7 +47,7 @@ def test_options_are_written_as_toml():
 
 def test_a_host_needs_an_address():
     """A firewall cannot use a name."""
-    with pytest.raises(ValueError, match="give a a swarm_address"):
+    with pytest.raises(ValueError, match="set swarm_address for a"):
         FILTERS["swarm_addresses"](["a"], {"a": {"ansible_host": "a.example"}})
 
 

@@ -32,7 +32,7 @@ def owner_on_node(owner: int, first_id: int) -> int:
         return owner
     if not 0 <= owner < RANGE_IDS:
         raise InvalidError(
-            f"the container has no user or group {owner}: with IDs of its own it has 0 to "
+            f"the container has no user or group {owner}: its user namespace maps only IDs 0 to "
             f"{RANGE_IDS - 1}"
         )
     return first_id + owner

@@ -88,7 +88,7 @@ class ArchiveContents(msgspec.Struct, frozen=True):
         file = self.need("blobs/" + descriptor.digest.replace(":", "/"))
         if file.digest != descriptor.digest:
             raise InvalidError(
-                f"the archive is damaged: its blob {descriptor.digest} has the digest {file.digest}"
+                f"the archive is corrupt: its blob {descriptor.digest} has the digest {file.digest}"
             )
         return file
 
@@ -140,7 +140,8 @@ def take_apart(source: Reader, directory: Path) -> ArchiveContents:
             name = _clean(member.name)
             if name is None:
                 raise InvalidError(
-                    f"the archive has the entry {quoted(member.name)}, which leads out of it"
+                    f"the archive has the entry {quoted(member.name)}, whose path is outside the "
+                    "archive"
                 )
             if member.isreg():
                 path = directory / str(len(files))
@@ -168,8 +169,8 @@ def images_of(contents: ArchiveContents, platform: ImagePlatform) -> list[Loadab
     if contents.find("index.json") is not None:
         return _oci_images(contents, platform)
     raise InvalidError(
-        "the archive holds no image: it has neither manifest.json nor index.json; "
-        "to import a plain file system, use docker import"
+        "the archive contains no image: it has neither manifest.json nor index.json; to import a "
+        "plain filesystem, use docker import"
     )
 
 
@@ -193,7 +194,7 @@ def _docker_images(contents: ArchiveContents) -> list[Loadable]:
 def _check_count(count: int) -> None:
     if count > _IMAGES_MAX:
         raise InvalidError(
-            f"the archive holds {count} images, more than {_IMAGES_MAX}; load fewer at a time"
+            f"the archive contains {count} images, more than {_IMAGES_MAX}; load fewer at a time"
         )
 
 
@@ -226,7 +227,7 @@ def _oci_images(contents: ArchiveContents, platform: ImagePlatform) -> list[Load
         else:
             raise InvalidError("the archive's indexes are nested too deeply")
     if not images:
-        raise InvalidError("the archive holds no image: its index.json is empty")
+        raise InvalidError("the archive contains no image: its index.json is empty")
     return images
 
 
@@ -258,8 +259,8 @@ def _checked(
     parsed = parse_config(config, what)
     if len(parsed.diff_ids) != len(layers):
         raise InvalidError(
-            f"the archive is not consistent: {what} has {len(layers)} layers, "
-            f"its configuration names {len(parsed.diff_ids)}"
+            f"the archive is inconsistent: {what} has {len(layers)} layers, but its configuration "
+            f"lists {len(parsed.diff_ids)}"
         )
     return Loadable(
         parsed=parsed, config=config, layers=layers, names=names, manifest=manifest, blobs=blobs
@@ -294,8 +295,8 @@ def _write_member(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path)
 def _read_document(file: ArchiveFile, name: str) -> bytes:
     if file.size > _DOCUMENT_BYTES_MAX:
         raise InvalidError(
-            f"the archive's file {quoted(name)} has {file.size} bytes, "
-            f"more than the {_DOCUMENT_BYTES_MAX} that a document may have"
+            f"the archive's file {quoted(name)} has {file.size} bytes, more than the limit of "
+            f"{_DOCUMENT_BYTES_MAX} for metadata files"
         )
     return file.path.read_bytes()
 

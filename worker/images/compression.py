@@ -117,14 +117,14 @@ class _Inflating:
             if out:
                 return out
             if is_last and not self._inner.eof:
-                raise InvalidError(f"{self._what} is truncated: its compressed data end too early")
+                raise InvalidError(f"{self._what} is truncated: unexpected end of compressed data")
 
     def _decompress(self, data: bytes, size: int) -> bytes:
         try:
             return self._inner.decompress(data, size)
         except (zlib.error, lzma.LZMAError, ValueError, OSError) as error:
             # bz2 reports damaged data as an OSError.
-            raise InvalidError(f"{self._what} is damaged: {error}") from error
+            raise InvalidError(f"{self._what} is corrupt: {error}") from error
 
     def _next_member(self) -> bytes:
         """Return the beginning of the next member; zeros between members are padding."""
@@ -166,7 +166,9 @@ class _Zstd:
             if self._failure is not None:
                 raise self._failure
             if self._process.wait() != 0:
-                raise InvalidError(f"{self._what} is damaged or truncated: zstd refuses it")
+                raise InvalidError(
+                    f"{self._what} is corrupt or truncated: zstd cannot decompress it"
+                )
         return data
 
     def close(self) -> None:

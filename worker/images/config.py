@@ -237,7 +237,7 @@ def parse_platform(text: str, default: ImagePlatform) -> ImagePlatform:
         return default
     parts = text.lower().split("/")
     if len(parts) > 3 or not all(re.fullmatch(r"[a-z0-9_.-]+", part) for part in parts):  # noqa: PLR2004 -- os, architecture, variant
-        raise InvalidError(f'invalid platform "{text}": it is os[/architecture[/variant]]')
+        raise InvalidError(f'invalid platform "{text}": expected os[/architecture[/variant]]')
     if len(parts) == 1 and not is_known_os(os_of(parts[0])):
         parts.insert(0, "linux")
     system = os_of(parts[0])
@@ -246,8 +246,8 @@ def parse_platform(text: str, default: ImagePlatform) -> ImagePlatform:
     architecture = architecture_of(*parts[1:])
     if not is_known_os(system) or not is_known_architecture(architecture.name):
         raise InvalidError(
-            f'invalid platform "{text}": unknown operating system or architecture; it is like '
-            "linux/arm64"
+            f'invalid platform "{text}": unknown operating system or architecture; use a value '
+            "such as linux/arm64"
         )
     return ImagePlatform(system, *architecture)
 

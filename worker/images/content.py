@@ -318,7 +318,9 @@ class Content:
             NotFoundError: the image does not exist; another client may just have removed it.
         """
         if image_id not in self.state.images:
-            raise NotFoundError("image", image_id, f"image {image_id} was removed meanwhile")
+            raise NotFoundError(
+                "image", image_id, f"image {image_id} was removed during the operation"
+            )
         parsed, record = self.parsed[image_id], self.state.images[image_id]
         layers = [self.state.layers[diff_id] for diff_id in record.diff_ids]
         names = [parse_reference(name) for name in states.names_of(self.state, image_id)]
@@ -381,13 +383,13 @@ def check_digests(unpacked: Unpacked, diff_id: str, blob_digest: str) -> None:
     """
     if unpacked.blob_digest != blob_digest:
         raise InvalidError(
-            f"the blob {blob_digest} is damaged: its contents have the digest "
+            f"the blob {blob_digest} is corrupt: its contents have the digest "
             f"{unpacked.blob_digest}"
         )
     if unpacked.diff_id != diff_id:
         raise InvalidError(
-            f"the layer {diff_id} is damaged or not this image's: its contents have the digest "
-            f"{unpacked.diff_id}"
+            f"the layer {diff_id} is corrupt or belongs to another image: its contents have the "
+            f"digest {unpacked.diff_id}"
         )
 
 

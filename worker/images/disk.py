@@ -104,7 +104,10 @@ class StoreDirectory:
             return states.decode(data)
         except InvalidError as error:
             raise CorruptError(
-                str(path), 0, f"{error.message}; restore it, or move {self.root} away to start anew"
+                str(path),
+                0,
+                f"{error.message}; restore it, or move {self.root} away to start with an empty "
+                "image store",
             ) from error
 
     def store(self, state: StoreState) -> None:

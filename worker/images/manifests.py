@@ -110,7 +110,7 @@ def image_manifest(manifest: Manifest, what: str) -> ImageManifest:
             digest is malformed.
     """
     if manifest.config is None or manifest.layers is None:
-        raise InvalidError(f"the manifest of {what} names no configuration and layers")
+        raise InvalidError(f"the manifest of {what} lists no configuration or layers")
     if manifest.config.media_type not in _CONFIG_TYPES:
         raise InvalidError(
             f"{what} is not a container image but of type {quoted(manifest.config.media_type)}"

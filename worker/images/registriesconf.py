@@ -59,7 +59,7 @@ def registries_text(system: str, mirrors: Sequence[str], insecure: Sequence[str]
     for mirror in mirrors:
         scheme, separator, rest = mirror.partition("://")
         if separator and scheme not in {"http", "https"}:
-            raise InvalidError(f"--registry-mirror {quoted(mirror)}: write https://HOST[:PORT]")
+            raise InvalidError(f"--registry-mirror {quoted(mirror)}: expected https://HOST[:PORT]")
         host = _host(rest if separator else scheme, "--registry-mirror")
         is_insecure = "true" if scheme == "http" or host in names else "false"
         lines += ["[[registry.mirror]]", f'location = "{host}"', f"insecure = {is_insecure}"]
@@ -89,5 +89,5 @@ def mirrors_of(text: str, repository: str) -> tuple[tuple[str, bool], ...]:
 def _host(text: str, option: str) -> str:
     host = text.rstrip("/")
     if not _HOST.fullmatch(host):
-        raise InvalidError(f"{option} {quoted(text)}: write HOST or HOST:PORT")
+        raise InvalidError(f"{option} {quoted(text)}: expected HOST or HOST:PORT")
     return host

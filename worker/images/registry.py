@@ -203,14 +203,16 @@ async def _find(
     top = await registry.manifest(source)
     top_digest = digest_of(top)
     if reference.digest and top_digest != reference.digest:
-        raise InvalidError(f"the registry sent another manifest than {name}: {top_digest}")
+        raise InvalidError(f"the registry sent a manifest that does not match {name}: {top_digest}")
     manifest, data, digest = manifests.parse_manifest(top, name), top, top_digest
     if manifest.is_index:
         entry = manifests.choose_platform(manifest.manifests or (), wanted, name)
         data = await registry.manifest(reference.with_digest(entry.digest))
         digest = digest_of(data)
         if digest != entry.digest:
-            raise InvalidError(f"the registry sent another manifest than {entry.digest}: {digest}")
+            raise InvalidError(
+                f"the registry sent a manifest that does not match {entry.digest}: {digest}"
+            )
         manifest = manifests.parse_manifest(data, name)
     image = manifests.image_manifest(manifest, name)
     exact = reference.with_digest(digest)
@@ -225,8 +227,8 @@ async def _find(
         )
     if len(parsed.diff_ids) != len(image.layers):
         raise InvalidError(
-            f"{name} is not consistent: its manifest has {len(image.layers)} layers, "
-            f"its configuration {len(parsed.diff_ids)}"
+            f"{name} is inconsistent: its manifest has {len(image.layers)} layers, but its "
+            f"configuration lists {len(parsed.diff_ids)}"
         )
     return _Found(
         top_digest=top_digest,
@@ -249,7 +251,7 @@ async def _config(content: Content, registry: Registry, exact: Reference, digest
     config = await registry.config(exact)
     if digest_of(config) != digest:
         raise InvalidError(
-            f"the registry sent another configuration than {digest}: {digest_of(config)}"
+            f"the registry sent a configuration that does not match {digest}: {digest_of(config)}"
         )
     return config
 

@@ -325,7 +325,7 @@ def _answer(message: str, reference: Reference, verb: str) -> SwarmError | None:
         )
     if "toomanyrequests" in text or "too many requests" in text:
         return UnavailableError(
-            f"the registry {reference.domain} accepts no more requests for now: {_reason(message)}"
+            f"the registry {reference.domain} is rate-limiting requests: {_reason(message)}"
         )
     return None
 
@@ -335,13 +335,13 @@ def _failure(message: str, reference: Reference, root: Path, verb: str) -> Swarm
     text = message.lower()
     if _TOO_LARGE in text:
         return InvalidError(
-            f"the registry {reference.domain} sends a larger layer for {reference.familiar} than "
-            "the manifest says"
+            f"the registry {reference.domain} sent a larger layer for {reference.familiar} than "
+            "the manifest declares"
         )
     if "no space left" in text or "disk quota" in text:
         return ResourceExhaustedError(
-            f"cannot {verb} {reference.familiar}: no space left on device, {root} is full; "
-            "remove images that are not needed (docker image prune)"
+            f"cannot {verb} {reference.familiar}: no space left on device, {root} is full; remove "
+            "unused images (docker image prune)"
         )
     return _failure_on_the_way(message, reference.domain)
 
@@ -356,11 +356,13 @@ def _failure_on_the_way(message: str, domain: str) -> SwarmError | None:
         )
     if "x509" in text or "tls:" in text:
         return UnavailableError(
-            f"cannot trust the registry {domain}: {_reason(message)}; put its certificate "
-            f"authority into /etc/containers/certs.d/{domain}/ca.crt"
+            f"cannot trust the registry {domain}: {_reason(message)}; put its CA certificate in "
+            f"/etc/containers/certs.d/{domain}/ca.crt"
         )
     if (status := _SERVER_FAULT.search(message)) is not None:
-        return UnavailableError(f"the registry {domain} answered {status[1]} {status[2]}".strip())
+        return UnavailableError(
+            f"the registry {domain} responded with {status[1]} {status[2]}".strip()
+        )
     if text.endswith("eof") or any(word in text for word in _UNREACHABLE):
         return UnavailableError(f"cannot reach the registry {domain}: {_reason(message)}")
     return None
@@ -462,7 +464,7 @@ async def _call(
             )
     except FileNotFoundError as error:
         raise RuntimeFailedError(
-            f"the program {error.filename} is missing; install skopeo and util-linux"
+            f"{error.filename} is not installed; install skopeo and util-linux"
         ) from error
     assert process.stdout is not None
     assert process.stderr is not None

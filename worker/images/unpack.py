@@ -183,13 +183,13 @@ class LayerUnpacker:
 
     def _refused(self, name: str, reason: str) -> InvalidError:
         return InvalidError(
-            f"{self._what} has the entry {quoted(name)}, which is refused: {reason}"
+            f"{self._what} has the entry {quoted(name)}, which is rejected: {reason}"
         )
 
     def _entry(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         parts = lexical_parts(member.name)
         if parts is None:
-            raise self._refused(member.name, "its path leads out of the layer")
+            raise self._refused(member.name, "its path is outside the layer")
         if not parts:
             if not member.isdir():
                 raise self._refused(member.name, "only a directory can be the layer's root")
@@ -292,7 +292,7 @@ class LayerUnpacker:
         target = self._target_of(member)
         if not target:
             raise self._refused(
-                member.name, f"its target {quoted(member.linkname)} leads out of the layer"
+                member.name, f"its target {quoted(member.linkname)} is outside the layer"
             )
         above = self._open_directory(target[:-1], create=False)
         try:
@@ -450,7 +450,7 @@ class FileUnpacker(LayerUnpacker):
     def _entry(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         below = lexical_parts(member.name)
         if below is None:
-            raise self._refused(member.name, "its path leads out of the directory")
+            raise self._refused(member.name, "its path is outside the directory")
         parts = (*self._place, *below)
         if not below:
             return  # The directory itself, which keeps its owner and mode.

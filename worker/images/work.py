@@ -175,8 +175,8 @@ def sentence_of(error: OSError, where: Path) -> SwarmError:
     """Convert an error of the operating system to an error that names the directory."""
     if error.errno in FULL_ERRNOS:
         return ResourceExhaustedError(
-            f"no space left on device: {where} is full; remove images that are not needed "
-            "(docker image prune) or give it a larger disk"
+            f"no space left on device: {where} is full; remove unused images (docker image prune) "
+            "or use a larger disk"
         )
     file = error.filename if error.filename is not None else where
     name = file.decode(errors="replace") if isinstance(file, bytes) else str(file)

@@ -50,7 +50,7 @@ def refuse_missing(target: LogTarget | None) -> None:
     if target is not None and target.driver == "journald" and not Path(target.address).exists():
         raise SettingsRefusedError(
             "journald is not enabled on this host: start systemd-journald, or choose another "
-            "driver, as with --log-driver local"
+            "driver, such as --log-driver local"
         )
 
 
@@ -158,7 +158,9 @@ class _StreamConnection:
                     return
                 if len(answer) > _ANSWER_BYTES:
                     break
-        raise ConnectionAbortedError(errno.ECONNABORTED, "the log server has not confirmed")
+        raise ConnectionAbortedError(
+            errno.ECONNABORTED, "the log server did not acknowledge the message"
+        )
 
     def close(self) -> None:
         self._writer.close()

@@ -150,7 +150,7 @@ async def attach(directory: ContainerDirectory) -> MonitorConsole:
             os.close(parent)
     except (OSError, TimeoutError) as error:
         connected.close()
-        raise RuntimeFailedError("the container cannot be attached to: it has ended") from error
+        raise RuntimeFailedError("cannot attach to the container: it has exited") from error
     except asyncio.CancelledError:
         connected.close()
         raise

@@ -117,7 +117,7 @@ def opened_source(mount: ContainerMount) -> int:
         if error.errno in _OUTSIDE:
             raise RuntimeFailedError(f"{what} leads outside of the volume") from error
         if error.errno in _MISSING:
-            raise RuntimeFailedError(f"{what} does not exist") from error
+            raise RuntimeFailedError(f"{what} points outside the volume") from error
         raise
     finally:
         os.close(volume)

@@ -183,7 +183,7 @@ def freeze(layout: Layout, path: str, *, is_frozen: bool) -> None:
         ) from error
     # Those that have stopped would stay so, in a container that counts as running.
     thaw(layout, path)
-    raise RuntimeFailedError(f"a process in {directory} does not stop")
+    raise RuntimeFailedError(f"a process in {directory} did not stop")
 
 
 def _pauses() -> Iterator[float]:
@@ -254,7 +254,7 @@ def remove(layout: Layout, path: str) -> None:
             time.sleep(pause)
         else:
             left = processes(directory)
-            reason = f"processes {left} do not end" if left else "something is mounted in it"
+            reason = f"processes {left} did not exit" if left else "something is mounted in it"
             raise RuntimeFailedError(f"cannot remove the cgroup {directory}: {reason}")
 
 

@@ -127,7 +127,7 @@ def _pid_of(line: bytes, config: ContainerConfig) -> int:
         report = msgspec.json.decode(line.decode(errors="replace"), type=_Report)
     except msgspec.DecodeError:
         raise RuntimeFailedError(
-            "conmon ended before the container was created"
+            "conmon exited before the container was created"
             + (f": {line.decode(errors='replace')}" if line else "")
         ) from None
     if report.data > 0:

@@ -35,6 +35,6 @@ def choose_range(container_id: ContainerID, taken: Collection[int]) -> int:
         if first not in taken:
             return first
     raise ResourceExhaustedError(
-        f"all {RANGES} ranges of user IDs are taken: remove containers, or create this one with "
+        f"all {RANGES} user ID ranges are in use: remove containers, or create this one with "
         "--userns host"
     )

@@ -106,7 +106,7 @@ UPDATE_SECONDS_MAX = 30.0
 # More threads than processors only take the interpreter's lock from each other.
 _THREADS_MAX = max(2, os.cpu_count() or 1)
 _FULL = "the disk is full"
-_MONITOR_ENDED = "its monitor ended before it"
+_MONITOR_ENDED = "its monitor process exited before it"
 _MESSAGE_BYTES_MAX = 4096
 _INIT_PROGRAMS = ("docker-init", "tini-static", "catatonit")
 _NULL = Path("/dev/null")
@@ -407,7 +407,7 @@ class OciRuntime:
         monitor_pid = directory.read_pid("conmon.pid") or 0
         monitor_started = procfs.start_time(monitor_pid)
         if monitor_started is None:
-            raise RuntimeFailedError("conmon ended while the container was created")
+            raise RuntimeFailedError("conmon exited while the container was being created")
         record = ProcessRecord(
             boot_id=self._boot_id,
             pid=pid,
@@ -497,7 +497,9 @@ class OciRuntime:
             # If this file cannot be written, the end is determined again each time.
             log.warning("exit_not_written", container_id=container_id, error=reason_of(error))
             full = full or (reason_of(error) if error.errno in FULL_ERRNOS else "")
-        cause = f"{_FULL}, so its monitor ended before it ({full})" if full else _MONITOR_ENDED
+        cause = (
+            f"{_FULL}, so its monitor process exited before it ({full})" if full else _MONITOR_ENDED
+        )
         ended = directory.exit_status() or ExitStatus(LOST_EXIT_CODE, self._clock.wall())
         return msgspec.structs.replace(ended, cause=cause)
 
@@ -652,7 +654,7 @@ class OciRuntime:
                 yield record
         except OSError as error:
             raise RuntimeFailedError(
-                f"cannot read the output of container {container_id[:12]}: {error.strerror}"
+                f"cannot read the logs of container {container_id[:12]}: {error.strerror}"
             ) from error
         finally:
             await records.aclose()
@@ -750,7 +752,7 @@ class OciRuntime:
         elif os.path.ismount(directory.path / "rootfs"):
             opened = rootfs.opened(directory.path)
         else:
-            raise RuntimeFailedError(f"container {container_id[:12]} has ended")
+            raise RuntimeFailedError(f"container {container_id[:12]} has exited")
         with opened as root:
             if config.user_namespace is None:
                 yield OpenedRoot(root, mount_names=names)
@@ -972,7 +974,7 @@ def _sentence(error: Exception, container_id: ContainerID) -> RuntimeFailedError
             return RuntimeFailedError(error.message)
         case TimeoutError():
             return RuntimeFailedError(
-                f"the container runtime did not answer within {CREATE_SECONDS_MAX:.0f} s"
+                f"the container runtime did not respond within {CREATE_SECONDS_MAX:.0f} s"
             )
         case OSError() if error.errno in FULL_ERRNOS:
             return RuntimeFailedError(f"{_FULL}: cannot create container {container_id[:12]}")

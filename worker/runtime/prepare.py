@@ -206,13 +206,13 @@ def check_sources(config: ContainerConfig, facts: HostFacts) -> None:
     """
     if config.init and not facts.init_path:
         raise RuntimeFailedError(
-            "the service wants an init process, but neither tini-static nor catatonit is installed "
-            "on this node (apt-get install tini)"
+            "the service requests an init process, but neither tini-static nor catatonit is "
+            "installed on this node (apt-get install tini)"
         )
     if config.gpus and not facts.gpu_hook and not config.has_gpu_devices:
         raise SettingsRefusedError(
             'could not select device driver "" with capabilities: [[gpu]]: this node has no '
-            "nvidia-container-runtime-hook; install nvidia-container-toolkit where there are GPUs"
+            "nvidia-container-runtime-hook; install nvidia-container-toolkit on nodes with GPUs"
         )
     binds.check_sources(config.mounts)
     binds.make_sources(config.mounts)
@@ -220,8 +220,8 @@ def check_sources(config: ContainerConfig, facts: HostFacts) -> None:
         is_passing_on = mount.type == "bind" and mount.options.bind_propagation.endswith("shared")
         if is_passing_on and not procfs.is_shared(mount.source):
             raise SettingsRefusedError(
-                f"path {mount.source} is not on a shared mount, so what the container mounts there "
-                "would not reach the node: run mount --make-shared for its file system"
+                f"path {mount.source} is not on a shared mount, so the container's mounts would "
+                "not propagate to the host: run mount --make-shared on its filesystem"
             )
 
 

@@ -64,7 +64,7 @@ async def probe(
     monitor = shutil.which("conmon")
     if monitor is None:
         raise RuntimeFailedError(
-            "no container can be run: conmon is not installed (apt-get install conmon)"
+            "cannot run containers: conmon is not installed (apt-get install conmon)"
         )
     reasons = []
     places = [state_dir] if spare_dir is None else [state_dir, spare_dir]
@@ -84,20 +84,20 @@ async def probe(
             if refusal is None:
                 return binaries, _found(binaries, reasons)
             full = full_disk(place)
-            reasons.append(f"{binaries.version} refuses: {full or refusal}")
+            reasons.append(f"{binaries.version} failed: {full or refusal}")
             if not full:
                 break
         else:
             untried = untried or binaries
     if untried is not None:
         return untried, _untried(untried, reasons)
-    reason = "no container can be run: " + "; ".join(reasons)
+    reason = "cannot run containers: " + "; ".join(reasons)
     log.error("runtime_missing", reason=reason)
     raise RuntimeFailedError(reason)
 
 
 def _found(binaries: Binaries, reasons: Sequence[str]) -> Probe:
-    sentence = f"{binaries.version} creates containers here"
+    sentence = f"{binaries.version} can create containers on this node"
     if reasons:
         sentence += "; not used: " + "; ".join(reasons)
         log.warning("runtime_chosen", runtime=binaries.runtime, reason=sentence)

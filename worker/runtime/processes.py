@@ -32,7 +32,8 @@ async def listed_processes(
         )
     except FileNotFoundError as error:
         raise RuntimeFailedError(
-            "the node has no program ps, which lists processes (apt-get install procps)"
+            "ps is not installed on the node, so processes cannot be listed (apt-get install "
+            "procps)"
         ) from error
     lines = done.output.decode(errors="replace").splitlines()
     if done.code or not lines:

@@ -173,7 +173,7 @@ def kill_unrecorded(container_id: ContainerID) -> None:
             if started is not None:
                 _end(pid, started, 0.0)
         time.sleep(_SCAN_PAUSE_SECONDS)
-    raise RuntimeFailedError(f"processes of container {container_id[:12]} do not end")
+    raise RuntimeFailedError(f"processes of container {container_id[:12]} did not exit")
 
 
 def _reap_monitor(pid: int | None) -> None:
@@ -214,7 +214,7 @@ def _end_opened(descriptor: int, pid: int, patience_seconds: float) -> None:
         procfs.reap_orphans()
         if poll.poll(_KILLED_SECONDS_MAX * 1000 / _REAPS_MAX):
             return
-    raise RuntimeFailedError(f"process {pid} was killed but does not end")
+    raise RuntimeFailedError(f"process {pid} was killed but did not exit")
 
 
 def delete(path: Path) -> None:

@@ -128,7 +128,7 @@ def _mount_sentence(error: OSError, layers: Sequence[str], directory: Path) -> s
         errno.ENODEV: "; the kernel has no overlayfs (modprobe overlay)",
         errno.EPERM: "; the daemon must be root in the machine's user namespace",
     }.get(error.errno or 0, "")
-    return f"cannot mount the container's root: {error.strerror}{hint}"
+    return f"cannot mount the container's root filesystem: {error.strerror}{hint}"
 
 
 def unmount(directory: Path) -> None:
@@ -142,7 +142,7 @@ def unmount(directory: Path) -> None:
         syscalls.unmount_all(target, has_copies=True)
     except OSError as error:
         raise RuntimeFailedError(
-            f"cannot unmount the container's root {target}: {error.strerror}"
+            f"cannot unmount the container's root filesystem {target}: {error.strerror}"
         ) from error
 
 
@@ -274,14 +274,15 @@ def clear_mount_points(root_fd: int, mounts: Sequence[ContainerMount]) -> None:
         found = packing.resolved(root_fd, target)
         if found != target and found.split("/")[1] in {"", "proc"}:
             raise SettingsRefusedError(
-                f"invalid mount target {quoted(one.target)}: a link in the container leads from "
-                f"there to {quoted(found)}, which no mount may hide"
+                f"invalid mount target {quoted(one.target)}: a symbolic link in the container "
+                f"resolves it to {quoted(found)}, which cannot be mounted over"
             )
         if one.fill_record and found in {"/dev", "/dev/pts"}:
             # The runtime opens and mounts files there, and would follow the image's links.
             raise SettingsRefusedError(
-                f"the volume at {quoted(one.target)} would get the image's files for {found}, "
-                "where the runtime needs its own: mount it with the option nocopy, or elsewhere"
+                f"the volume at {quoted(one.target)} would be populated with the image's files "
+                f"for {found}, which the runtime manages: mount it with the nocopy option, or at "
+                "another path"
             )
 
 

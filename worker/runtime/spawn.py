@@ -73,7 +73,9 @@ async def end(process: subprocess.Popen[bytes]) -> None:
             await reap(process)
     except TimeoutError:
         # The process waits for a disk in the kernel. It is reaped when another program is started.
-        log.warning("program_not_ended", pid=process.pid, error="it was killed and still runs")
+        log.warning(
+            "program_not_ended", pid=process.pid, error="it was killed but is still running"
+        )
 
 
 def give_oom_score(process: subprocess.Popen[bytes], score: int) -> None:

@@ -211,8 +211,9 @@ def process(config: ContainerConfig, facts: HostFacts, identity: ProcessUser) ->
     elif config.apparmor not in {"default", "unconfined"}:
         if not facts.apparmor_profile:
             raise InvalidError(
-                f"this node has no AppArmor, so the profile {quoted(config.apparmor)} cannot "
-                "confine the container: install apparmor, or leave the option out"
+                "AppArmor is not available on this node, so the profile "
+                f"{quoted(config.apparmor)} cannot be applied: install apparmor, or omit the "
+                "option"
             )
         result["apparmorProfile"] = config.apparmor
     return result
@@ -310,7 +311,7 @@ def _access(mount: ContainerMount, facts: HostFacts) -> str:
         major, minor = facts.kernel
         raise InvalidError(
             f"the mounts below {quoted(mount.target)} cannot be made read-only: this needs Linux "
-            f"5.12, and the node has {major}.{minor}; leave bind-recursive=readonly out"
+            f"5.12, and the node has {major}.{minor}; omit bind-recursive=readonly"
         )
     return "rro" if is_possible else "ro"
 

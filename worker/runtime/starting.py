@@ -63,7 +63,7 @@ async def release(state_directory: Path, record: ProcessRecord) -> None:
                 break  # A former daemon started it, and was killed before it removed the FIFO.
         else:
             if not os.read(descriptor, 1):
-                raise RuntimeFailedError("the container's process ended before its start")
+                raise RuntimeFailedError("the container's process exited before it was started")
     finally:
         os.close(descriptor)
     fifo.unlink(missing_ok=True)

@@ -36,7 +36,7 @@ from worker.runtime.directory import ProcessRecord
 _NEW = "new"
 # One for a daemon that was killed between two steps, and one for the swap itself.
 _UNMOUNTS_MAX = 8
-_KERNEL_NEEDED = "Linux 6.5 or newer can"
+_KERNEL_NEEDED = "this requires Linux 6.5 or newer"
 
 
 class _Shown(msgspec.Struct, frozen=True):
@@ -80,10 +80,10 @@ def swap(
         try:
             root = opened(os.open(directory / memoryfiles.DIRECTORY, flags))
             if os.fstat(root).st_dev == directory.stat().st_dev:
-                raise RuntimeFailedError("the file system with its files is not mounted any more")
+                raise RuntimeFailedError("the filesystem with its files is no longer mounted")
             namespace = opened(os.open(f"/proc/{record.pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC))
             if procfs.start_time(record.pid) != record.pid_started:
-                raise RuntimeFailedError("its process has ended")
+                raise RuntimeFailedError("its process has exited")
             shown = []
             for file, name in memoryfiles.places_of(files):
                 _write(root, name, file, after_step)
@@ -97,7 +97,7 @@ def swap(
             _in_own_thread(lambda: _show(shown, namespace, after_step))
         except OSError as error:
             raise RuntimeFailedError(
-                f"cannot show the new contents in the container: {error.strerror}"
+                f"cannot mount the new contents in the container: {error.strerror}"
             ) from error
 
 
@@ -196,8 +196,8 @@ def _is_shown(
                 syscalls.mount_beneath(file.mount, top)
             except OSError as error:
                 raise RuntimeFailedError(
-                    f"the kernel does not exchange the mount of {file.target} "
-                    f"({error.strerror}; {_KERNEL_NEEDED})"
+                    f"the kernel cannot replace the mount of {file.target} ({error.strerror}; "
+                    f"{_KERNEL_NEEDED})"
                 ) from error
             after_step("mounted beneath")
         syscalls.unmount_opened(descriptors, top)

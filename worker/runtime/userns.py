@@ -70,7 +70,7 @@ def make_namespaces(place: Path, first_id: int) -> UserNamespace:
             for name in _NAMESPACES:
                 _keep(pid, name, place)
     except OSError as error:
-        raise RuntimeFailedError(f"cannot make a user namespace: {error.strerror}") from error
+        raise RuntimeFailedError(f"cannot create a user namespace: {error.strerror}") from error
     return made
 
 
@@ -127,7 +127,7 @@ def _holder(*command: str) -> Iterator[int]:
                 process.stdin.flush()
             if not process.stdout.read(1):
                 reason = process.stderr.read().decode(errors="replace").strip()
-                raise RuntimeFailedError(f"cannot make a user namespace: {reason}")
+                raise RuntimeFailedError(f"cannot create a user namespace: {reason}")
             yield process.pid
         finally:
             process.kill()
@@ -303,8 +303,8 @@ def check_reachable(directory: Path) -> None:
     for path in (directory, *directory.parents):
         if path.exists() and not path.stat().st_mode & _OTHERS_ENTER:
             raise RuntimeFailedError(
-                f"containers with user IDs of their own cannot enter {path}: run chmod o+x {path}, "
-                "or start swarmd with another --run-dir"
+                f"containers in user namespaces cannot access {path}: run chmod o+x {path}, or "
+                "start swarmd with another --run-dir"
             )
 
 

@@ -263,7 +263,8 @@ def new_network(
     asked6 = [one for one in spec.subnets if ":" in one.subnet]
     if len(asked) > 1 or len(asked6) > 1:
         raise InvalidError(
-            f"network {spec.name} has several subnets: give it one for IPv4, and one for IPv6"
+            f"network {spec.name} has several subnets: specify at most one for IPv4 and one for "
+            "IPv6"
         )
     wanted = asked[0] if asked else SubnetConfig()
     parent = parent_link(spec, network_id)
@@ -345,8 +346,8 @@ def placed(
         raise InvalidError(f"no configured subnet contains IP address {request.address6}")
     if request.mac and network.spec.driver == "ipvlan":
         raise InvalidError(
-            f"containers on ipvlan network {network.spec.name} have the MAC address of its parent "
-            "interface: leave the MAC address out"
+            f"containers on ipvlan network {network.spec.name} use the MAC address of its parent "
+            "interface: omit the MAC address"
         )
     refuse_taken_mac(request.mac, macs, network.spec.name)
     addresses = tuple(
@@ -418,8 +419,8 @@ def _free_address(
     free = next((one for one in area.hosts() if str(one) not in forbidden), None)
     if free is None:
         raise ResourceExhaustedError(
-            f"network {network.spec.name} has no free address in {area}: remove containers, or "
-            "make a larger network"
+            f"network {network.spec.name} has no free IP address in {area}: remove containers, or "
+            "create a larger network"
         )
     return f"{free}/{pool.prefixlen}"
 
@@ -440,7 +441,7 @@ def made_from(told: OverlayNetwork, settings: Network, known: Sequence[Network])
     if not own.subnets:
         raise InvalidError(
             f"configuration network {own.name} of this node has no --subnet, so network "
-            f"{told.name} cannot be made from it"
+            f"{told.name} cannot be created from it"
         )
     spec = NetworkSpec(
         name=told.name,

@@ -82,7 +82,7 @@ def requested(requests: Iterable[DriverRequest]) -> tuple[str, ...]:
     for name in names:
         if _NAME.fullmatch(name) is None:
             raise InvalidError(
-                f"invalid CDI device name {quoted(name)}: write VENDOR/CLASS=NAME, such as "
+                f"invalid CDI device name {quoted(name)}: use VENDOR/CLASS=NAME, such as "
                 "vendor.com/gpu=0"
             )
     return names

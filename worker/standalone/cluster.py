@@ -174,7 +174,8 @@ class ClusterNetworks:
         ]
         if len(msgspec.msgpack.encode([*others, *asked])) > ATTACHMENTS_BYTES_MAX:
             raise ResourceExhaustedError(
-                "too many containers of this node are on networks of the swarm: use a service"
+                "too many standalone containers on this node are attached to swarm networks: use "
+                "a service"
             )
         former = self._wanted.get(container_id, ())
         self._want(container_id, asked)
@@ -186,8 +187,9 @@ class ClusterNetworks:
         except TimeoutError as error:
             self._want(container_id, former)
             raise UnavailableError(
-                f"the managers have not answered within {ANSWER_SECONDS_MAX:.0f} s whether the "
-                f"container may join network {asked[0].network}; does the swarm have a leader?"
+                f"the managers did not respond within {ANSWER_SECONDS_MAX:.0f} s to the request "
+                f"to attach the container to network {asked[0].network}; check that the swarm has "
+                "a leader"
             ) from error
         except BaseException:
             self._want(container_id, former)
@@ -357,4 +359,4 @@ def _check_answers(found: Sequence[AttachedContainer]) -> None:
             raise NotFoundError("network", refused.request.network, refused.error)
         raise ConflictError(refused.error)
     if len({one.network_id for one in found}) < len(found):
-        raise ConflictError("the container names one network twice, by its name and by its ID")
+        raise ConflictError("the container lists the same network twice, by name and by ID")

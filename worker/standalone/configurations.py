@@ -24,7 +24,10 @@ _OPTIONS = "com.docker.network.bridge."
 _CONFINING = {
     "enable_icc": (
         frozenset({"0", "f", "false"}),
-        "containers of one network reach each other, so give those that must not one each",
+        (
+            "containers on the same network can always reach each other, so use separate networks "
+            "to isolate them"
+        ),
     ),
     "gateway_mode_ipv4": (frozenset({"isolated"}), "take --internal"),
     "gateway_mode_ipv6": (frozenset({"isolated"}), "take --internal"),
@@ -46,7 +49,7 @@ def check_options(spec: NetworkSpec) -> None:
         name = option.removeprefix(_OPTIONS)
         values, remedy = _CONFINING.get(name, (frozenset[str](), ""))
         if name == _BINDING and value not in {"", ALL_ADDRESSES}:
-            remedy = f"name the address with each port, as in -p {value}:8080:80"
+            remedy = f"specify the address with each port, such as -p {value}:8080:80"
         elif value.lower() not in values:
             continue
         if option.startswith(_OPTIONS):
@@ -63,8 +66,8 @@ def check_configuration(spec: NetworkSpec) -> None:
         raise DeniedError("a configuration network cannot depend on another configuration network")
     if spec.is_ingress or spec.is_internal or spec.is_attachable:
         raise DeniedError(
-            f"configuration network {spec.name} can only contain network specific fields: leave "
-            "out --ingress, --internal and --attachable, and give them to the networks that use it"
+            f"configuration network {spec.name} can only contain network specific fields: omit "
+            "--ingress, --internal and --attachable, and set them on the networks that use it"
         )
 
 
@@ -84,8 +87,9 @@ def configured(spec: NetworkSpec, known: Iterable[Network]) -> NetworkSpec:
     if spec.subnets or spec.labels or spec.options or spec.has_ipv6 or not spec.has_ipv4:
         raise DeniedError(
             "user specified configurations are not supported if the network depends on a "
-            f"configuration network: network {spec.name} has its subnets, labels and options from "
-            f"{spec.config_from}, so leave out --subnet, --ipv6, --label, --opt and the like"
+            f"configuration network: network {spec.name} takes its subnets, labels and options "
+            f"from {spec.config_from}, so omit --subnet, --ipv6, --label, --opt and similar "
+            "options"
         )
     for one in known:
         if one.spec.is_config_only and one.spec.name == spec.config_from:

@@ -305,7 +305,7 @@ class StandaloneContainers:
         await asyncio.wait({self._adopting}, timeout=ADOPT_SECONDS_MAX)
         if not self._adopting.done():
             raise UnavailableError(
-                "this node's containers are still being taken over from the earlier daemon"
+                "this node's containers are still being restored after the daemon restart"
                 + (f" ({self._trouble})" if self._trouble else "")
                 + ": try again"
             )
@@ -505,7 +505,7 @@ class StandaloneContainers:
         if not await self._has_ended(one, exits, None if grace is None or grace < 0 else grace):
             await self._signal(one, "SIGKILL")
             if not await self._has_ended(one, exits, KILL_SECONDS):
-                raise RuntimeFailedError(f"container {one.id[:12]} was killed but does not end")
+                raise RuntimeFailedError(f"container {one.id[:12]} was killed but did not exit")
         self._tell("stop", one)
 
     async def _let_end(self, one: StandaloneContainer) -> None:

@@ -367,7 +367,7 @@ class StandaloneNetworks:
             if network.spec.is_config_only:
                 raise DeniedError(
                     f"cannot create endpoint on configuration-only network {network.spec.name}: "
-                    "make a network from it with --config-from, and join that"
+                    "create a network from it with --config-from, and connect to that"
                 )
             return network.spec.name
         if self.cluster is None or not self.cluster.is_member:
@@ -459,8 +459,8 @@ class StandaloneNetworks:
         others = [one for one in requests if one not in own]
         if own and others:
             raise ConflictError(
-                f"network {others[0].network} is one of the swarm and {own[0].network} one of this "
-                "node: a container cannot be on both kinds; take it off one of them first"
+                f"network {others[0].network} is swarm-scoped and {own[0].network} is local: a "
+                "container cannot be on both kinds; disconnect it from one of them first"
             )
         if others and (self.cluster is None or not self.cluster.is_member):
             name = others[0].network
@@ -581,7 +581,7 @@ class StandaloneNetworks:
             if is_on_bridge and self._bridge.gateway is None:
                 nobody: frozenset[ContainerID] = frozenset()
                 await self._step(
-                    "was being made", lambda: self._bridge.start(nobody, self._subnets())
+                    "was being created", lambda: self._bridge.start(nobody, self._subnets())
                 )
             if (needs_others or needs_forwarder) and not self._has_others:
                 await self._start_others({})
@@ -726,7 +726,7 @@ class StandaloneNetworks:
         )
 
     async def _publish_on_bridge(self, ports: tuple[PublishedPort, ...]) -> None:
-        await self._step("got its ports", lambda: self._bridge.publish(ports))
+        await self._step("was having its ports published", lambda: self._bridge.publish(ports))
 
     async def _step(
         self, doing: str, work: Callable[[], Coroutine[Any, Any, T]], what: str = _BRIDGE

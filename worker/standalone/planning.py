@@ -217,8 +217,8 @@ def _node_address(binding: PortBinding, bindings: Collection[PortBinding]) -> st
         is_lost = address.is_loopback and _port(binding.port, range(0)).protocol != "tcp"
         if is_lost or address.scope_id or address.ipv4_mapped or address.is_link_local:
             raise InvalidError(
-                f"port {binding.port} cannot be published at {quoted(binding.host_ip)}: take "
-                "another address of the node, or leave it out for all"
+                f"port {binding.port} cannot be published at {quoted(binding.host_ip)}: use "
+                "another address of the node, or omit it to publish on all addresses"
             )
     return str(address)
 
@@ -318,8 +318,8 @@ def bind_warnings_of(spec: StandaloneSpec) -> tuple[str, ...]:
     if not paths or has_host_ids(spec.host):
         return ()
     text = (
-        f"The container's root can write to {', '.join(paths)} as the root of the node, despite "
-        "--userns-remap: mount read-only what it need not change."
+        f"Root in the container can write to {', '.join(paths)} as root on the host, despite "
+        "--userns-remap: use read-only mounts where possible."
     )
     return (text,)
 
@@ -659,7 +659,7 @@ def _cgroup_parent(text: str) -> str:
     """Read a value of `--cgroup-parent`, which begins at the root of the hierarchies."""
     parts = [part for part in text.split("/") if part]
     if {".", ".."} & set(parts):
-        raise InvalidError(f"invalid cgroup parent {quoted(text)}: write /NAME or /NAME/NAME")
+        raise InvalidError(f"invalid cgroup parent {quoted(text)}: use /NAME or /NAME/NAME")
     return "".join(f"/{part}" for part in parts)
 
 
@@ -707,8 +707,8 @@ def _refuse_labels(host: HostSettings) -> None:
         name, value = _split_option(option)
         if name == "label" and value != "disable":
             raise InvalidError(
-                f"containers of this node have no SELinux labels, so --security-opt "
-                f"{quoted(option)} would have no effect: leave it out"
+                "SELinux labels are not supported on this node, so --security-opt "
+                f"{quoted(option)} would have no effect: omit it"
             )
 
 

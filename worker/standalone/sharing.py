@@ -45,7 +45,7 @@ def check_modes(host: HostSettings) -> None:
         raise InvalidError(f"invalid cgroup namespace mode: {host.cgroupns_mode}")
     if host.isolation not in {"", "default"}:
         raise InvalidError(
-            f"invalid isolation: {host.isolation}: it exists on Windows only, leave it out"
+            f"invalid isolation: {host.isolation}: it is only available on Windows, omit it"
         )
     if host.uts_mode not in {"", "host", "private"}:
         raise InvalidError(f"invalid UTS mode: {host.uts_mode}")

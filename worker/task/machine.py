@@ -87,9 +87,9 @@ REMOVE_RETRY_SECONDS_MIN = 1.0
 REMOVE_RETRY_SECONDS_MAX = 30.0
 STORY_LENGTH_MAX = 32
 
-VANISHED = "task: container vanished while nobody watched it"
-UNSEEN = "task: container ended while nobody watched it"
-NETWORK_LOST = "task: container lost its network while nobody watched it"
+VANISHED = "task: container disappeared while it was not monitored"
+UNSEEN = "task: container exited while it was not monitored"
+NETWORK_LOST = "task: container lost its network while it was not monitored"
 UNHEALTHY = "task: unhealthy container"
 
 
@@ -411,7 +411,7 @@ class TaskMachine:
 
     def _lost(self, error: str) -> Instructions:
         """Stop a process that cannot be watched any more; the task fails with the reason."""
-        self._failure = self._failure or f"task: lost sight of its container: {error}"
+        self._failure = self._failure or f"task: cannot monitor its container: {error}"
         out: Instructions = [Kill(self.task_id, "SIGKILL")]
         return out + self._exited(None)
 

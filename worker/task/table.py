@@ -59,7 +59,7 @@ from worker.task.machine import TaskMachine
 
 PORTS_RETRY_SECONDS = 2.0
 STRAY_RETRY_SECONDS = 10.0
-ABANDONED = "task: internal error of the node's agent; see its log"
+ABANDONED = "task: internal error in the node's agent; see the node's log"
 
 
 class Remains(msgspec.Struct, frozen=True, kw_only=True):

@@ -151,5 +151,5 @@ def test_an_apparmor_profile_by_its_name():
     """The runtime gets it, also for a privileged container; a node without AppArmor refuses it."""
     config = msgspec.structs.replace(PLAIN, apparmor="strict", is_privileged=True)
     assert spec.process(config, FACTS["apparmor"], ProcessUser())["apparmorProfile"] == "strict"
-    with pytest.raises(InvalidError, match="this node has no AppArmor"):
+    with pytest.raises(InvalidError, match="AppArmor is not available on this node"):
         spec.process(config, FACTS["v1"], ProcessUser())

@@ -199,7 +199,7 @@ def effect_of(key: str) -> str:
         try:
             after = requests(document)
         except InvalidError as error:
-            if re.search(rf"\b{name} is not (a known key here|for stacks)", error.message):
+            if re.search(rf"\b{name} is not (a known key here|supported in stacks)", error.message):
                 return REFUSED
             effects[error.message] = ""
             continue

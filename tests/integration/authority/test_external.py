@@ -83,20 +83,23 @@ async def test_answers_are_checked(store, join, cfssl, tools):
         (lambda body: cfssl.signed(body, role="swarm-manager"), "OU=swarm-manager"),
         (lambda body: cfssl.signed(body, node_id="x"), "CN=x"),
         (lambda body: cfssl.signed(body, cluster="x"), "O=x"),
-        (lambda body: cfssl.signed(body, csr_pem=new_key_and_csr()[1]), "has another key"),
+        (
+            lambda body: cfssl.signed(body, csr_pem=new_key_and_csr()[1]),
+            "key does not match the request",
+        ),
         (lambda body: cfssl.signed({**body, "profile": "CA"}), "exactly one"),
-        (lambda _: "x", "not a certificate"),
-        (text(b"<html>"), "status 200, and not in the form"),
-        (text(b'{"success": ' + b"[" * 100_000), "not in the form"),
-        (text(b"{}"), "refused: status 200"),
-        (text(b" " * 300_000), "longer than"),
+        (lambda _: "x", "not a PEM certificate"),
+        (text(b"<html>"), "status 200, and not with a CFSSL response"),
+        (text(b'{"success": ' + b"[" * 100_000), "not with a CFSSL response"),
+        (text(b"{}"), "rejected the request: status 200"),
+        (text(b" " * 300_000), "larger than"),
         (
             lambda _: web.Response(status=302, headers={"Location": "/x"}),
             "with status 302",
         ),
     ):
         cfssl.lie = lie
-        with pytest.raises(UnavailableError, match="no external authority signed") as caught:
+        with pytest.raises(UnavailableError, match="no external CA signed") as caught:
             await join()
         assert sentence in caught.value.message, caught.value.message
         assert cfssl.url in caught.value.message
@@ -111,7 +114,7 @@ async def test_one_that_is_silent_is_given_up(store, join, cfssl, monkeypatch):
     monkeypatch.setattr(external, "ANSWER_SECONDS_MAX", 0.2)
     cfssl.silence = asyncio.Event()
     await use(store, ExternalCA(url=cfssl.url))
-    with pytest.raises(UnavailableError, match=r"did not answer within 0\.2 s"):
+    with pytest.raises(UnavailableError, match=r"did not respond within 0\.2 s"):
         await join()
     cfssl.silence.set()
 
@@ -120,7 +123,7 @@ async def test_a_foreign_server_is_not_told_anything(store, join, more_cfssl, to
     """Its certificate has to be of the root that is named, or of the cluster's."""
     stranger = await more_cfssl(tools.new_root(), root.certificate_pem)
     await use(store, ExternalCA(url=stranger.url))
-    with pytest.raises(UnavailableError, match="could not be asked"):
+    with pytest.raises(UnavailableError, match="the request failed"):
         await join()
     assert stranger.requests == []
 
@@ -168,9 +171,9 @@ async def test_a_rotation_away_from_a_root_outside(store, join, cfssl, authority
     ("authority", "sentence"),
     [
         (ExternalCA(protocol="acme", url="https://ca"), "only cfssl"),
-        (ExternalCA(url="http://ca"), "has to begin with https"),
-        (ExternalCA(url=""), "has to begin with https"),
-        (ExternalCA(url="https://ca", ca_cert="x"), "not a certificate"),
+        (ExternalCA(url="http://ca"), "must begin with https"),
+        (ExternalCA(url=""), "must begin with https"),
+        (ExternalCA(url="https://ca", ca_cert="x"), "not a PEM certificate"),
     ],
 )
 def test_settings_are_checked(authority, sentence):

@@ -96,7 +96,7 @@ def test_who_may_not_join_is_told_why(clients):
     manager("network", "create", "-d", "overlay", "closed")
     for number, (network, reason) in enumerate(
         {
-            "closed": "Make it with --attachable",
+            "closed": "Create it with --attachable",
             "ingress": "cannot join network ingress",
             "typo": "network typo not found",
         }.items()

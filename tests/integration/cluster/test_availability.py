@@ -156,7 +156,7 @@ def test_logs_of_all_nodes_are_followed_through_the_loss_of_a_leader(formed, eve
         eventually(lambda: len(seen) >= 6, what="a task that moved is followed, too")
         said = formed.docker(asked, "service", "logs", "talk", check=False)
         assert "w1 (" in said.stderr
-        assert "has no connection with the managers" in said.stderr
+        assert "is not connected to a manager" in said.stderr
         formed.lab.start("w1")
         eventually(lambda: formed.nodes(asked)["w1"]["Status"]["State"] == "ready")
     for lines in seen.values():

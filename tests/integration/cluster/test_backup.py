@@ -104,14 +104,14 @@ def test_what_cannot_be_restored_leaves_nothing(cluster, saved):
     changed.write_bytes(data)
     for name, path, phrase, sentence in (
         ("m3", whole, "open barley", "the passphrase is wrong"),
-        ("m3", cut, "open sesame", "damaged or incomplete"),
-        ("m3", changed, "open sesame", "damaged or incomplete"),
+        ("m3", cut, "open sesame", "corrupt or incomplete"),
+        ("m3", changed, "open sesame", "corrupt or incomplete"),
         ("w1", whole, "open sesame", "already part of a swarm"),
-        ("m3", whole, "open sesame", "still answers (m1 at"),
+        ("m3", whole, "open sesame", "still responding (m1 at"),
     ):
         assert sentence in refusal(cluster, name, "restore", *PHRASE, path, data=phrase)
     ignore = ("--ignore", f"{cluster.host('m1').address}:2377")
-    assert "still answers (m2 at" in refusal(cluster, "m3", *saved["restore"], *ignore)
+    assert "still responding (m2 at" in refusal(cluster, "m3", *saved["restore"], *ignore)
     assert (cluster.state("m3"), cluster.files("m3")) == ("inactive", [])
 
 
@@ -129,7 +129,7 @@ def test_a_locked_manager_counts_as_one_that_answers(cluster, saved):
     """It has the newer state, and somebody may unlock it."""
     cluster.lab.kill("m2")
     cluster.lab.start("m2")
-    assert "still answers (m2 at" in refusal(cluster, "m3", *saved["restore"])
+    assert "still responding (m2 at" in refusal(cluster, "m3", *saved["restore"])
     cluster.lab.kill("m2")
 
 

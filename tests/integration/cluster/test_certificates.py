@@ -107,8 +107,8 @@ def test_managers_whose_certificates_are_not_valid_come_back(old, eventually, da
     # The worker says what is wrong, and what to do; not that it is active.
     eventually(lambda: old.state("w1") == "error", what="the worker says so")
     said = error_of(old, "w1")
-    assert ("ended on" if days < 0 else "begins on") in said
-    assert "run `swarm leave` on it, then join anew" in said
+    assert ("expired on" if days < 0 else "is not valid until") in said
+    assert "run `swarm leave` on it, then join again" in said
     _rejoin(old)
 
 

@@ -42,7 +42,7 @@ def test_a_follower_shows_the_checks_of_all_nodes(cluster, eventually):
     """Two managers are the only thing to warn of."""
     eventually(lambda: doctor(cluster, "m2") == (0, {("quorum", "")}))
     said = cluster.swarm("m2", "doctor", check=False).stdout
-    assert "m1, m2, w1: The clock agrees with the leader's." in said
+    assert "m1, m2, w1: The clock is in sync with the leader's." in said
     assert "w1: These containers mount system directories: nosy" in said
 
 

@@ -222,7 +222,9 @@ def test_a_manager_without_a_quorum_serves_only_lists_and_inspections(cluster, e
                 "docker save app:1",
                 "docker events",
             ):
-                assert "only lists and inspections" in eve.run("m2", "sh", "-c", f"! {line} 2>&1")
+                assert "only serves list and inspect requests" in eve.run(
+                    "m2", "sh", "-c", f"! {line} 2>&1"
+                )
             assert cluster.docker("m2", "exec", container, "echo", "here").stdout == "here\n"
             assert "SWMTKN" in cluster.tokens("m2")["Manager"]
         finally:

@@ -39,7 +39,7 @@ services:
     command: {command}
     deploy: {{update_config: {{failure_action: rollback, monitor: 1s}}}}
 """
-WAITS = ("pending", "waits for service db to be healthy")
+WAITS = ("pending", "waiting for service db to be healthy")
 
 
 @pytest.fixture(scope="module")

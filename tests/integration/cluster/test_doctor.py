@@ -147,9 +147,9 @@ def test_a_cut_link(cluster, doctor):
         "Kind": "unreachable",
         "Networks": "app,ingress",
         "Nodes": "w1,w2",
-        "Problem": f"Nothing passes between w1 ({cluster.host('w1').address}) and w2 "
+        "Problem": f"No traffic passes between w1 ({cluster.host('w1').address}) and w2 "
         f"({cluster.host('w2').address}), not even pings.",
-        "Remedy": "Check the links there, and the firewalls on the way.",
+        "Remedy": "Check the network interfaces of these nodes, and the firewalls between them.",
     }
 
 
@@ -260,7 +260,7 @@ def test_a_connection_over_a_cut_link(cluster, failures):
     tunnels = [hop for hop in found if hop["Hop"] == "tunnel"]
     assert [hop["Node"] for hop in tunnels] == ["w1", "w2"]
     assert all("not even pings" in hop["What"] for hop in tunnels)
-    assert all("Check the links there" in hop["Remedy"] for hop in tunnels)
+    assert all("Check the network interfaces of these nodes" in hop["Remedy"] for hop in tunnels)
     assert {hop["Node"] for hop in found} == {"w1", "w2"}
 
 
@@ -277,7 +277,7 @@ def test_a_connection_that_loses_large_packets(failures, inside):
         ("w2", "tunnel"),
         ("w2", "tunnel"),
     ]
-    assert all("takes 1400 only" in hop["What"] for hop in found)
+    assert all("has an MTU of only 1400" in hop["What"] for hop in found)
 
 
 def test_a_port_on_which_nothing_listens(failures):
@@ -308,7 +308,7 @@ def test_rules_in_a_container_that_somebody_deletes(cluster, failures, inside, e
     eventually(lambda: not failures("web:80"), what="swarmd restores them")
     assert {hop["Node"] for hop in found} == {"w1"}
     assert found[0]["Hop"] == "service"
-    assert "the table with the rules for services" in found[0]["What"]
+    assert "the load-balancing table" in found[0]["What"]
 
 
 def test_who_cannot_ask(swarm):

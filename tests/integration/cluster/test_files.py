@@ -238,7 +238,7 @@ def test_a_new_content_while_an_update_is_paused(cluster, keep, eventually, tmp_
     else:
         text, error = content()
         assert text == "one"
-        assert error.startswith(f"still has version 1 of {name}, since the update of {name} is")
+        assert error.startswith(f"still has version 1 of {name} because the update of {name} is")
     assert state() == "paused"
     cluster.docker("m1", "service", "rollback", "-d", name)
 

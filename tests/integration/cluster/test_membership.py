@@ -38,7 +38,7 @@ def test_wrong_tokens_are_refused_and_leave_nothing(apart):
     ("to", "reason"),
     [
         # The kernel would go on for two minutes, and then say "timed out".
-        ("10.255.255.1:2377", "did not answer within"),
+        ("10.255.255.1:2377", "did not respond within"),
         ("w1", "Connection refused"),
         ("w2", "is this node itself"),
     ],
@@ -56,7 +56,7 @@ def test_address_without_a_manager_is_refused(apart, to, reason):
 @pytest.mark.parametrize("role", ["Worker", "Manager"])
 @pytest.mark.parametrize(
     ("verdict", "reason"),
-    [("drop", "no answer"), ("reject with tcp reset", "Connection refused")],
+    [("drop", "no response"), ("reject with tcp reset", "Connection refused")],
 )
 def test_a_join_that_cannot_reach_the_second_port_says_so_and_leaves_no_row(
     apart, role, verdict, reason
@@ -182,7 +182,7 @@ def test_copied_state_is_found_out(pair, eventually, source):
     eventually(lambda: pair.state("w2") == "error", what="the copy is refused")
     said = pair.api("w2", "GET", "/info")["Swarm"]["Error"]
     assert "copied" in said, said
-    assert "join anew" in said
+    assert "join again" in said
     assert pair.nodes("m1")[source]["Status"]["State"] == "ready"
     pair.docker("w2", "swarm", "leave", "--force")
     assert pair.state("w2") == "inactive"

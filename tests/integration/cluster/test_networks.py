@@ -181,10 +181,10 @@ def test_tasks_have_the_addresses_that_their_user_chose(cluster, network, create
         )
 
     for options, text in (
-        ((place,), "is kept for service web"),
+        ((place,), "is reserved for service web"),
         (("name=app,driver-opt=swarm.ip=10.61.0.1",), "is not in 10.60.0.0/24"),
         (("name=app,driver-opt=swarm.ip=10.60.0.1",), "is the gateway"),
-        (("name=app,driver-opt=swarm.ip=ten",), "write the address of the first task"),
+        (("name=app,driver-opt=swarm.ip=ten",), "use the IP address of the first task"),
         ((place, "--mode", "global"), "only replicated services"),
         ((place, "--update-order", "start-first"), "use --update-order stop-first"),
     ):
@@ -398,7 +398,7 @@ def test_a_service_may_be_on_its_nodes_own_network_or_on_none(cluster, create):
     refused = cluster.docker(
         *("m1", "service", "create", "-d", "--network", "host", "-p", "80:80", "bb:1"), check=False
     )
-    assert "its ports are the node's already" in refused.stderr
+    assert "it already uses the node's ports" in refused.stderr
 
 
 REQUESTS = """

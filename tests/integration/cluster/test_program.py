@@ -203,13 +203,13 @@ def test_explain_says_why_a_task_waits_and_where_another_would_go(cluster, event
 
     big = said("service", "explain", "big")
     assert "big: 0 of 1 tasks run" in big
-    assert "1000 are wanted" in big
+    assert "1000 are requested" in big
     assert "no node can take another task" in big
     eventually(lambda: "| last words" in said("service", "explain", "bad"), what="it has failed")
     bad = said("service", "explain", "bad")
     assert "non-zero exit (3)" in bad
     assert "non-zero exit (3); output: last words" in said("service", "ps", "--no-trunc", "bad")
-    assert "node.role==worker is not satisfied: here it is 'manager'" in bad
+    assert "node.role==worker is not satisfied: the node's value is 'manager'" in bad
     rows = {
         line.split()[0]: line.split()[1:3] for line in said("node", "explain", "w1").splitlines()
     }

@@ -120,7 +120,7 @@ def test_a_refusal_names_the_remedy_which_helps(cluster, image, eventually, clie
         *("--constraint", "node.hostname==w1", image, "sleep", "1000"),
     )
     sentence = eventually(lambda: refusal(cluster, "bare"), what="the task is rejected")
-    assert f"registry {cluster.registry} wants credentials" in sentence
+    assert f"registry {cluster.registry} requires credentials" in sentence
     remedy = "docker service update --with-registry-auth bare"
     assert remedy in sentence
     config = f"DOCKER_CONFIG={cluster.lab.data / 'docker-config'}"

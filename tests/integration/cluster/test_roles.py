@@ -68,7 +68,7 @@ def test_a_promotion_that_finds_its_port_taken_is_done_when_it_is_free(group, ev
     """Meanwhile the reason is shown, on the node and to who inspects it; then all is as wanted."""
     with port_taken(group, "w1", port):
         change(group, "w1", "manager")
-        eventually(lambda: "is to be a manager" in warnings(group, "w1"), what="w1 says why")
+        eventually(lambda: "has the role manager but" in warnings(group, "w1"), what="w1 says why")
         assert str(port) in warnings(group, "w1")
         eventually(
             lambda: str(port) in group.nodes("m1")["w1"]["Status"].get("Message", ""),
@@ -80,7 +80,7 @@ def test_a_promotion_that_finds_its_port_taken_is_done_when_it_is_free(group, ev
         lambda: group.nodes("m1")["w1"]["ManagerStatus"]["Reachability"] == "reachable",
         what="m1 hears w1",
     )
-    assert "is to be a manager" not in warnings(group, "w1")
+    assert "has the role manager but" not in warnings(group, "w1")
     change(group, "w1", "worker")
     eventually(lambda: not group.is_manager("w1"), within=WITHIN_SECONDS, what="w1 is a worker")
 
@@ -89,10 +89,10 @@ def test_a_promotion_that_is_taken_back_stops(group, eventually):
     """The node is a worker again, though its port stays taken."""
     with port_taken(group, "w2", 2377):
         change(group, "w2", "manager")
-        eventually(lambda: "is to be a manager" in warnings(group, "w2"), what="w2 says why")
+        eventually(lambda: "has the role manager but" in warnings(group, "w2"), what="w2 says why")
         change(group, "w2", "worker")
         eventually(
-            lambda: "is to be a manager" not in warnings(group, "w2"),
+            lambda: "has the role manager but" not in warnings(group, "w2"),
             within=WITHIN_SECONDS,
             what="w2 does not try any more",
         )

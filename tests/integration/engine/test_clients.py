@@ -83,7 +83,10 @@ async def test_every_manager_serves_a_client(managers: Managers) -> None:
 
 @pytest.mark.parametrize(
     ("role", "sentence"),
-    [(WORKER_ROLE, "node w1 has the role swarm-worker"), (None, "get a certificate there with")],
+    [
+        (WORKER_ROLE, "node w1 has the role swarm-worker"),
+        (None, "issue a certificate on a manager with"),
+    ],
 )
 async def test_others_are_refused(managers: Managers, role: str | None, sentence: str) -> None:
     """A worker's certificate is not a client's, and none is none."""

@@ -231,7 +231,7 @@ async def test_what_would_be_done_twice_is_not_repeated(managers: Managers, aske
     path = f"/swarm/update?version={before.version}&rotateWorkerToken=1"
     answer = await managers.ask(asked, "POST", path, {})
     assert answer.status == 503
-    assert "the change may or may not have been made" in answer.message
+    assert "the change may or may not have been applied" in answer.message
     assert managers.all["m1"].changes == 1
 
 
@@ -272,7 +272,7 @@ async def test_whoever_knows_that_a_majority_is_gone_does_not_wait_for_an_electi
     answer = await managers.ask("m2", "POST", "/services/create", spec())
     assert answer.status == 503
     assert "1 of 3 managers reachable, but 2 are needed" in answer.message
-    assert "the change may or may not have been made" in answer.message
+    assert "the change may or may not have been applied" in answer.message
 
 
 async def test_without_a_quorum_a_read_shows_what_is_there_and_says_so(

@@ -165,7 +165,7 @@ async def test_who_never_answers_is_named(
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         error = await refusal(managers, address, token)
     assert address in error.message
-    assert "did not answer" in error.message
+    assert "did not respond" in error.message
 
 
 async def test_who_speaks_something_else_is_named(managers: Managers) -> None:

@@ -226,7 +226,7 @@ async def test_it_is_not_tried_for_ever(store: ImageStore, front: Front, image: 
     front.plan("/manifests/", status(503), 100)
     with pytest.raises(UnavailableError) as caught:
         await store.pull(name)
-    sentence = f"the registry {front.address} answered 503 Service Unavailable"
+    sentence = f"the registry {front.address} responded with 503 Service Unavailable"
     assert sentence == caught.value.message
     assert 100 - len(front.faults) == len(skopeo_module.RETRY_PAUSES) + 1
 
@@ -241,7 +241,7 @@ async def test_a_registry_that_refuses_more_requests_is_given_up(
     with pytest.raises(UnavailableError) as caught:
         await store.pull(name)
     assert caught.value.message == (
-        f"the registry {front.address} accepts no more requests for now: 429 Too Many Requests"
+        f"the registry {front.address} is rate-limiting requests: 429 Too Many Requests"
     )
     assert 100 - len(front.faults) == 1
 
@@ -324,7 +324,9 @@ async def test_a_layer_that_never_ends_is_stopped(
     """No more than the manifest's largest layer is taken, and nothing of it stays."""
     name, _, (_, second) = image
     front.plan(second, endless, 10)
-    with pytest.raises(InvalidError, match=r"sends a larger layer for .* than the manifest says"):
+    with pytest.raises(
+        InvalidError, match=r"sent a larger layer for .* than the manifest declares"
+    ):
         await store.pull(name)
     assert front.sent < 64 * 1024 * 1024
     assert list((root / "tmp").iterdir()) == []

@@ -250,7 +250,7 @@ async def test_changed_blob_is_refused(
     )
     path = tmp_path / "docker.tar"
     path.write_bytes(docker)
-    with pytest.raises(InvalidError, match=f"the layer {tools.digest(b'other')} is damaged"):
+    with pytest.raises(InvalidError, match=f"the layer {tools.digest(b'other')} is corrupt"):
         await store.load(path)
     assert left_over(root) == []
 
@@ -291,7 +291,7 @@ async def test_hostile_layer_leaves_nothing(
         tools.Entry("../evil", b"evil"),
     )
     tools.oci_layout(tmp_path / "oci", [layer], name="evil:1")
-    with pytest.raises(InvalidError, match=r'the entry "\.\./evil", which is refused'):
+    with pytest.raises(InvalidError, match='the entry "\\.\\./evil", which is rejected'):
         await store.load(tools.tar_of(tmp_path / "oci", tmp_path / "archive.tar"))
     assert list(outside.iterdir()) == []
     assert left_over(root) == []
@@ -338,7 +338,7 @@ async def test_refusal_does_not_wait_for_the_stream(
         await asyncio.Event().wait()
 
     async with asyncio.timeout(120):
-        with pytest.raises(InvalidError, match=r'the entry "\.\./evil", which is refused'):
+        with pytest.raises(InvalidError, match='the entry "\\.\\./evil", which is rejected'):
             await store.import_rootfs(stalling(), "web:1")
     assert left_over(root) == []
 

@@ -323,7 +323,7 @@ async def test_damaged_metadata_is_not_thrown_away(root: Path) -> None:
     await store.close()
     (root / "state.json").write_text('{"version": 1, "tags": ')
     for _ in range(2):
-        with pytest.raises(CorruptError, match=r"state\.json is damaged"):
+        with pytest.raises(CorruptError, match=r"state\.json is corrupt"):
             await ImageStore.open(root, SystemClock())
     assert (root / "state.json").read_text() == '{"version": 1, "tags": '
     (root / "state.json").write_text('{"version": 99}')

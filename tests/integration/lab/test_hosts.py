@@ -155,7 +155,7 @@ def test_power_is_lost_and_comes_back(hosts, eventually):
     eventually(lambda: ping(hosts, "m1", "w1"))
     assert (w1.state / "kept").read_text() == "kept"
     assert not (w1.run / "lost").exists()
-    assert "is up, and so is its daemon" in hosts.refused("start", "w1")
+    assert "and its daemon are already running" in hosts.refused("start", "w1")
 
 
 def test_a_cut_outlives_a_restart(hosts):
@@ -189,7 +189,7 @@ def test_a_daemon_ends_alone(hosts):
         hosts("kill", "--daemon", "m2")
         assert program.poll() is None
         assert hosts.rows()["m2"][2] == "daemon stopped"
-        assert "swarmd does not run" in hosts.refused("kill", "--daemon", "m2")
+        assert "swarmd is not running" in hosts.refused("kill", "--daemon", "m2")
         hosts("start", "m2")
         assert program.poll() is None
     assert hosts.rows()["m2"][2] == "up"
@@ -275,7 +275,7 @@ def test_two_labs_at_a_time(hosts, make_command):
 def test_misuse_is_told(hosts):
     """Every wrong word gets a sentence and exit code 1."""
     assert "is up already, with 3 hosts" in hosts.refused("up")
-    assert "has no host x9; it has m1, m2, w1" in hosts.refused("kill", "x9")
+    assert "has no host x9; its hosts are m1, m2, w1" in hosts.refused("kill", "x9")
     assert "has no host x9" in hosts.refused("cut", "m1", "x9")
     assert "cannot be cut from itself" in hosts.refused("cut", "m1", "m1")
     assert "no command specified" in hosts.refused("exec", "m1", "--")

@@ -122,7 +122,7 @@ def test_nothing_that_confines_a_container_is_ignored(node, eventually, tmp_path
     profile.write_text(json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}))
     for option, said in (
         (f"seccomp={profile}", "Operation not permitted"),
-        ("label=type:strict_t", "no SELinux"),
+        ("label=type:strict_t", "SELinux labels are not supported"),
         ("apparmor=no-such-profile", "apparmor"),
     ):
         options = ("--rm", "--privileged", "--security-opt", option)
@@ -154,7 +154,7 @@ def test_no_link_moves_a_mount(node, rootfs, tmp_path):
     script = "ls /dev/null /sys/class; grep -q ' /etc/resolv.conf ' /proc/mounts; ls /relative"
     node.docker("run", "--rm", "links:1", "sh", "-ec", script)
     done = node.docker("run", "--rm", "-v", "/in", "links:1", "true", check=False)
-    assert '"/proc/sys", which no mount may hide' in done.stderr
+    assert '"/proc/sys", which cannot be mounted over' in done.stderr
     assert "nocopy" in node.docker("run", "-v", "/dev", "bb:1", "true", check=False).stderr
     assert list(victim.iterdir()) == []
 

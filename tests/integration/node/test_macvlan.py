@@ -125,7 +125,7 @@ def test_addresses_of_other_machines_outside_stay_theirs(idle_node):
     run = ("run", "--rm", "--network", "lan")
     for options, text in (
         (("--ip", CLIENT_ADDRESS), f"Address already in use: {CLIENT_ADDRESS}"),
-        ((), "no free address in 10.77.0.252/30"),
+        ((), "no free IP address in 10.77.0.252/30"),
     ):
         done = idle_node.docker(*run, *options, "bb:1", "true", check=False)
         assert text in done.stderr
@@ -234,7 +234,7 @@ def test_networks_outside_that_cannot_be(idle_node):
         (("-o", "parent=lo"), "loopback interface is not a valid macvlan parent link"),
         (("-o", "parent=eth0", "-o", "macvlan_mode=x"), 'mode "x" is not valid'),
         (("-o", "parent=eth0", "-o", "macvlan_mode=passthru"), "lan is already using parent"),
-        (("--scope", "swarm"), "store them there with --config-only"),
+        (("--scope", "swarm"), "create them on each node with --config-only"),
     ):
         done = idle_node.docker(*create, *options, "x", check=False)
         assert text in done.stderr, options
@@ -243,7 +243,7 @@ def test_networks_outside_that_cannot_be(idle_node):
     drivers = idle_node.api.info()["Plugins"]["Network"]
     done = idle_node.docker("network", "create", "-d", "ipvlan", "x", check=False)
     assert ("ipvlan" in drivers) == (done.returncode == 0)
-    assert done.returncode == 0 or "kernel has no ipvlan links" in done.stderr
+    assert done.returncode == 0 or "kernel does not support ipvlan" in done.stderr
 
 
 def test_one_port_leads_elsewhere_at_another_address(idle_node):

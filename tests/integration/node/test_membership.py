@@ -145,4 +145,4 @@ def test_a_damaged_log_is_refused_with_its_place(node):
     done = node.docker("service", "ls", check=False)
     assert done.returncode == 1
     assert segment.name in done.stderr
-    assert "damaged at byte" in done.stderr
+    assert "corrupt at byte" in done.stderr

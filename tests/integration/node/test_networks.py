@@ -39,7 +39,7 @@ def test_what_cannot_be_is_refused_with_the_remedy(node):
         (("-d", "overlay", "one"), "network with name one already exists"),
         (("-d", "overlay", "--subnet", "10.5.0.0/16", "two"), "overlaps with 10.5.0.0/24"),
         (("-d", "overlay", "--subnet", "10.6.0.1/24", "two"), "did you mean 10.6.0.0/24"),
-        (("-d", "overlay", "--ingress", "two"), "is the ingress network already"),
+        (("-d", "overlay", "--ingress", "two"), "is already the ingress network"),
         (("-d", "overlay", "host"), "choose another name"),
         (("-d", "weave", "two"), "use overlay"),
     ):

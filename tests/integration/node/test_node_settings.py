@@ -198,8 +198,8 @@ def test_volumes_of_a_plugin(idle_node, plugin):
     assert not (directory / "data").exists()
     end()
     done = idle_node.docker("run", "--rm", "-v", "other:/v", "bb:1", "true", check=False)
-    assert "volume driver disks does not answer" in done.stderr
-    assert "does not answer" in idle_node.docker("volume", "rm", "other", check=False).stderr
+    assert "volume driver disks is not responding" in done.stderr
+    assert "is not responding" in idle_node.docker("volume", "rm", "other", check=False).stderr
     assert "other" in idle_node.docker("volume", "ls").stdout
     idle_node.docker("volume", "rm", "-f", "other")
 
@@ -228,7 +228,7 @@ def test_tasks_use_such_volumes(idle_node, plugin):
     idle_node.create("late", "--mount", f"{volume}=disks")
     eventually(
         lambda: (
-            ("rejected", "volume driver disks does not answer")
+            ("rejected", "volume driver disks is not responding")
             in [(state, error.partition(" (")[0]) for state, error in idle_node.states("late")]
         ),
         what="the task says what is missing",
@@ -251,7 +251,7 @@ def test_volumes_with_a_file_system(idle_node):
     idle_node.docker("volume", "create", *nfs, "far")
     done = idle_node.docker("run", "--rm", "-v", "far:/v", "bb:1", "true", check=False)
     assert "failed to mount local volume" in done.stderr
-    assert "the kernel does not have this file system" in done.stderr
+    assert "the kernel does not support this filesystem type" in done.stderr
     assert done.returncode == 125
 
 

@@ -56,7 +56,7 @@ def test_what_waits_for_room_starts_when_there_is_some(node, eventually):
     node.host.exec("swarm", "update", "--preemption")
     node.wait_running("urgent", 1)
     assert "shutdown" in dict(node.states("second"))
-    assert "stopped to make room for urgent.1, whose service has" in str(node.states("second"))
+    assert "preempted by urgent.1, whose service has" in str(node.states("second"))
 
 
 def test_a_restart_of_the_machine_brings_services_back_with_their_logs(node, eventually):
@@ -78,7 +78,7 @@ def test_a_restart_of_the_machine_brings_services_back_with_their_logs(node, eve
     # The store still has the old tasks as running until the daemon has looked for them.
     eventually(lambda: before.keys().isdisjoint(node.running("web")), what="the old tasks ended")
     node.wait_running("web", 2)
-    assert "task: container ended while nobody watched it" in [e for _, e in node.states("web")]
+    assert "task: container exited while it was not monitored" in [e for _, e in node.states("web")]
     eventually(lambda: len(logs()) == 4, what="the new tasks have written")
     assert logs()[-1] == "up 4"
 

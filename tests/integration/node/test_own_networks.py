@@ -181,11 +181,11 @@ def test_networks_take_settings_from_another(idle_node):
     for arguments, text in (
         (("--config-only", "--internal", "x"), "network specific fields"),
         (("--config-only", "--config-from", "settings", "x"), "cannot depend on another"),
-        (("--config-only", "--scope", "swarm", "x"), "leave out --scope"),
+        (("--config-only", "--scope", "swarm", "x"), "omit --scope"),
         (("--config-only", "--subnet", "10.9.0.1/24", "x"), "host bits"),
         (("--config-from", "settings", "--subnet", "10.8.0.0/24", "x"), "not supported"),
         (("--config-from", "bridge", "x"), "does not exist"),
-        (("--config-from", "settings", "--scope", "swarm", "x"), "not served"),
+        (("--config-from", "settings", "--scope", "swarm", "x"), "not supported"),
     ):
         done = idle_node.docker("network", "create", *arguments, check=False)
         assert text in done.stderr, arguments

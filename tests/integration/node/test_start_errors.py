@@ -23,7 +23,7 @@ CASES = {
     python("sys.modules['msgspec'] = None"): ("module msgspec", "pipx reinstall"),
     python("sys.modules['_ctypes'] = None"): ("lacks the module _ctypes", "distribution's python3"),
     python("import fcntl; del fcntl.flock, fcntl.lockf"): ("is missing in the Python",),
-    python("sys.platform = 'darwin'"): ("needs Linux",),
+    python("sys.platform = 'darwin'"): ("requires Linux",),
     python("import node.main; os.setuid(1000)"): ("start swarmd as root",),
     f"mkdir /run/ro; mount -t tmpfs -o ro tmpfs /run/ro; {START} --state-dir /run/ro/s": (
         "/run/ro/s: Read-only file system; mount it read-write",

@@ -43,7 +43,7 @@ def test_a_version_that_dies_after_a_second_takes_no_more_than_the_first_batch(
 
     least, said = _watch_until_paused(node, "web", eventually)
     assert least == kept
-    assert any("first batch under observation until " in message for message in said)
+    assert any("monitoring the canary until " in message for message in said)
 
 
 def test_a_paused_update_survives_what_spares_the_tasks(node, eventually):

@@ -151,10 +151,14 @@ async def test_a_worker_may_call_what_workers_need(manager, authority, client, d
 @pytest.mark.parametrize(
     "case",
     [
-        ("peer", {"cluster": "cluster2"}, "belongs to cluster cluster2, this is cluster1"),
+        (
+            "peer",
+            {"cluster": "cluster2"},
+            "belongs to cluster cluster2, but this is cluster cluster1",
+        ),
         ("removed", {}, "removed was removed from this cluster"),
         ("n1", {"role": "swarm-ca"}, "has the role swarm-ca"),
-        ("peer", {"role": CLIENT_ROLE}, "node peer has the role swarm-client"),
+        ("peer", {"role": CLIENT_ROLE}, "client peer has the role swarm-client"),
     ],
     ids=["other-cluster", "removed", "no-role", "client"],
 )
@@ -377,8 +381,8 @@ async def test_nobody_there_is_said(authority):
     credentials = authority.issue("w1")
     remotes = Remotes([ManagerPeer("manager", "127.0.0.1:1")])
     caller = LeaderClient(lambda: credentials, remotes, "cluster1", rng=random.Random(1))
-    with pytest.raises(UnavailableError, match="no manager answered as leader"):
+    with pytest.raises(UnavailableError, match="no manager responded as leader"):
         await caller.call(lambda channel: ca_pb2_grpc.CAStub(channel).Renew, ca_pb2.RenewRequest())
     empty = LeaderClient(lambda: credentials, Remotes(), "cluster1", rng=random.Random(1))
-    with pytest.raises(UnavailableError, match="knows no manager"):
+    with pytest.raises(UnavailableError, match="has no manager addresses"):
         await empty.call(lambda channel: ca_pb2_grpc.CAStub(channel).Renew, ca_pb2.RenewRequest())

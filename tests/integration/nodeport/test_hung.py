@@ -59,7 +59,7 @@ async def test_a_node_without_another_is_told_why(hung, client):
     """The reason names the manager, and how long it was waited for."""
     one = client("w1", hung)
     one._register_seconds = SECONDS
-    with pytest.raises(UnavailableError, match=r"did not answer within|cannot"):
+    with pytest.raises(UnavailableError, match=r"did not respond within|cannot"):
         await one.register("w1", NodeDescription(hostname="w1"))
 
 

@@ -264,7 +264,7 @@ async def test_a_node_that_is_away(manager, worker, monkeypatch):
     for name in ("LEADER_SECONDS_MAX", "START_SECONDS_MAX"):
         monkeypatch.setattr(collector_module, name, 3600.0)
     await assign(manager, t1="w1")
-    with pytest.raises(UnavailableError, match="node w1 has no connection with the managers"):
+    with pytest.raises(UnavailableError, match="node w1 is not connected to a manager"):
         await asyncio.wait_for(text_of(manager, "t1"), 30)
     reading = Following(manager, "t1")
     await asyncio.sleep(0.3)
@@ -295,7 +295,7 @@ async def test_a_node_that_sends_too_much_says_so(manager, worker, monkeypatch):
     await assign(manager, t1="w1")
     one = await worker("w1", manager)
     one.prints("t1", "a")
-    with pytest.raises(RuntimeFailedError, match="already sends the output of 0 tasks"):
+    with pytest.raises(RuntimeFailedError, match="already streaming the logs of 0 tasks"):
         await asyncio.wait_for(text_of(manager, "t1"), 30)
 
 
@@ -346,7 +346,7 @@ async def test_without_a_leader_it_is_said(pair, monkeypatch):
     await assign(leader, t1="w1")
     monkeypatch.setattr(collector_module, "LEADER_SECONDS_MAX", 0.5)
     leader.store.follow()
-    with pytest.raises(UnavailableError, match="no manager leads"):
+    with pytest.raises(UnavailableError, match="there is no leader"):
         await asyncio.wait_for(text_of(other, "t1"), 30)
 
 
@@ -356,7 +356,7 @@ async def test_a_node_that_was_asked_and_does_nothing_is_named(manager, client, 
     monkeypatch.setattr(collector_module, "START_SECONDS_MAX", 0.5)
     one = client("w1", manager)
     await one.register("w1", NodeDescription())
-    with pytest.raises(UnavailableError, match="node w1 was asked for the output"):
+    with pytest.raises(UnavailableError, match="node w1 did not respond to the log request"):
         await asyncio.wait_for(text_of(manager, "t1"), 30)
 
 
@@ -378,10 +378,10 @@ async def test_lines_of_others_are_refused(manager, worker, authority, dial, cas
         metadata=metadata
     )
     expected = {
-        "another node": "task t1 is not one of node w2",
-        "twice": "comes already",
+        "another node": "task t1 is not assigned to node w2",
+        "twice": "are already being streamed",
         "unknown": "log request nobody not found",
-        "unnamed": "has to name the request",
+        "unnamed": "must identify the request",
     }
     assert not [key for key, _ in await stream.initial_metadata() if key == "swarm-admitted"]
     assert expected[case] in await stream.details()

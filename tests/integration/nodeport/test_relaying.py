@@ -129,7 +129,7 @@ async def test_clients_of_a_node_that_goes_away_are_released(manager, authority)
         silent, asking = await begin(manager, b"half a line")
         await offers.close()
         await flooding
-        with pytest.raises(UnavailableError, match="did not answer"):
+        with pytest.raises(UnavailableError, match="did not respond"):
             await asking
         while await loop.sock_recv(flooded, 1 << 20):
             pass

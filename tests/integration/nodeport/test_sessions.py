@@ -98,7 +98,7 @@ async def test_a_leader_that_is_not_known_is_said(start_manager, follower, clien
     """Nobody leads: the agent waits and tries again."""
     other = await start_manager(kind=follower)
     one = client("w1", other)
-    with pytest.raises(UnavailableError, match="no manager lets this node in"):
+    with pytest.raises(UnavailableError, match="no manager accepts this node"):
         await one.register("w1", NodeDescription())
 
 
@@ -310,7 +310,7 @@ async def test_a_client_without_a_session_says_so(manager, client):
     with pytest.raises(UnavailableError):
         await anext(one.assignments("w1"))
     nobody = client("w1")
-    with pytest.raises(UnavailableError, match="knows no manager"):
+    with pytest.raises(UnavailableError, match="has no manager addresses"):
         await nobody.register("w1", NodeDescription())
 
 

@@ -58,7 +58,7 @@ async def test_another_cluster_of_the_same_authority_is_refused(
     a = await member("a", authority.issue("a", cluster="cluster2", names=names), cluster="cluster2")
     a.transport._cluster_id = "cluster1"  # so that it asks for the right server
     await dial(a, b, eventually)
-    reason = "node a belongs to cluster cluster2, this is cluster1"
+    reason = "node a belongs to cluster cluster2, but this is cluster cluster1"
     assert reason in reasons(records, "raft_peer_refused")
     assert reason in reasons(records, "raft_peer_unreachable")
 
@@ -116,7 +116,7 @@ async def test_somebody_who_is_no_member_is_refused(member, records, eventually)
     a, b = await member("a"), await member("b")
     b.members.discard("a")
     await dial(a, b, eventually)
-    assert "node a is not a member of the managers' group" in reasons(records, "raft_peer_refused")
+    assert "node a is not a Raft member" in reasons(records, "raft_peer_refused")
 
 
 async def test_a_removed_member_is_cut_off(pair, eventually):

@@ -109,7 +109,7 @@ async def test_the_receivers_refusal_reaches_the_sender(pair):
             raise UnavailableError("no space left for the snapshot")
 
     b.transport._inbound._on_snapshot = refuse
-    with pytest.raises(UnavailableError, match=r"node b did not take .* no space left"):
+    with pytest.raises(UnavailableError, match=r"node b rejected .* no space left"):
         await a.transport.send_snapshot("b", b"head", chunks_of(20 * MIB))
 
 
@@ -131,7 +131,7 @@ async def test_a_receiver_that_stalls_is_given_up(member):
             read += len(chunk)
             yield chunk
 
-    with pytest.raises(UnavailableError, match="stopped taking the snapshot"):
+    with pytest.raises(UnavailableError, match="stopped receiving the snapshot"):
         await a.transport.send_snapshot("b", b"head", counted())
     assert read < 20 * MIB
 
@@ -148,9 +148,9 @@ async def test_who_may_not_speak_may_not_send_a_snapshot(pair):
             yield bytes(1000)
             await asyncio.sleep(0.01)
 
-    with pytest.raises(DeniedError, match="is not a member of the managers"):
+    with pytest.raises(DeniedError, match="is not a Raft member"):
         await a.transport.send_snapshot("b", b"head", until_removed())
-    with pytest.raises(DeniedError, match="is not a member of the managers"):
+    with pytest.raises(DeniedError, match="is not a Raft member"):
         await a.transport.send_snapshot("b", b"head", chunks_of(10))
     assert b.snapshots == []
 
@@ -163,5 +163,5 @@ async def test_what_cannot_be_sent_is_said(pair):
     with pytest.raises(InvalidError, match="header"):
         await a.transport.send_snapshot("b", bytes(MIB), chunks_of(1))
     await b.transport.close()
-    with pytest.raises(UnavailableError, match="node b did not take the snapshot"):
+    with pytest.raises(UnavailableError, match="node b rejected the snapshot"):
         await a.transport.send_snapshot("b", b"", chunks_of(1))

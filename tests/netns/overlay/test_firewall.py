@@ -170,7 +170,7 @@ def test_a_managers_port_is_not_published(on_node: OnNode) -> None:
             network = BridgeNetwork(lab.folder / f"bridge{instance.suffix}", instance=instance)
             await network.start(frozenset())
             try:
-                with pytest.raises(ConflictError, match=f"{PORT}/tcp .* publish another one"):
+                with pytest.raises(ConflictError, match=f"{PORT}/tcp .* publish a different port"):
                     await network.refuse_taken(frozenset({("tcp", PORT)}))
                 await network.refuse_taken(frozenset({("udp", PORT), ("tcp", PORT + 1)}))
             finally:

@@ -67,7 +67,7 @@ def test_attaches_that_hang(on_node: OnNode, step: str) -> None:
         await network.start(frozenset(), NodeID("node1"))
         hung = [lab.container(number) for number in range(ATTACHES_AT_ONCE_MAX)]
         said = await given_up(asyncio.gather(*(network.attach(one) for one in hung)))
-        assert said.startswith("the kernel did not answer within 0.05 s while container ")
+        assert said.startswith("the kernel did not respond within 0.05 s while container ")
         assert said.endswith(" was being connected to its networks")
 
         is_hung = False
@@ -181,7 +181,7 @@ def test_rules_for_swarm_ports_that_hang(on_node: OnNode, monkeypatch: pytest.Mo
             monkeypatch.setattr(firewall, "RULES_SECONDS_MAX", 0.05)
             with pytest.raises(RuntimeFailedError, match="while the rules for swarm ports were"):
                 await host.protect(protected)
-            with pytest.raises(RuntimeFailedError, match="still waits for the kernel, since "):
+            with pytest.raises(RuntimeFailedError, match="has been waiting for the kernel since "):
                 await host.protect(protected)
 
         async def is_protected() -> bool:

@@ -154,7 +154,7 @@ def test_one_name_for_two_is_refused(on_node) -> None:
         await first.start(frozenset())
         before = lab.sh("ip -o link; nft list ruleset")
         second = BridgeNetwork(lab.folder / "other", instance=Instance("", "/srv/other"))
-        with pytest.raises(ConflictError, match="default state directory; start this one with"):
+        with pytest.raises(ConflictError, match="default state directory; start this daemon with"):
             await second.start(frozenset())
         assert lab.sh("ip -o link; nft list ruleset") == before
 

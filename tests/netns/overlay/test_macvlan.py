@@ -98,7 +98,7 @@ def test_one_container_has_the_parent_in_mode_passthru(tmp_path: Path) -> None:
         network = cluster.add(outside(mode="passthru", name="nic"))
         first = await cluster.run(host, 10, network)
         assert "02:42:0a:00:01:0a" in sh("ip link show eth0", first.netns_path)
-        with pytest.raises(ConflictError, match="has a container in mode passthru already"):
+        with pytest.raises(ConflictError, match="already has a container in passthru mode"):
             await cluster.run(host, 11, network)
         await cluster.stop(host, first)
         await cluster.start(host, 11, network)
@@ -280,7 +280,7 @@ def test_vlans_need_the_kernel(tmp_path: Path) -> None:
             "ip link add link v0 name v0.5 type vlan id 5 2>/dev/null && echo yes || true"
         )
         if not has_vlans:
-            with pytest.raises(InvalidError, match="kernel has no VLANs"):
+            with pytest.raises(InvalidError, match="kernel does not support VLANs"):
                 await host.do(claim())
             return
         await host.do(claim())

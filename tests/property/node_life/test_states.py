@@ -25,7 +25,7 @@ def test_the_table_has_each_step_that_can_be_taken():
 def test_a_membership_that_cannot_be_read_is_not_replaced(asked):
     """A new one would delete the log, which may be the only copy of the cluster's state."""
     life = Lifecycle()
-    life.handle(on.IdentityUnreadable(error="/var/lib/swarm/node.json is damaged"), 0.0)
+    life.handle(on.IdentityUnreadable(error="/var/lib/swarm/node.json is corrupt"), 0.0)
     (refused,) = life.handle(asked, 1.0)
     assert "node.json is damaged; restore it" in refused.error.message
     assert life.state is State.INACTIVE

@@ -129,7 +129,7 @@ def main():
         lab.down()
     print(json.dumps(found))
     later = found["afterwards"]
-    has_shrunk = "extra time" not in found.get("reason", "")
+    has_shrunk = "grace period" not in found.get("reason", "")
     sys.exit(not (later["tasks_created"] == 0 and later["leader_changes"] <= 1 and has_shrunk))
 
 

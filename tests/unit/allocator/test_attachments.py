@@ -54,7 +54,7 @@ def test_each_container_has_an_address_of_its_own():
     assert [bool(one.network_id) for one in full] == [True] * 3 + [False] * 3 or not full[
         -1
     ].addresses
-    assert "has no free address" in full[-1].error
+    assert "has no free IP address" in full[-1].error
 
 
 def test_a_container_keeps_the_address_that_it_has_said():
@@ -65,7 +65,7 @@ def test_a_container_keeps_the_address_that_it_has_said():
     view, found = attached(view, *found[0:0], request(1, "app"), request(2, "app", "10.0.1.77"))
     assert found[0].addresses == ("10.0.1.77/24",)
     assert found[1].error == (
-        "Address already in use: 10.0.1.77, by a stand-alone container on node n"
+        "Address already in use: 10.0.1.77, by a standalone container on node n"
     )
 
 

@@ -134,7 +134,7 @@ def test_a_named_subnet_is_taken_or_refused():
     with pytest.raises(ConflictError, match=r"overlaps with 198.18.0.0/15 of the routing mesh"):
         subnets(view_of(), subnets=(SubnetConfig(subnet="198.19.0.0/24"),))
     for gateway in ("10.9.0.0", "10.9.0.255"):
-        with pytest.raises(InvalidError, match="is not the address of a host"):
+        with pytest.raises(InvalidError, match="is not a host address"):
             subnets(view_of(), subnets=(SubnetConfig(subnet="10.9.0.0/24", gateway=gateway),))
 
 
@@ -145,10 +145,10 @@ def test_a_named_subnet_is_taken_or_refused():
         ("10.1.2.0", "did you mean 10.1.2.0/32"),
         ("10.1.2.0/31", "too small"),
         ("fd00::/127", "too small"),
-        ("ten", "no address range"),
-        ("127.9.0.0/16", "127.0.0.0/8 is for a machine's traffic with itself"),
+        ("ten", "use CIDR notation"),
+        ("127.9.0.0/16", "127.0.0.0/8 is the loopback range"),
         ("0.0.0.0/0", "cannot be used"),
-        ("ff05::/64", "is for multicast"),
+        ("ff05::/64", "is the multicast range"),
     ],
 )
 def test_bad_subnets_are_refused_with_the_remedy(text, said):

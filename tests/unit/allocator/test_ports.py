@@ -61,7 +61,7 @@ def test_a_full_range_is_said_so():
     count = DYNAMIC_PORT_MAX - DYNAMIC_PORT_MIN + 1
     assert count == 2768
     owner = service_with("a", *(port(80, DYNAMIC_PORT_MIN + i) for i in range(count)))
-    with pytest.raises(ResourceExhaustedError, match="no port is left from 30000 to 32767"):
+    with pytest.raises(ResourceExhaustedError, match="no free port from 30000 to 32767"):
         allocate_ports(view_of(owner), ME, EndpointSpec(ports=(port(80),)))
     udp = allocate_ports(view_of(owner), ME, EndpointSpec(ports=(port(80, protocol="udp"),)))
     assert udp[0].published_port == DYNAMIC_PORT_MIN
@@ -95,7 +95,9 @@ def test_ports_between_nodes_cannot_be_published(protocol: str, number: int, mod
         Node(id=NodeID("w")),
     )
     asked = port(80, number, protocol=protocol, publish_mode=mode)
-    with pytest.raises(PreconditionError, match=f"port {number}/{protocol} is .* publish another"):
+    with pytest.raises(
+        PreconditionError, match=f"port {number}/{protocol} is .* publish a different port"
+    ):
         allocate_ports(view, ME, EndpointSpec(ports=(asked,)))
     other = "udp" if protocol == "tcp" else "tcp"
     allowed = (port(80, number, protocol=other, publish_mode=mode),)

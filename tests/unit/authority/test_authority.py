@@ -105,8 +105,8 @@ async def test_wrong_tokens_are_refused(authority, store, cluster, root):
     await change_cluster(store, join_tokens=tokens)
     foreign = new_join_token(create_root(NOW).certificate_pem, random.Random(1))
     for token, kind, sentence in (
-        (rotated, DeniedError, "not valid for cluster cluster1, perhaps not any more"),
-        (foreign, DeniedError, "names another root certificate"),
+        (rotated, DeniedError, "not valid for cluster cluster1; it may have been rotated"),
+        (foreign, DeniedError, "does not match this cluster's root CA"),
         (rotated[:-1], InvalidError, "invalid join token"),
         ("", InvalidError, "a join token is necessary"),
     ):
@@ -236,6 +236,6 @@ async def test_a_manager_issues_a_certificate_for_itself(store, clock):
     assert NOW < identity.valid_until <= NOW + 24 * 3_600
     assert roots_pem.decode() == next(iter(before.clusters)).root_ca_certificate_pem
     assert store.view() is before
-    for node_id, reason in (("w1", "is no manager any more"), ("other", "not, or no longer")):
+    for node_id, reason in (("w1", "is no longer a manager"), ("other", "not, or no longer")):
         with pytest.raises(DeniedError, match=reason):
             await authority.issue_for_itself(NodeID(node_id), new_key_and_csr()[1])

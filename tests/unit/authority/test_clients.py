@@ -76,9 +76,9 @@ async def test_a_second_attempt_issues_the_certificate_again(clients):
         ("a b", CSR, 60, "invalid client name"),
         ("", CSR, 60, "name must be provided"),
         ("a", b"nonsense", 60, "the certificate request cannot be read"),
-        ("a", CSR, 0, "a second at least and ten years at most"),
-        ("a", CSR, float("nan"), "a second at least and ten years at most"),
-        ("a", CSR, 1e12, "a second at least and ten years at most"),
+        ("a", CSR, 0, "between one second and ten years"),
+        ("a", CSR, float("nan"), "between one second and ten years"),
+        ("a", CSR, 1e12, "between one second and ten years"),
     ],
 )
 async def test_wrong_requests_are_refused(clients, name, csr, seconds, sentence):
@@ -125,7 +125,7 @@ async def test_an_external_authority_issues_none(clients, store):
     cluster = store.view().require_cluster()
     await store.update(lambda tx: tx.update(msgspec.structs.replace(cluster, root_ca_key_pem="")))
 
-    with pytest.raises(UnavailableError, match="an external authority has the key"):
+    with pytest.raises(UnavailableError, match="an external CA holds the root CA key"):
         await clients.create("alice", CSR)
 
 

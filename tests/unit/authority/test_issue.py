@@ -67,7 +67,7 @@ def test_it_never_outlives_its_issuer(issue):
 
 def test_an_ended_root_issues_nothing(issue):
     """The error names the date and the way out."""
-    with pytest.raises(InvalidError, match=r"ended on .*swarm ca --rotate"):
+    with pytest.raises(InvalidError, match=r"expired on .*swarm ca --rotate"):
         issue(by=create_root(NOW - 630_720_000))
 
 
@@ -91,7 +91,7 @@ def test_a_root_of_the_same_name_does_not_vouch(issue, other_root):
     """Signatures count, not names."""
     made = issue()
     check_chain(made.certificate_pem, made.roots_pem, "it")
-    with pytest.raises(InvalidError, match="not issued by a root certificate that is trusted"):
+    with pytest.raises(InvalidError, match="not issued by a trusted root CA"):
         check_chain(made.certificate_pem, other_root.certificate_pem.encode(), "it")
 
 

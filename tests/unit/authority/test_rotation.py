@@ -167,29 +167,29 @@ async def test_a_users_own_root_is_taken(store, authority, key):
 @pytest.mark.parametrize(
     ("new", "sentence"),
     [
-        (NewRoot(key_pem="x"), "certificate has to be given as well"),
-        (NewRoot(certificate_pem="x", key_pem="x"), "not a certificate in PEM"),
+        (NewRoot(key_pem="x"), "certificate must be given as well"),
+        (NewRoot(certificate_pem="x", key_pem="x"), "not a PEM certificate"),
         (
             NewRoot(certificate_pem=make_root().certificate_pem, key_pem=make_root().key_pem),
             "does not belong to the new root",
         ),
         (
             NewRoot(certificate_pem=make_root().certificate_pem * 2, key_pem="x"),
-            "has to be one certificate, these are 2",
+            "must be a single certificate, found 2",
         ),
         (
             NewRoot(certificate_pem=make_root().certificate_pem, key_pem="x"),
             "is not an unencrypted",
         ),
-        (make_root(ca=False), "may not sign"),
-        (make_root(sign_certs=False), "may not sign"),
+        (make_root(ca=False), "is not a CA certificate"),
+        (make_root(sign_certs=False), "is not a CA certificate"),
         (make_root(length=0), "path length 0"),
-        (make_root(years=0.9), "a year at least"),
+        (make_root(years=0.9), "at least a year"),
         (make_root(begin=86_400), "not valid yet"),
-        (make_root(by=ec.generate_private_key(ec.SECP256R1())), "not signed by its own key"),
+        (make_root(by=ec.generate_private_key(ec.SECP256R1())), "not self-signed"),
         (make_root(ed25519.Ed25519PrivateKey.generate()), "neither an ECDSA nor an RSA"),
         (make_root(rsa.generate_private_key(65_537, 1_024)), "an RSA key of 2048"),
-        (NewRoot(certificate_pem=make_root().certificate_pem), "no external authority that has it"),
+        (NewRoot(certificate_pem=make_root().certificate_pem), "no external CA holds it"),
     ],
     ids=range(14),
 )
@@ -205,7 +205,7 @@ def test_the_present_root_gives_up_a_rotation(cluster, root):
     changing = begin_rotation(cluster, NOW)
     present = NewRoot(certificate_pem=root.certificate_pem, key_pem=root.key_pem)
     assert begin_rotation(changing, NOW, present) == cluster
-    with pytest.raises(InvalidError, match="no external authority"):
+    with pytest.raises(InvalidError, match="no external CA"):
         begin_rotation(changing, NOW, NewRoot(certificate_pem=root.certificate_pem))
 
 
@@ -245,7 +245,7 @@ def test_without_the_old_key_the_new_root_must_be_signed_already(cluster, root):
     """By the present root, for this new root; anything else is refused."""
     outside = replace(cluster, root_ca_key_pem="")
     own = make_root()
-    with pytest.raises(InvalidError, match="signed by the external authority first"):
+    with pytest.raises(InvalidError, match="must first be cross-signed by the external CA"):
         begin_rotation(outside, NOW, own)
     signed = cross_sign(root.certificate_pem, root.key_pem, own.certificate_pem, NOW)
     changing = begin_rotation(outside, NOW, replace(own, cross_signed_pem=signed))
@@ -263,9 +263,9 @@ async def test_nothing_is_prepared_where_the_key_is_here(cluster):
     """And what nobody could do outside is refused before anybody is asked."""
     assert await prepare_rotation(cluster, NOW, NewRoot(), None) == NewRoot()
     outside = replace(cluster, root_ca_key_pem="")
-    with pytest.raises(InvalidError, match="no external authority is set"):
+    with pytest.raises(InvalidError, match="no external CA is configured"):
         await prepare_rotation(outside, NOW, NewRoot(), None)
-    with pytest.raises(InvalidError, match="cannot take the place of another"):
+    with pytest.raises(InvalidError, match="from one external CA to another"):
         await prepare_rotation(
             outside, NOW, NewRoot(certificate_pem=make_root().certificate_pem), None
         )
@@ -318,7 +318,7 @@ async def test_the_old_root_goes_when_all_have_shown_the_new(store, authority, c
         assert not is_same_token(token, getattr(before.join_tokens, name))
         assert parse_join_token(token).is_of(after.root_ca_certificate_pem)
     assert not any(rotator.must_renew(node) for node in store.view().nodes)
-    with pytest.raises(DeniedError, match="before the root certificate was rotated"):
+    with pytest.raises(DeniedError, match="predates a root CA rotation"):
         await authority.issue_for_join(
             before.join_tokens.worker,
             new_key_and_csr()[1],

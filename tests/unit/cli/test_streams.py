@@ -41,9 +41,9 @@ def test_frames_survive_any_cutting(frames: list[tuple[int, bytes]], sizes: list
 def test_the_daemons_own_error_ends_the_stream() -> None:
     """It comes after the lines that could be read, and is no damage."""
     reader = FrameReader()
-    said = frame(1, b"a\n") + frame(3, b"the logs are not complete: node w1 is away\n")
+    said = frame(1, b"a\n") + frame(3, b"the logs are incomplete: node w1 is away\n")
     assert reader.feed(said + frame(1, b"b\n")) == [(False, b"a\n")]
-    assert reader.problem == "the logs are not complete: node w1 is away"
+    assert reader.problem == "the logs are incomplete: node w1 is away"
 
 
 @pytest.mark.parametrize("data", [b"\x07" + b"\0" * 7, b"\x01\0\0\0\xff\xff\xff\xff"])

@@ -9,14 +9,17 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from cli import main
+from cli.endpoint import DaemonAddress
 from cli.errors import CommandError, DaemonError
 from cli.transport import Engine, decoded, filters, quoted
+from manager.authority.root import create_root
 
 Answer = Callable[[socket.socket], None]
 
@@ -313,3 +316,34 @@ def test_commands_import_little(tmp_path: Path) -> None:
         done.stdout.splitlines()[-1]
         == "['proto.clock', 'proto.errors', 'proto.marks', 'proto.references', 'proto.text']"
     )
+
+
+@pytest.mark.parametrize(
+    ("age_years", "message"),
+    [
+        (30, r"client certificate .*cert\.pem expired on .*: swarm client create --renew NAME"),
+        (0, "another swarm|lost the connection"),
+    ],
+)
+def test_an_expired_client_certificate_is_named(
+    tmp_path: Path, age_years: int, message: str
+) -> None:
+    """The daemon only closes the connection, so the client has to find the reason itself."""
+    root = create_root(time.time() - age_years * 365 * 86_400)
+    (tmp_path / "ca.pem").write_text(root.certificate_pem)
+    (tmp_path / "cert.pem").write_text(root.certificate_pem)
+    (tmp_path / "key.pem").write_text(root.key_pem)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(60)
+
+        def close_one() -> None:
+            listener.accept()[0].close()
+
+        closing = threading.Thread(target=close_one)
+        closing.start()
+        host = f"tcp://127.0.0.1:{listener.getsockname()[1]}"
+        engine = Engine(DaemonAddress(host, str(tmp_path), has_tls=True))
+        with pytest.raises(CommandError, match=message):
+            engine.get("/a")
+        engine.close()
+        closing.join()

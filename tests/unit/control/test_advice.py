@@ -9,8 +9,13 @@ from proto.objects import NANOSECONDS, RestartPolicy, ServiceSpec, TaskSpec
 @pytest.mark.parametrize(
     ("attempts", "delay", "window", "expected"),
     [
-        (3, 5, 10, "3 restarts take at least 15 s by their delay, and only those within 10 s"),
-        (1, 5, 3, "restarted without end"),
+        (
+            3,
+            5,
+            10,
+            "with the restart delay, 3 restarts take at least 15 s, but only restarts within 10 s",
+        ),
+        (1, 5, 3, "restarted indefinitely"),
         (3, 5, 15, ""),
         (0, 5, 3, ""),
         (3, 5, 0, ""),

@@ -78,7 +78,9 @@ async def test_services_that_have_to_stay_are_refused_by_name(store, control, ma
     """With the reason; among all services they are left out."""
     spec = msgspec.structs.replace(make_spec("agent"), mode=GlobalMode())
     await with_tasks(store, control, spec, "a")
-    with pytest.raises(PreconditionError, match="agent cannot be rebalanced: it has one task on"):
+    with pytest.raises(
+        PreconditionError, match="agent cannot be rebalanced: it is a global service"
+    ):
         control.services.balance("agent", 9)
 
     web = await with_tasks(store, control, make_spec("web"), "aa")

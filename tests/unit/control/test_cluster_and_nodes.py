@@ -100,20 +100,23 @@ async def test_the_unlock_key_comes_and_goes_with_autolock(control: Control):
 @pytest.mark.parametrize(
     ("changes", "sentence"),
     [
-        ({"name": "other"}, "the cluster's name is default: it cannot change"),
+        ({"name": "other"}, "the cluster's name is default and cannot be changed"),
         ({"task_history_retention_limit": -1}, "task history limit is -1: it cannot be negative"),
         ({"raft_snapshot_interval": 0}, "snapshot interval is 0: it must be at least 1 log entry"),
         ({"raft_keep_old_snapshots": -1}, "number of old snapshots is -1"),
         ({"raft_log_entries_for_slow_followers": -1}, "slow followers is -1"),
-        ({"raft_election_tick": 1}, "election tick is 1, heartbeat tick 1: the first must be"),
-        ({"raft_heartbeat_tick": 0}, "the second at least 1"),
+        (
+            {"raft_election_tick": 1},
+            "election tick is 1, heartbeat tick 1: the election tick must be",
+        ),
+        ({"raft_heartbeat_tick": 0}, "which must be at least 1"),
         ({"dispatcher_heartbeat_ns": 0}, r"heartbeat period is 0 s: it must be at least 0\.1 s"),
         ({"dispatcher_heartbeat_ns": 2**63 - 1}, "must be at least 0.1 s and at most 1h"),
         (
             {"node_cert_expiry_ns": HOUR_NS - 1},
             r"certificate expiry is 3600 s: minimum certificate expiry time is 1h",
         ),
-        ({"external_cas": (ExternalCA(url="http://ca"),)}, "it has to begin with https://"),
+        ({"external_cas": (ExternalCA(url="http://ca"),)}, "it must begin with https://"),
     ],
 )
 async def test_settings_that_are_refused(control: Control, changes: dict[str, Any], sentence: str):
@@ -127,7 +130,7 @@ async def test_settings_that_are_refused(control: Control, changes: dict[str, An
 @pytest.mark.parametrize(
     ("changes", "sentence"),
     [
-        ({"task_log_driver": Driver(name="syslog")}, "a log driver for all tasks"),
+        ({"task_log_driver": Driver(name="syslog")}, "a default log driver for all tasks"),
     ],
 )
 async def test_settings_that_cannot_be_served_yet(
@@ -158,7 +161,7 @@ async def test_the_least_settings_are_good(control: Control):
 async def test_a_store_without_a_cluster_says_so(control: Control, store: Store):
     """Before a cluster begins there is nothing to show."""
     await store.update(lambda tx: tx.delete(Cluster, "cluster1"))
-    with pytest.raises(UnavailableError, match="begin one with: swarm init"):
+    with pytest.raises(UnavailableError, match="create one with: swarm init"):
         control.cluster.get()
     with pytest.raises(UnavailableError):
         await control.cluster.update(1, ClusterSpec())

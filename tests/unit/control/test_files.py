@@ -57,7 +57,7 @@ def service(make_spec: Any, *secrets: SecretReference) -> ServiceSpec:
         ({"data": b""}, InvalidError, "must be larger than 0 and less than 512000 bytes"),
         ({"data": bytes(SECRET_BYTES_MAX)}, InvalidError, "less than 512000 bytes"),
         ({"driver": Driver(name="vault")}, NotImplementedYetError, "driver 'vault'"),
-        ({"templating": Driver(name="jinja")}, InvalidError, "there is golang"),
+        ({"templating": Driver(name="jinja")}, InvalidError, "only golang is supported"),
     ],
 )
 async def test_a_wrong_secret_is_refused(control: Control, changes, error, sentence):
@@ -126,7 +126,7 @@ async def test_a_new_content_updates_the_services_that_have_it(control: Control,
     await control.secrets.roll_back("key")
     assert control.secrets.data(control.secrets.get("key")) == b"hunter2"
     assert used()[1] == 1
-    with pytest.raises(PreconditionError, match="has no earlier content"):
+    with pytest.raises(PreconditionError, match="has no previous version"):
         await control.secrets.roll_back("key")
     for number in range(10):
         await give(str(number).encode())
@@ -301,7 +301,7 @@ async def test_a_task_says_that_a_paused_update_keeps_its_old_content(
     version = control.secrets.get("key").version
     await control.secrets.update("key", version, replace(SECRET, data=b"two"))
     said = control.tasks.explained(control.tasks.get("t")).status.err
-    expected = "still has version 1 of key, since the update of web is paused: `service update"
+    expected = "still has version 1 of key because the update of web is paused: `service update"
     assert said.startswith(expected) == is_paused
     assert bool(said) == is_paused
     assert control.tasks.get("t").status.err == ""
@@ -350,9 +350,9 @@ async def test_as_many_contents_are_kept_as_the_label_says(control: Control):
         found = control.secrets.get("key")
         numbers = [one.number for one in control.secrets.versions(found.id)]
         assert numbers == list(range(found.content, found.content - kept, -1))
-    with pytest.raises(PreconditionError, match="has no earlier content"):
+    with pytest.raises(PreconditionError, match="has no previous version"):
         await control.secrets.roll_back("key")
-    with pytest.raises(InvalidError, match="write a number from 1 to 100"):
+    with pytest.raises(InvalidError, match="use a number from 1 to 100"):
         await control.secrets.create(replace(SECRET, name="x", labels={VERSIONS: "0"}))
 
 
@@ -365,7 +365,7 @@ async def test_a_service_names_secrets_that_exist(control: Control, make_spec: A
     clash = (SecretReference(one, "", FileTarget("x")), SecretReference(two, "", FileTarget("x")))
     with pytest.raises(InvalidError, match="'key' and 'two' have a conflicting target: 'x'"):
         await control.services.create(service(make_spec, *clash))
-    with pytest.raises(InvalidError, match="is called key, not two"):
+    with pytest.raises(InvalidError, match="is named key, not two"):
         await control.services.create(service(make_spec, SecretReference(one, "two")))
 
     await control.services.create(service(make_spec, SecretReference(secret_name="key")))

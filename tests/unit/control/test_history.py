@@ -113,7 +113,7 @@ async def test_passwords_are_the_present_ones_and_removed_ones_are_missed(
 
     await change(control, make_spec("web", image="web:2"))
     await control.secrets.remove("key")
-    with pytest.raises(PreconditionError, match=f"version {first}, since its secret key was rem"):
+    with pytest.raises(PreconditionError, match=f"version {first} because its secret key was rem"):
         await go_to(control, first)
 
 
@@ -133,9 +133,9 @@ async def test_ways_back_that_are_refused(control: Control, make_spec: Any):
     await control.services.create(make_spec("web"))
     service = control.services.get("web")
 
-    with pytest.raises(PreconditionError, match="version 99 of service web is not kept"):
+    with pytest.raises(PreconditionError, match="version 99 of service web is not in its history"):
         await go_to(control, 99)
-    with pytest.raises(PreconditionError, match="web has version"):
+    with pytest.raises(PreconditionError, match="web is already at version"):
         await go_to(control, service.spec_version)
     await change(control, make_spec("web", image="web:2"))
     with pytest.raises(SequenceConflictError):

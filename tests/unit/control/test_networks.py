@@ -92,7 +92,7 @@ async def test_a_service_cannot_be_on_a_nodes_own_bridge(control: Control) -> No
     spec = ServiceSpec(
         name="web", task=TaskSpec(container=ContainerSpec(image="web:1"), networks=(place,))
     )
-    with pytest.raises(InvalidError, match=r"network bridge is each node's own .* -d overlay"):
+    with pytest.raises(InvalidError, match=r"network bridge is local to each node .* -d overlay"):
         await control.services.create(spec)
 
 
@@ -135,14 +135,14 @@ async def test_a_network_that_each_node_makes_has_no_addresses_here(
 async def test_settings_of_such_a_network_are_the_nodes(control: Control) -> None:
     """Whoever gives some to the managers is told where they belong."""
     subnet = SubnetConfig(subnet="10.1.0.0/24")
-    with pytest.raises(DeniedError, match="each node has the settings of network lan"):
+    with pytest.raises(DeniedError, match="network lan takes its settings from"):
         await control.networks.create(msgspec.structs.replace(LAN, subnets=(subnet,)))
-    with pytest.raises(InvalidError, match="cannot be for published ports"):
+    with pytest.raises(InvalidError, match="cannot be an ingress network"):
         await control.networks.create(msgspec.structs.replace(LAN, is_ingress=True))
     network_id = await control.networks.create(LAN)
     place = NetworkAttachmentConfig(target=network_id, driver_options={"swarm.ip": "10.1.0.9"})
     task = TaskSpec(container=ContainerSpec(image="web:1"), networks=(place,))
-    with pytest.raises(InvalidError, match="where each node chooses them"):
+    with pytest.raises(InvalidError, match="where each node assigns addresses itself"):
         await control.services.create(ServiceSpec(name="web", task=task))
 
 
@@ -152,7 +152,7 @@ async def test_options_of_dockers_networks_are_accepted(control: Control) -> Non
     spec = NetworkSpec(name="n", options=options)
     await control.networks.create(spec)
     assert module.note_on(spec) == (
-        "network n: without effect in a cluster: com.docker.network.bridge.name"
+        "network n: these options are ignored in a swarm: com.docker.network.bridge.name"
     )
     assert module.note_on(NetworkSpec(name="n", options={"encrypted": ""})) == ""
     with pytest.raises(InvalidError, match="has the unknown option 'encryptd'"):

@@ -101,5 +101,5 @@ async def test_the_number_of_moves_is_checked(control):
     """As every client can set the label."""
     cluster = control.cluster.get()
     spec = msgspec.structs.replace(cluster.spec, labels={JOINED_MOVES.label: "all"})
-    with pytest.raises(InvalidError, match="write a number from 0 to 1000"):
+    with pytest.raises(InvalidError, match="use a number from 0 to 1000"):
         await control.cluster.update(cluster.version, spec)

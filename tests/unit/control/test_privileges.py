@@ -35,7 +35,7 @@ async def test_the_policy_is_off_and_named_by_the_refusal(control: Control, make
     spec = make_spec("web", labels={PRIVILEGED: "true", NAMESPACES["pid"]: "host"})
     await allow(control, "devices")
 
-    with pytest.raises(PreconditionError, match="web wants privileged, host-pid") as refused:
+    with pytest.raises(PreconditionError, match="web requests privileged, host-pid") as refused:
         await control.services.create(spec)
 
     assert refused.value.message.endswith("swarm update --allow privileged,devices,host-pid")
@@ -56,19 +56,19 @@ async def test_a_stricter_policy_stops_changes_and_ways_back(control: Control, m
     )
     service = control.services.get("web")
     changed = make_spec("web", image="web:2", labels={PRIVILEGED: "true"})
-    with pytest.raises(PreconditionError, match="web wants privileged"):
+    with pytest.raises(PreconditionError, match="web requests privileged"):
         await control.services.update("web", service.version, changed)
     await control.services.update("web", service.version, make_spec("web"))
     version = control.services.get("web").version
-    with pytest.raises(PreconditionError, match="web wants privileged"):
+    with pytest.raises(PreconditionError, match="web requests privileged"):
         await control.services.update("web", version, make_spec("web"), rollback=True)
-    with pytest.raises(PreconditionError, match="web wants privileged"):
+    with pytest.raises(PreconditionError, match="web requests privileged"):
         await control.services.return_to("web", version, first.spec_version)
 
 
 async def test_unknown_words_are_refused(control: Control):
     """A typing error allows nothing."""
-    with pytest.raises(InvalidError, match="'root' cannot be allowed to services: there are priv"):
+    with pytest.raises(InvalidError, match="unknown host access 'root': valid values are priv"):
         await allow(control, "root")
 
 
@@ -101,13 +101,13 @@ def test_gpus_are_written_as_for_single_containers():
 @pytest.mark.parametrize(
     ("labels", "sentence"),
     [
-        ({PRIVILEGED: "yes"}, "swarm.privileged is 'yes': write false or true"),
-        ({NAMESPACES["ipc"]: "shareable"}, "write private or host"),
-        ({GPUS: "some"}, "'some' says nothing about GPUs: write all, a number, or device=0,1"),
-        ({GPUS: "device=0,0"}, "says nothing about GPUs"),
-        ({DEVICES: "fuse"}, "'fuse' is no device: write its path on the node"),
-        ({DEVICES: "/dev/a:/dev/b:rx"}, "is no device"),
-        ({DEVICES: ",".join(f"/dev/tty{i}" for i in range(65))}, "has 65 devices: it can have 64"),
+        ({PRIVILEGED: "yes"}, "swarm.privileged is 'yes': use false or true"),
+        ({NAMESPACES["ipc"]: "shareable"}, "use private or host"),
+        ({GPUS: "some"}, "invalid GPU request 'some': use all, a number, or device=0,1"),
+        ({GPUS: "device=0,0"}, "invalid GPU request"),
+        ({DEVICES: "fuse"}, "invalid device 'fuse': use HOST_PATH"),
+        ({DEVICES: "/dev/a:/dev/b:rx"}, "invalid device"),
+        ({DEVICES: ",".join(f"/dev/tty{i}" for i in range(65))}, "has 65 devices: the limit is 64"),
     ],
 )
 async def test_labels_without_a_meaning(control: Control, make_spec: Any, labels, sentence: str):

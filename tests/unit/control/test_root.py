@@ -52,8 +52,8 @@ async def test_a_root_of_ones_own_comes_in(control: Control, root: RootCA):
     own = create_root(NOW)
     for new, sentence in (
         (NewRoot(certificate_pem=own.certificate_pem), "there is no key for the root certificate"),
-        (NewRoot(key_pem=own.key_pem), "signing CA certificate has to be given as well"),
-        (NewRoot(certificate_pem="x", key_pem="y"), "not a certificate in PEM"),
+        (NewRoot(key_pem=own.key_pem), "signing CA certificate must be given as well"),
+        (NewRoot(certificate_pem="x", key_pem="y"), "not a PEM certificate"),
     ):
         with pytest.raises(InvalidError, match=sentence):
             await control.cluster.update(old.version, old.spec, new_root=new)
@@ -79,7 +79,7 @@ async def test_an_authority_outside_signs(control: Control, root: RootCA):
     held = control.cluster.get()
     assert held.spec.external_cas == (outside,)
     assert not held.root_ca_key_pem
-    with pytest.raises(InvalidError, match="no external authority that has it"):
+    with pytest.raises(InvalidError, match="no external CA holds it"):
         await control.cluster.update(held.version, replace(spec, external_cas=()))
     assert control.cluster.get() == held
 

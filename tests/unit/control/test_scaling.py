@@ -104,7 +104,7 @@ async def test_a_person_may_not_leave_the_limits(control, make_spec):
         await control.services.create(scaled(make_spec(), 1))
     web = await control.services.create(scaled(make_spec(), 2))
     version = control.services.get(web).version
-    with pytest.raises(InvalidError, match="and cannot have 9: ask for a number between these"):
+    with pytest.raises(InvalidError, match="and cannot have 9: choose a number in that range"):
         await control.services.update(web, version, scaled(make_spec(), 9))
     spec = scaled(make_spec(), 0)
     stopped = msgspec.structs.replace(spec, labels={**spec.labels, STOPPED.label: "2"})
@@ -114,7 +114,7 @@ async def test_a_person_may_not_leave_the_limits(control, make_spec):
 async def test_only_what_can_be_scaled_may_have_a_rule(control, make_spec):
     """Not a global service, and by memory only one that has some."""
     spec = scaled(make_spec(), 2)
-    with pytest.raises(InvalidError, match="not a replicated one"):
+    with pytest.raises(InvalidError, match="not replicated"):
         await control.services.create(msgspec.structs.replace(spec, mode=GlobalMode()))
     with pytest.raises(InvalidError, match="is 100001: a service can have at most 100000 tasks"):
         await control.services.create(scaled(make_spec(), 2, "max=100001,cpu=50%"))

@@ -474,7 +474,7 @@ async def test_references_in_their_order(control: Control, make_spec: Any):
     assert control.services.get(second[:10]).spec.name == second[:10]
     await control.services.create(make_spec(first))
     assert control.services.get(first).spec.name == "web"
-    with pytest.raises(InvalidError, match="no service is named"):
+    with pytest.raises(InvalidError, match="no service specified"):
         control.services.get("")
     with pytest.raises(NotFoundError, match=r"^service zz not found$"):
         control.services.get("zz")

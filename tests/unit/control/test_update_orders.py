@@ -27,8 +27,8 @@ def service(state: str | None) -> Service:
     [
         ("updating", PAUSE, "paused", "update paused by a user"),
         ("rollback_started", PAUSE, "rollback_paused", "rollback paused by a user"),
-        ("updating", CANCEL, "paused", "update cancelled by a user; tasks that are new stay"),
-        ("paused", CANCEL, "paused", "update cancelled by a user; tasks that are new stay"),
+        ("updating", CANCEL, "paused", "update cancelled by a user; updated tasks are kept"),
+        ("paused", CANCEL, "paused", "update cancelled by a user; updated tasks are kept"),
         ("paused", RESUME, "updating", "update resumed by a user"),
         ("rollback_paused", RESUME, "rollback_started", "rollback resumed by a user"),
     ],
@@ -50,8 +50,8 @@ def test_orders(state: str, order: UpdateOrder, then: str, message: str):
         (None, PAUSE, "service web is not being updated"),
         ("completed", CANCEL, "service web is not being updated"),
         ("paused", PAUSE, "service web is not being updated"),
-        ("updating", RESUME, "no update of service web is paused"),
-        (None, RESUME, "no update of service web is paused"),
+        ("updating", RESUME, "service web has no paused update"),
+        (None, RESUME, "service web has no paused update"),
     ],
 )
 def test_orders_that_fit_nothing(state: str | None, order: UpdateOrder, sentence: str):

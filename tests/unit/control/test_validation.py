@@ -156,7 +156,10 @@ def with_resources(spec: ServiceSpec, **values: Any) -> ServiceSpec:
         ({"limits": Resources(memory_bytes=-4)}, "memory value -4"),
         ({"limits": Resources(nano_cpus=999_999)}, r"cpu value 0\.000999999 of a.*at least 0\.001"),
         ({"reservations": Resources(nano_cpus=-1)}, r"cpu value -1e-09 of a reservation"),
-        ({"limits": Resources(pids=-2)}, "pids limit is -2: give a number, -1 for no limit"),
+        (
+            {"limits": Resources(pids=-2)},
+            "pids limit is -2: use a positive number, -1 for unlimited",
+        ),
         (
             {
                 "limits": Resources(memory_bytes=8 * MIB),
@@ -215,7 +218,7 @@ def mount(target: str = "/data", **more: Any) -> Mount:
         ),
         (
             (mount(type="bind", source="/etc", bind_read_only_force_recursive=True),),
-            "says how far it is read-only, and is writable: add readonly",
+            "has a recursive read-only option, but is writable: add readonly",
         ),
         (
             (
@@ -231,8 +234,8 @@ def mount(target: str = "/data", **more: Any) -> Mount:
         ),
         ((mount(source="/etc"),), 'invalid volume name "/etc".*type=bind'),
         ((mount(source="a"),), 'invalid volume name "a"'),
-        ((mount(source="aa", volume_subpath="../x"),), "must stay inside of the volume"),
-        ((mount(source="aa", volume_subpath="/x"),), "must stay inside of the volume"),
+        ((mount(source="aa", volume_subpath="../x"),), "must stay inside the volume"),
+        ((mount(source="aa", volume_subpath="/x"),), "must stay inside the volume"),
         ((mount(type="tmpfs", source="aa"),), "a tmpfs mount has no source"),
         ((mount(type="tmpfs", tmpfs_size_bytes=-1),), "tmpfs at '/data' cannot be negative"),
         ((mount("/{{.Task.Nope}}"),), "expanding the template of a mount's target failed"),
@@ -275,20 +278,23 @@ def test_mounts_that_are_good(make_spec: Any):
         ({"capability_add": ("CAP_NONSENSE",)}, "invalid capability: CAP_NONSENSE"),
         ({"capability_drop": ("nonsense",)}, "invalid capability: nonsense"),
         ({"sysctls": {"vm.swappiness": "1"}}, "sysctl 'vm.swappiness' is not allowed"),
-        ({"hostname": "h" * 65}, "has 65 bytes: it can have 64 at most"),
-        ({"hostname": "a\nb"}, "has a space or a line break"),
+        ({"hostname": "h" * 65}, "has 65 bytes: the limit is 64"),
+        ({"hostname": "a\nb"}, "must not contain spaces or line breaks"),
         ({"hostname": "{{if}}"}, "expanding the template of the hostname failed"),
-        ({"dns_config": DNSConfig(nameservers=("dns",))}, "DNS server 'dns' is no IP address"),
+        (
+            {"dns_config": DNSConfig(nameservers=("dns",))},
+            "DNS server 'dns' is not a valid IP address",
+        ),
         ({"ulimits": (Ulimit(soft=1, hard=1),)}, "a ulimit has no name"),
         ({"ulimits": (Ulimit(name="nofile", soft=-2),)}, "ulimit nofile cannot be negative"),
         (
             {"ulimits": (Ulimit(name="nofile", soft=2, hard=1),)},
-            "ulimit nofile: the soft limit 2 is above the hard one 1",
+            "ulimit nofile: the soft limit 2 is above the hard limit 1",
         ),
         ({"oom_score_adj": 1001}, "OOM score adjustment is 1001"),
         ({"privileges": Privileges(seccomp_mode="off")}, "seccomp mode 'off' is not"),
-        ({"privileges": Privileges(seccomp_mode="custom")}, "go together; give both"),
-        ({"privileges": Privileges(seccomp_profile=b"{}")}, "go together; give both"),
+        ({"privileges": Privileges(seccomp_mode="custom")}, "must be specified together"),
+        ({"privileges": Privileges(seccomp_profile=b"{}")}, "must be specified together"),
         (
             {"healthcheck": HealthConfig(interval_ns=999_999)},
             "interval is 999999 ns.*less than 1ms",
@@ -297,7 +303,7 @@ def test_mounts_that_are_good(make_spec: Any):
         ({"healthcheck": HealthConfig(start_period_ns=-5)}, "start period is -5 ns"),
         ({"healthcheck": HealthConfig(start_interval_ns=1)}, "start interval is 1 ns"),
         ({"healthcheck": HealthConfig(retries=-1)}, "retries are -1"),
-        ({"healthcheck": HealthConfig(test=("true",))}, "unknown kind of health check 'true'"),
+        ({"healthcheck": HealthConfig(test=("true",))}, "unknown health check type 'true'"),
         ({"healthcheck": HealthConfig(test=("CMD",))}, "the health check CMD has no command"),
     ],
 )
@@ -397,7 +403,7 @@ def test_update_settings_that_are_refused(
     """For updates and rollbacks alike; NaN is no ratio either."""
     refused(replace(make_spec(), **{word: config}), sentence.format(word))
     nan = replace(make_spec(), **{word: UpdateConfig(max_failure_ratio=float("nan"))})
-    refused(nan, "read back changed")
+    refused(nan, "does not survive encoding unchanged")
 
 
 def test_a_rollback_is_never_rolled_back(make_spec: Any):
@@ -452,7 +458,7 @@ def test_specs_are_bounded_and_storable(make_spec: Any):
     """Too many bytes, numbers beyond 64 bits and broken text are refused, with the name."""
     refused(
         make_spec(args=("x" * SPEC_BYTES_MAX,)),
-        f"'web' takes 4.* bytes, the limit is {SPEC_BYTES_MAX}",
+        f"'web' is 4.* bytes, the limit is {SPEC_BYTES_MAX}",
     )
     refused(replace(make_spec(), mode=ReplicatedMode(replicas=2**70)), "cannot be stored")
     refused(make_spec(args=("\ud800",)), "cannot be stored")
@@ -471,7 +477,7 @@ def test_reservations_of_generic_resources_are_checked(make_spec: Any):
     check_service_spec(spec("/dev/nvidia0", is_named=True))
     refused(spec("0"), "gpu=0 must be from 1 to")
     refused(spec("1", kind=""), "a kind and a value")
-    refused(spec("1", noun="limits"), "put them into the reservations")
+    refused(spec("1", noun="limits"), "set them as reservations")
 
 
 def unsupported() -> list[tuple[dict[str, Any], dict[str, Any], dict[str, Any], str]]:
@@ -495,7 +501,7 @@ async def test_what_cannot_be_served_yet_is_refused(
     good = make_spec("web")
     spec = make_spec("web", **container)
     spec = replace(spec, task=replace(spec.task, **task), **service)
-    with pytest.raises(NotImplementedYetError, match=f"service web asks for .*{sentence}"):
+    with pytest.raises(NotImplementedYetError, match=f"service web uses options .*{sentence}"):
         await control.services.create(spec)
     assert control.services.all() == []
     await control.services.create(good)
@@ -508,7 +514,7 @@ async def test_what_cannot_be_served_yet_is_refused(
 async def test_all_unsupported_wishes_are_told_at_once(control: Control, make_spec: Any):
     """The user need not find them one by one."""
     spec = make_spec("web", isolation="hyperv")
-    sentence = r"runtime plugin, isolation hyperv .*; leave it out"
+    sentence = r"runtime plugin, isolation hyperv .*; remove them"
     with pytest.raises(NotImplementedYetError, match=sentence):
         await control.services.create(replace(spec, task=replace(spec.task, runtime="plugin")))
 

@@ -53,7 +53,7 @@ def test_an_answer_of_another_kind_is_refused(play):
         session = await world.register("n1")
         caller = begin(world)
         session.examined(ExaminationAnswer((await asked(session)).number, ProgramPorts()))
-        with pytest.raises(RuntimeFailedError, match="something else"):
+        with pytest.raises(RuntimeFailedError, match="sent an unexpected response"):
             await caller
 
     play(scenario)
@@ -91,7 +91,7 @@ def test_a_node_that_is_away_or_goes_away(play):
     """The caller hears it at once, before or after the node was asked."""
 
     async def scenario(world):
-        with pytest.raises(UnavailableError, match="node n1 has no connection"):
+        with pytest.raises(UnavailableError, match="node n1 is not connected to a manager"):
             await begin(world)
         session = await world.register("n1")
         caller = begin(world)

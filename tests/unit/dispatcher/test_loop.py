@@ -406,7 +406,7 @@ def test_a_new_leader_gives_everybody_time(play):
         await world.beat(session, 5)
         assert world.node("n1").status.state is NodeState.READY
         assert world.node("n2").status.state is NodeState.DOWN
-        assert "change of the leader" in world.node("n2").status.message
+        assert "leader change" in world.node("n2").status.message
 
     play(scenario)
 
@@ -656,7 +656,7 @@ def test_a_registration_waits_for_a_leader_that_begins(play):
         await world.run()
         assert (await waiting).end is None
         await world.stop()
-        with pytest.raises(UnavailableError, match="has not begun yet"):
+        with pytest.raises(UnavailableError, match="has not started yet"):
             await world.register("n2")
         await world.run()
 
@@ -772,7 +772,7 @@ def test_what_is_too_large_fails_alone(play):
             writer.put([write("n1", 10_000_000)]),
             writer.put([write("n2", 10)]),
         )
-        with pytest.raises(InvalidError, match="more than"):
+        with pytest.raises(InvalidError, match="exceeds"):
             await large
         await small
         assert world.node("n1").spec.labels == {}

@@ -85,7 +85,7 @@ def test_what_may_not_be_said_changes_nothing(tx):
     late = write_status(tx, "mine", StatusUpdate("gone", starting))
 
     assert foreign.reason == "the task is not assigned to this node"
-    assert back.reason == "a task does not go from RUNNING to STARTING"
+    assert back.reason == "invalid task state transition from RUNNING to STARTING"
     assert late is None
     assert before == tx.tasks.get("t")
 

@@ -81,16 +81,16 @@ def test_a_node_that_is_away_is_named_and_asked_when_it_comes(play):
         await world.assign("t1", node="n1")
         answers = Answers()
         (await world.dispatcher.log_subscriptions()).subscribe(request(), answers)
-        assert answers.last == "node n1 has no connection with the managers"
+        assert answers.last == "node n1 is not connected to a manager"
         session = await world.register("n1")
         assert answers.last == ""
         assert await requests(session) == [request()]
         session.close()
-        assert answers.last == "node n1 (n1) has no connection with the managers"
+        assert answers.last == "node n1 (n1) is not connected to a manager"
         session = await world.register("n1")
         assert await requests(session) == [request()]
         await asyncio.sleep(10)  # it falls silent
-        assert "no connection" in answers.last
+        assert "is not connected to a manager" in answers.last
 
     play(scenario)
 
@@ -103,7 +103,7 @@ def test_a_task_that_gets_a_node_later(play):
         await world.assign("t1", node="")
         answers = Answers()
         (await world.dispatcher.log_subscriptions()).subscribe(request(), answers)
-        assert answers.last == "task t1 is on no node yet"
+        assert answers.last == "task t1 is not assigned to a node yet"
         task = world.store.view().tasks.get("t1")
         await world.change(msgspec.structs.replace(task, node_id="n1"))
         await settle()
@@ -111,7 +111,7 @@ def test_a_task_that_gets_a_node_later(play):
         assert await requests(session) == [request()]
         await world.store.update(lambda tx: tx.delete("tasks", "t1"))
         await settle()
-        assert answers.last == "task t1 does not exist any more"
+        assert answers.last == "task t1 no longer exists"
 
     play(scenario)
 
@@ -171,10 +171,10 @@ def test_there_is_a_limit(play, monkeypatch):
         subscribers.subscribe(request(2), Answers())
         answers = Answers()
         subscribers.subscribe(request(3), answers)
-        assert answers.last == "the output of 2 tasks is being read already"
+        assert answers.last == "the logs of 2 tasks are already being streamed"
         subscribers.unsubscribe("request3")
         subscribers.unsubscribe("request1")
         subscribers.subscribe(request(3), answers)
-        assert answers.last == "task t1 does not exist any more"
+        assert answers.last == "task t1 no longer exists"
 
     play(scenario)

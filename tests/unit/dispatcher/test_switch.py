@@ -91,7 +91,7 @@ def test_a_session_ends_when_the_leadership_comes(play):
         await switch.update_statuses("n1", ["x"])
         assert client.reports == [("n1", ["x"])]
         switch.lead(world.dispatcher)
-        with pytest.raises(UnavailableError, match="the leadership moved"):
+        with pytest.raises(UnavailableError, match="the leader changed"):
             await anext(messages)
         await first(switch)
         assert world.dispatcher.machine.is_present("n1")
@@ -127,7 +127,7 @@ def test_a_registration_that_is_overtaken_is_refused(play):
         waiting = asyncio.create_task(switch.register("n1", NodeDescription()))
         await asyncio.sleep(0)
         switch.lead(None)
-        with pytest.raises(UnavailableError, match="the leadership moved"):
+        with pytest.raises(UnavailableError, match="the leader changed"):
             await waiting
         assert world.dispatcher.machine.session_count == 0
 
@@ -147,7 +147,7 @@ def test_the_search_for_a_leader_ends_when_this_manager_leads(play):
         searching = asyncio.create_task(switch.register("n1", NodeDescription()))
         await asyncio.sleep(1)
         switch.lead(world.dispatcher)
-        with pytest.raises(UnavailableError, match="the leadership moved"):
+        with pytest.raises(UnavailableError, match="the leader changed"):
             await searching
 
     play(scenario)

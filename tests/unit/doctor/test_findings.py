@@ -75,7 +75,7 @@ def test_nothing_is_wrong():
 def test_a_broken_link(ways, nodes, where):
     """Not even pings pass: a pair is named, or the node that is cut off from all others."""
     faults = dict.fromkeys(ways, NOTHING)
-    problem = f"Nothing passes {where}, not even pings."
+    problem = f"No traffic passes {where}, not even pings."
     assert told(network(faults)) == [("app", nodes, "unreachable", problem)]
 
 
@@ -109,8 +109,8 @@ def test_a_link_with_a_smaller_mtu():
         (
             *("app", "b", "mtu"),
             (
-                "Packets of network app between nodes have up to 1500 bytes, but the link of b "
-                "with the address 10.77.0.2 takes 1400 only: larger ones are lost."
+                "Network app sends packets of up to 1500 bytes between nodes, but the interface "
+                "of b with the address 10.77.0.2 has an MTU of only 1400: larger packets are lost."
             ),
         )
     ]
@@ -158,8 +158,8 @@ def test_wrong_checksums():
         (
             *("app", "a", "checksum"),
             (
-                "Packets whose checksums a leaves to its network card arrive damaged or not at "
-                "all at b and c."
+                "Packets that a sends with checksum offloading arrive corrupt or not at all at b "
+                "and c."
             ),
         )
     ]
@@ -170,30 +170,30 @@ def test_wrong_checksums():
     [
         (
             {"kind": "forwarding", "subject": "10.0.1.5", "wanted": "10.77.0.3"},
-            "the forwarding entry for 10.0.1.5 is missing, which has to lead to 10.77.0.3",
+            "the forwarding entry for 10.0.1.5 is missing, which should point to 10.77.0.3",
         ),
         (
             {"kind": "forwarding", "subject": "10.0.1.5", "found": "1.1.1.1", "wanted": "2.2.2.2"},
-            "the forwarding entry for 10.0.1.5 leads to 1.1.1.1 instead of 2.2.2.2",
+            "the forwarding entry for 10.0.1.5 points to 1.1.1.1 instead of 2.2.2.2",
         ),
         (
             {"kind": "neighbour", "subject": "10.0.1.5", "found": "02:42:0a:00:01:05"},
-            "the neighbour entry for 10.0.1.5 ought not to exist",
+            "the neighbour entry for 10.0.1.5 should not exist",
         ),
         (
             {"kind": "node", "subject": "10.77.0.3", "wanted": "10.77.0.3"},
-            "the rule that lets packets of containers on 10.77.0.3 in is missing",
+            "the rule that accepts container traffic on 10.77.0.3 is missing",
         ),
         (
             {"kind": "service", "subject": "10.0.1.2", "where": "c" * 64, "wanted": "10.0.1.5"},
             (
-                "the rule for the service address 10.0.1.2 in container cccccccccccc is missing, "
-                "which has to lead to 10.0.1.5"
+                "the rule for the VIP 10.0.1.2 in container cccccccccccc is missing, which should "
+                "point to 10.0.1.5"
             ),
         ),
         (
             {"kind": "service", "subject": "", "where": "c" * 64},
-            "the table with the rules for services in container cccccccccccc is missing",
+            "the load-balancing table in container cccccccccccc is missing",
         ),
         (
             {"kind": "port", "subject": "80/tcp"},
@@ -212,14 +212,14 @@ def test_a_missing_device_explains_the_silence():
     lost = dict.fromkeys([("a", "b"), ("a", "c")], NO_TUNNEL)
     missing = (KernelDifference(kind="device", subject="vx4097"),)
     assert told(network(lost, a={"mtu": 0, "differences": missing, "differences_count": 1})) == [
-        ("app", "a", "entry", "On a, the link vx4097 of the network is missing or down.")
+        ("app", "a", "entry", "On a, the network's interface vx4097 is missing or down.")
     ]
 
 
 def test_more_differences_than_are_reported():
     """Their number is told."""
     assert told(network(a={"differences_count": 7})) == [
-        ("app", "a", "entry", "a has 7 more entries that are not right.")
+        ("app", "a", "entry", "a has 7 more incorrect entries.")
     ]
 
 

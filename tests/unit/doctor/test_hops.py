@@ -50,9 +50,9 @@ def failed(found, trip=TRIP, findings=()):
 def test_a_connection_that_passes():
     """All hops are told in the order of the connection; the way on the same node is no tunnel."""
     assert hops_of(TRIP, report()) == [
-        Hop("name", True, "web is 10.0.1.2."),
-        Hop("service", True, "10.0.1.2 leads to 2 tasks of web."),
-        Hop("tunnel", True, "b gets packets of up to 1450 bytes from a, and answers."),
+        Hop("name", True, "web resolves to 10.0.1.2."),
+        Hop("service", True, "10.0.1.2 is load-balanced to 2 tasks of web."),
+        Hop("tunnel", True, "b receives packets of up to 1450 bytes from a, and replies."),
         Hop("task", True, "web.1 (10.0.1.10) on a accepts connections to port 80."),
         Hop("task", True, "web.2 (10.0.1.11) on b accepts connections to port 80."),
         Hop("connection", True, "web:80 accepts connections."),
@@ -65,8 +65,8 @@ def test_a_connection_that_passes():
     [
         ("web", "silent", ("app",), "see the log of swarmd on a"),
         ("Web", "unknown", ("app",), "see the log of swarmd on a"),
-        ("wbe", "unknown", None, "Nothing on the networks of service client is called wbe"),
-        ("wbe", "silent", None, "check the name servers in /etc/resolv.conf on a"),
+        ("wbe", "unknown", None, "Nothing on the networks of service client is named wbe"),
+        ("wbe", "silent", None, "check the DNS servers in /etc/resolv.conf on a"),
         ("db", "unknown", ("back",), "swarm service update --network-add back client"),
         ("tasks.db", "unknown", (), "swarm service update --network-add NETWORK db"),
         ("tasks.web", "empty", ("app",), "See swarm service ps web"),
@@ -94,7 +94,7 @@ def test_rules_that_somebody_changed():
     alone = TracedContainer(address="10.0.1.2", connection="silent")
     names, text = failed(report(differences=(difference,), services={}, containers=(alone,)))
     assert names == ["service"]
-    assert "the rule for the service address 10.0.1.2 in container cccccccccccc is missing" in text
+    assert "the rule for the VIP 10.0.1.2 in container cccccccccccc is missing" in text
 
 
 def test_one_task_of_several_does_not_listen():
@@ -107,18 +107,18 @@ def test_one_task_of_several_does_not_listen():
 @pytest.mark.parametrize(
     ("listeners", "said"),
     [
-        (None, "no program listens there"),
-        ([], "no program listens on any port"),
+        (None, "no process is listening on it"),
+        ([], "no process is listening on any port"),
         (
             [ProgramPort(8080, "::"), ProgramPort(443, "0.0.0.0")],
-            "its programs listen on 443, 8080",
+            "its processes listen on 443, 8080",
         ),
-        ([ProgramPort(80, "127.0.0.1")], "listens on 127.0.0.1 only"),
+        ([ProgramPort(80, "127.0.0.1")], "listens only on 127.0.0.1"),
         (
             [ProgramPort(80, "0.0.0.0"), ProgramPort(80, "::1")],
-            "a program listens on 0.0.0.0, but",
+            "a process listens on 0.0.0.0, but",
         ),
-        ([ProgramPort(80, "a lie")], "a program listens on a lie, but"),
+        ([ProgramPort(80, "a lie")], "a process listens on a lie, but"),
     ],
 )
 def test_why_a_task_refuses(listeners, said):
@@ -134,7 +134,7 @@ def test_the_same_remedy_is_said_once():
     refused = {"connection": "refused"}
     names, text = failed(report(near=refused, far=refused, connection="refused"))
     assert names == ["task", "task", "connection"]
-    assert text.count("Take the port on which the program listens") == 1
+    assert text.count("Use the port on which the process listens") == 1
 
 
 SILENT = {"connection": "silent", "has_answered": False, "has_answered_full": False}
@@ -148,7 +148,7 @@ def test_a_broken_tunnel():
     assert has_broken_tunnel(TRIP, found)
     names, text = failed(found, findings=[cause, other])
     assert names == ["tunnel", "task"]
-    assert "Nothing passes between containers on a and b. Closed. Open." in text
+    assert "No traffic passes between containers on a and b. Closed. Open." in text
     assert "Other" not in text
     assert "See swarm network doctor" in failed(found)[1]
 
@@ -173,7 +173,7 @@ def test_an_address_that_nobody_has():
     )
     names, text = failed(found)
     assert names == ["task", "connection"]
-    assert "Nobody on the network has the address 10.0.1.99" in text
+    assert "No container on the network has the address 10.0.1.99" in text
 
 
 def test_a_host_outside_of_the_swarm():
@@ -182,4 +182,4 @@ def test_a_host_outside_of_the_swarm():
     found = TraceReport(lookup="address", addresses=("fd00::1",))
     (hop,) = hops_of(trip, found)
     assert (hop.name, hop.is_right) == ("connection", False)
-    assert hop.what == "[fd00::1]:443 does not answer."
+    assert hop.what == "[fd00::1]:443 does not respond."

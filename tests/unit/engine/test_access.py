@@ -9,10 +9,10 @@ import pytest
 
 from engine.access import _check_proven, check_caller
 from engine.requests import BACKEND, CLOCK
-from pki.identity import MANAGER_ROLE, WORKER_ROLE, CertificateIdentity
+from pki.identity import CLIENT_ROLE, MANAGER_ROLE, WORKER_ROLE, CertificateIdentity
 from proto.errors import DeniedError, NotFoundError, NotLeaderError
-from proto.ids import ClusterID, NodeID
-from proto.objects import Cluster, Node, NodeRole, RemovedNode
+from proto.ids import ClientID, ClusterID, NodeID
+from proto.objects import ClientCertificate, Cluster, Node, NodeRole, RemovedNode
 
 NOW = 1_000.0
 CLUSTER = Cluster(id=ClusterID("c1"), removed_nodes=(RemovedNode(NodeID("gone"), 5_000.0),))
@@ -35,11 +35,15 @@ def test_a_manager_may_call() -> None:
     ("caller", "node", "sentence"),
     [
         (identity(role=WORKER_ROLE), MANAGER, "node m1 has the role swarm-worker"),
-        (identity(cluster_id="c2"), MANAGER, "node m1 belongs to cluster c2, this is c1"),
+        (
+            identity(cluster_id="c2"),
+            MANAGER,
+            "node m1 belongs to cluster c2, but this is cluster c1",
+        ),
         (identity(until=NOW), MANAGER, "the certificate of node m1 has expired"),
         (identity("gone"), None, "node gone was removed from this cluster"),
         (identity("never"), None, "node never is not in this cluster"),
-        (identity(), Node(id=NodeID("m1")), "node m1 is not a manager any more"),
+        (identity(), Node(id=NodeID("m1")), "node m1 is no longer a manager"),
     ],
 )
 def test_everybody_else_is_refused_with_the_reason(
@@ -103,3 +107,24 @@ async def test_a_manager_is_refused_only_by_the_newest_state(
         with pytest.raises(error):
             await _check_proven(request, caller)
     assert backend.barriers == barriers
+
+
+async def test_an_expired_client_is_named_and_told_how_to_renew() -> None:
+    """The error has the client's name, not its ID, and does not call it a node."""
+    row = ClientCertificate(id=ClientID("id1"), name="alice", valid_until=NOW)
+    control = SimpleNamespace(
+        cluster=SimpleNamespace(get=lambda: CLUSTER), clients=SimpleNamespace(find={"id1": row}.get)
+    )
+    app = {
+        BACKEND: SimpleNamespace(control=lambda: control),
+        CLOCK: SimpleNamespace(wall=lambda: NOW),
+    }
+    request: Any = SimpleNamespace(app=app)
+
+    with pytest.raises(DeniedError) as raised:
+        await _check_proven(request, identity("id1", CLIENT_ROLE, until=NOW))
+
+    assert raised.value.message == (
+        "the certificate of client alice has expired; on a manager, issue a new one with: "
+        "swarm client create --renew alice"
+    )

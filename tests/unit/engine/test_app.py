@@ -87,9 +87,9 @@ async def test_ping_tells_what_clients_negotiate_by(served: Served) -> None:
         ("/services/none", 404, "service none not found"),
         ("/v1.56/containers/x/json", 404, "No such container: x"),
         ("/v1.56/containers/x/stats", 404, "No such container: x"),
-        ("/v1.56/containers/x/checkpoints", 501, "this command on containers: not served"),
+        ("/v1.56/containers/x/checkpoints", 501, "this command on containers: not supported"),
         ("/volumes/xx", 404, "get xx: no such volume"),
-        ("/containers/x/archive?path=/%00", 400, "the request's address has a null character"),
+        ("/containers/x/archive?path=/%00", 400, "the request URL contains a null character"),
         ("/networks/x", 404, "network x not found"),
         ("/images/web/json", 404, "No such image: web"),
         ("/services?filters=%7B%22color%22%3A%5B%22red%22%5D%7D", 400, "invalid filter 'color'"),
@@ -110,8 +110,8 @@ async def test_errors_are_messages_with_the_right_status(
     [
         (b"{", "the request body is not JSON"),
         (b"[" * 100_000, "the request body is nested too deeply"),
-        (rb'{"Name": "a\u0000b"}', "the request body has a null character"),
-        (rb'{"Name": "\\\u0000"}', "the request body has a null character"),
+        (rb'{"Name": "a\u0000b"}', "the request body contains a null character"),
+        (rb'{"Name": "\\\u0000"}', "the request body contains a null character"),
         (b'{"x":' * 5000 + b"1" + b"}" * 5000, "the request body is nested too deeply"),
         (b"[1]", "the request body is not valid: Expected `object`"),
         (b'{"Mode":{"Replicated":{"Replicas":-1}}}', "$.Mode.Replicated.Replicas"),
@@ -225,10 +225,10 @@ async def test_a_load_goes_on_without_its_client(
 
 async def test_a_failed_load_is_a_line_of_the_answer(served: Served) -> None:
     """As with Docker, whose clients look there and not at the status."""
-    served.backend.images.load_error = InvalidError("the archive is damaged")
+    served.backend.images.load_error = InvalidError("the archive is corrupt")
     answer = await served.ask("POST", "/images/load", b"x")
     assert answer.status == 200
-    assert answer.json()["error"] == "the archive is damaged"
+    assert answer.json()["error"] == "the archive is corrupt"
 
 
 async def test_a_bug_is_logged_and_not_shown(
@@ -547,7 +547,7 @@ def test_every_read_is_known_as_the_clusters_or_the_nodes_own() -> None:
 
 async def test_without_a_quorum_a_read_says_that_it_may_be_stale(served: Served) -> None:
     """A header warns; `consistency=stale`, which asks for it, is not warned."""
-    served.backend.barrier_error = UnavailableError("no majority of the managers answers")
+    served.backend.barrier_error = UnavailableError("no quorum of managers is responding")
 
     warned = await served.ask("GET", "/services")
     stale = await served.ask("GET", "/services?consistency=stale")

@@ -156,7 +156,7 @@ def test_a_lost_quorum_is_said_with_the_way_out() -> None:
     sentence = no_leader(Quorum(reachable=1, total=3, has_leader=False))
     assert "1 of 3 managers reachable, but 2 are needed" in sentence
     assert "swarm init --force-new-cluster" in sentence
-    assert "check, and repeat it" in in_doubt(sentence)
+    assert "check, and retry" in in_doubt(sentence)
 
 
 def test_a_slow_election_is_not_called_a_lost_quorum() -> None:

@@ -23,7 +23,7 @@ def test_the_oldest_command_that_does_not_run_is_forgotten():
         commands.get("e0")
     for number in range(1, COMMANDS_MAX):
         commands.get(f"e{number}").claim()
-    with pytest.raises(ResourceExhaustedError, match="are running already"):
+    with pytest.raises(ResourceExhaustedError, match="are already running"):
         commands.add(CommandRecord("more", "c1", TRUE))
 
 

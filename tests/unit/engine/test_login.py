@@ -25,5 +25,5 @@ def test_addresses_as_clients_send_them(address, domain):
 @pytest.mark.parametrize("address", ["-oProxy", "a b.c", "host", "a\nb.c"])
 def test_what_is_no_registry(address):
     """It would reach the arguments of a program."""
-    with pytest.raises(InvalidError, match="is not a registry: write"):
+    with pytest.raises(InvalidError, match="is not a registry: use"):
         registry_domain(address)

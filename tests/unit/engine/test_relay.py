@@ -54,7 +54,7 @@ def test_the_answer_is_returned():
 
 def test_a_node_that_goes_away_is_not_waited_for():
     """Its connection ends before an answer came."""
-    with pytest.raises(UnavailableError, match="broke"):
+    with pytest.raises(UnavailableError, match="lost the connection"):
         upload(Node([], UnavailableError("the node has gone")))
 
 
@@ -63,5 +63,5 @@ def test_an_answer_without_end_is_given_up():
     parts = (
         part for number in range(1 << 20) for part in ([HEAD] if not number else [bytes(1 << 16)])
     )
-    with pytest.raises(UnavailableError, match="does not end"):
+    with pytest.raises(UnavailableError, match="is too long"):
         upload(Node(parts))

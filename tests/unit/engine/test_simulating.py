@@ -47,5 +47,5 @@ async def test_a_simulation_that_takes_long_is_ended(served, monkeypatch: pytest
     with monkeypatch.context() as patched:
         patched.setattr(simulation, "WORK_SECONDS_MAX", -1.0)
         ended = await served.ask("GET", PATH)
-    assert (ended.status, b"ask for a smaller change" in ended.body) == (507, True)
+    assert (ended.status, b"simulate a smaller change" in ended.body) == (507, True)
     assert (await served.ask("GET", PATH)).status == 200

@@ -67,7 +67,7 @@ def test_nested_manifest(tar: TarMaker, tmp_path: Path) -> None:
 def test_names_in_refusals_are_short_and_printable(tar: TarMaker, tmp_path: Path) -> None:
     """What an archive calls its entries neither fills a log nor moves a cursor."""
     for name in ("../" + "n" * 100_000, "../\x1b[31mred\n"):
-        with pytest.raises(InvalidError, match="leads out of it") as caught:
+        with pytest.raises(InvalidError, match="outside the archive") as caught:
             images(tar((name, {}, b"x")), tmp_path)
         assert len(caught.value.message) < 300
         assert caught.value.message.isprintable()

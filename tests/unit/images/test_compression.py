@@ -64,7 +64,7 @@ def test_damage(pack: Callable[[bytes], bytes]) -> None:
     data = pack(PLAIN[:400_000])
     for broken in (data[:-8], data[: len(data) // 2], data[:1000] + b"?!?!" * 20 + data[1080:]):
         with pytest.raises(
-            InvalidError, match=r"^the thing is (damaged|truncated|damaged or trun)"
+            InvalidError, match=r"^the thing is (corrupt|truncated|corrupt or truncated)"
         ):
             unpacked(broken)
 

@@ -190,7 +190,7 @@ def test_choice_of_platform() -> None:
     ("document", "sentence"),
     [
         ({"schemaVersion": 1, "fsLayers": []}, "schema version 1"),
-        ({"schemaVersion": 2}, "names no configuration"),
+        ({"schemaVersion": 2}, "lists no configuration"),
         ({"schemaVersion": 2, "layers": [], "config": {"mediaType": "application/vnd.cncf.helm",
           "digest": LAYER}}, "is not a container image"),
         ({"schemaVersion": 2, "layers": [{"digest": "../../x"}], "config": {"digest": LAYER}},

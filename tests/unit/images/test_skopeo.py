@@ -67,20 +67,26 @@ WEB = parse_tagged("host:5000/web:1")
         (
             "pinging: x509: certificate signed by unknown authority",
             UnavailableError,
-            ("cannot trust the registry host:5000: certificate signed by unknown authority; "
-             "put its certificate authority into /etc/containers/certs.d/host:5000/ca.crt"),
+            (
+"cannot trust the registry host:5000: certificate signed by unknown authority; put "
+            "its CA certificate in /etc/containers/certs.d/host:5000/ca.crt"
+),
         ),
         (
             "toomanyrequests: You have reached your pull rate limit",
             UnavailableError,
-            ("the registry host:5000 accepts no more requests for now: You have reached your pull "
-             "rate limit"),
+            (
+"the registry host:5000 is rate-limiting requests: You have reached your pull rate "
+            "limit"
+),
         ),
         (
             "writing blob: write /x: no space left on device",
             ResourceExhaustedError,
-            ("cannot pull host:5000/web:1: no space left on device, /images is full; "
-                "remove images that are not needed (docker image prune)"),
+            (
+"cannot pull host:5000/web:1: no space left on device, /images is full; remove "
+            "unused images (docker image prune)"
+),
         ),
         ("something new", RuntimeFailedError, "cannot pull host:5000/web:1: something new"),
     ],

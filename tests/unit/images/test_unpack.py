@@ -77,7 +77,7 @@ def test_hostile_entries_are_refused(
     """Whatever leads out of the layer, or makes no sense, is refused by name; nothing gets out."""
     secret = layer.parent / "secret"
     secret.write_text("secret")
-    with pytest.raises(InvalidError, match=r"^the layer has the entry .* which is refused: "):
+    with pytest.raises(InvalidError, match=r"^the layer has the entry .* which is rejected: "):
         unpack(tar(*entries), layer)
     assert sorted(path.name for path in layer.parent.iterdir()) == ["layer", "secret"]
     assert secret.read_text() == "secret"
@@ -312,7 +312,7 @@ def test_truncation_and_rubbish(tar: TarMaker, layer: Path) -> None:
 def test_names_in_refusals_are_short_and_printable(tar: TarMaker, layer: Path) -> None:
     """Neither a name of a megabyte nor an escape sequence reaches the message."""
     for name in ("../" + "n" * (1 << 19), "../\x1b[31mred\x07\n", "n/" * 200_000):
-        with pytest.raises(InvalidError, match="which is refused") as caught:
+        with pytest.raises(InvalidError, match="which is rejected") as caught:
             unpack(tar((name, {}, b"x")), layer)
         assert len(caught.value.message) < 400
         assert caught.value.message.isprintable()

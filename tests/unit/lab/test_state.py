@@ -34,9 +34,9 @@ def test_hosts_are_named_and_numbered():
     [
         ("lab", 0, 2, "at least one manager"),
         ("lab", 1, 200, "at most 200 hosts"),
-        ("Lab", 1, 0, "is not a valid name for a lab"),
-        ("../x", 1, 0, "is not a valid name for a lab"),
-        ("", 1, 0, "is not a valid name for a lab"),
+        ("Lab", 1, 0, "is not a valid lab name"),
+        ("../x", 1, 0, "is not a valid lab name"),
+        ("", 1, 0, "is not a valid lab name"),
         ("a" * 17, 1, 0, "at most 16"),
     ],
 )
@@ -48,7 +48,7 @@ def test_impossible_labs_are_refused(name, managers, workers, said):
 
 def test_an_unknown_host_is_named_with_the_known():
     """Who mistypes sees what there is."""
-    with pytest.raises(NotFoundError, match="lab x has no host m9; it has m1, w1"):
+    with pytest.raises(NotFoundError, match="lab x has no host m9; its hosts are m1, w1"):
         plan("x", 1, 1).host("m9")
 
 
@@ -86,7 +86,7 @@ def test_nothing_is_left_of_a_forgotten_lab(files):
 
 def test_the_only_lab_needs_no_name(files):
     """With several, one has to be chosen; without any, one has to be made."""
-    with pytest.raises(NotFoundError, match="make one with swarm lab up"):
+    with pytest.raises(NotFoundError, match="create one with swarm lab up"):
         choose("", files)
     for name in ("one", "two"):
         with files.locked(name):
@@ -110,7 +110,7 @@ def test_an_unknown_lab_is_named_with_the_known(files):
         lambda lab: lab.host("m1"),
         lambda lab: lab.down(),
     ):
-        with pytest.raises(NotFoundError, match="there is no lab none; there are one"):
+        with pytest.raises(NotFoundError, match="there is no lab none; existing labs: one"):
             act(Lab("none", files))
     assert files.names() == ["one"]
 
@@ -144,7 +144,7 @@ def test_a_reused_number_is_another_process():
 
 def test_an_ended_process_is_no_reference():
     """Who is gone cannot be taken note of."""
-    with pytest.raises(RuntimeFailedError, match="has ended"):
+    with pytest.raises(RuntimeFailedError, match="has exited"):
         ProcessRef.of(2**22 + 1)
 
 

@@ -235,8 +235,8 @@ async def test_an_answer_fails_as_the_barrier_does(store: Store, log: Log):
     """Without a majority nothing is known."""
     answer = store.update(look)
     await turns()
-    log.barriers[0].set_exception(UnavailableError("no majority of the managers answers"))
-    with pytest.raises(UnavailableError, match="no majority"):
+    log.barriers[0].set_exception(UnavailableError("no quorum of managers is responding"))
+    with pytest.raises(UnavailableError, match="no quorum"):
         await answer
 
 

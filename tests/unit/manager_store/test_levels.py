@@ -64,7 +64,7 @@ def mounting(mount):
 def test_what_a_later_level_adds_waits_for_it(row):
     """However deep it lies; a new field with its default may be stored."""
     tx = at_level(FEATURE_LEVEL)
-    with pytest.raises(PreconditionError, match=f"needs feature level {NEXT}"):
+    with pytest.raises(PreconditionError, match=f"requires feature level {NEXT}"):
         tx.create(row)
     assert tx.change_count == 0
     tx.create(mounting(Mount(target="/data")))

@@ -208,7 +208,7 @@ async def test_what_could_not_be_read_back_is_not_written(store: Store, make_tas
             await store.update(lambda tx, wrong=wrong: tx.create(replace(make_task("t1"), **wrong)))
     spec = ServiceSpec(name="s", labels={"a": "b"})
     wrong_spec = replace(spec, task=replace(spec.task, networks=[]))
-    with pytest.raises(InvalidError, match="read back changed"):
+    with pytest.raises(InvalidError, match="does not survive encoding unchanged"):
         await store.update(lambda tx: tx.create(Service(id="s1", spec=wrong_spec)))
 
 
@@ -381,7 +381,7 @@ async def test_a_proposal_that_was_given_up_fails(manual_log: Any, clock: Any, m
     store = Store.open(manual_log, clock)
     future = store.update(lambda tx: tx.create(make_service("s1")))
     manual_log.waiting.pop()[1].cancel()
-    with pytest.raises(UnavailableError, match="the log gave up the proposal"):
+    with pytest.raises(UnavailableError, match="the Raft log dropped the proposal"):
         await asyncio.wait_for(future, 5)
     assert store.head() is store.view()
 

@@ -144,5 +144,5 @@ async def test_a_join_that_failed_is_taken_back(leader, is_member_already):
     works = leader.store.view().nodes.get("leaving")
     status = msgspec.structs.replace(works.status, state=NodeState.READY)
     await leader.store.update(lambda tx: tx.update(msgspec.structs.replace(works, status=status)))
-    with pytest.raises(ConflictError, match="leaving works in the swarm"):
+    with pytest.raises(ConflictError, match="leaving is still active in the swarm"):
         await Manager.withdraw(leader, "leaving")

@@ -1,11 +1,13 @@
 """Each fault of a node or of the cluster is found under its topic, with a remedy."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from manager.authority.root import create_root
-from manager.doctor.cluster import clock_check, quorum_checks, root_checks
+from manager.doctor.cluster import clock_check, quorum_checks, root_checks, security_checks
 from node.checks import DiskRoom, NodeReadings, checks_of
-from proto.objects import Cluster
+from proto.objects import Cluster, ClusterSpec
 from worker.runtime.api import ContainerConfig, ContainerMount
 
 
@@ -20,7 +22,7 @@ from worker.runtime.api import ContainerConfig, ContainerMount
         ({"controllers": frozenset({"cpu", "cpuset", "pids"})}, "cgroups", "warning"),
         ({"missing_modules": ("vxlan",)}, "kernel", "failure"),
         ({"has_wireguard": False}, "kernel", "advice"),
-        ({"closed_ports": {"192.0.2.1:2378": "nothing answers"}}, "ports", "failure"),
+        ({"closed_ports": {"192.0.2.1:2378": "no response"}}, "ports", "failure"),
         ({"nftables_error": "no library"}, "firewall", "failure"),
         ({"dropping_chains": {"inet x y": "accept them"}}, "firewall", "warning"),
         ({"strays": ("/x",)}, "leftovers", "warning"),
@@ -85,4 +87,16 @@ def test_the_socket_is_found_by_any_path(source, has_it):
         id="c", mounts=(ContainerMount(type="bind", source=source, target="/x"),)
     )
     checks = checks_of(NodeReadings(socket="/run/swarm/docker.sock", running=(container,)))
-    assert any("API's socket" in one.what for one in checks) is has_it
+    assert any("API socket" in one.what for one in checks) is has_it
+
+
+def test_a_passed_security_check_claims_only_what_it_checked():
+    """The doctor lists the cluster's and the nodes' results together, and only one may pass."""
+    cluster = Cluster(id="c1", spec=ClusterSpec(auto_lock_managers=True))
+    (of_cluster,) = security_checks(SimpleNamespace(require_cluster=lambda: cluster, networks=()))
+    (of_node,) = [one for one in checks_of(NodeReadings()) if one.topic == "security"]
+
+    assert (of_cluster.grade, of_node.grade) == ("ok", "ok")
+    assert of_cluster.what.startswith("Autolock is on, no user-defined overlay network is")
+    assert of_node.what.startswith("This node's daemon settings and running containers pass")
+    assert "hardened" not in of_cluster.what + of_node.what

@@ -75,7 +75,7 @@ def test_what_is_stored_already_is_refused_by_name():
         "--availability",
         "--task-history-limit",
         "--cert-expiry",
-        "labels of the cluster",
+        "cluster labels",
     ):
         assert name in caught.value.message
 
@@ -94,5 +94,5 @@ def test_no_setting_of_the_cluster_is_forgotten(name):
     if name == "auto_lock_managers":
         refuse_beside_force(request(spec=spec))
         return
-    with pytest.raises(InvalidError, match="does not take"):
+    with pytest.raises(InvalidError, match="does not accept"):
         refuse_beside_force(request(spec=spec))

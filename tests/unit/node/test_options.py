@@ -33,8 +33,13 @@ def test_the_command_line_wins_over_the_file(tmp_path):
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ('{"debgu": true}', r"swarmd\.json: unrecognized arguments: --debgu"),
-        ('{"raft-tick": "fast"}', r"swarmd\.json: argument --raft-tick: invalid float value"),
+        ('{"debgu": true}', r'swarmd\.json: unknown key "debgu"; did you mean debug\?$'),
+        (
+            '{"log-optz": {"a": "b"}}',
+            r'swarmd\.json: unknown key "log-optz"; did you mean log-opts',
+        ),
+        ('{"zzz": [1]}', r'swarmd\.json: unknown key "zzz"$'),
+        ('{"raft-tick": "fast"}', r'swarmd\.json: key "raft-tick": invalid float value'),
         ('{"debug": [1]}', r"swarmd\.json: not a JSON object of options"),
         ("debug: true", r"swarmd\.json: not a JSON object of options"),
         ("\xff", r"swarmd\.json: not a JSON object of options"),
@@ -88,18 +93,21 @@ def test_the_file_of_dockerd(tmp_path):
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ('{"no-new-privileges": true}', '"no-new-privileges" is not served'),
-        ('{"live-restore": false}', "always outlive"),
-        ('{"ip": "127.0.0.1"}', 'open at all addresses of this node, and not at "127.0.0.1" alone'),
-        ('{"default-runtime": "runsc"}', '"runsc" may confine containers more'),
-        ('{"hosts": ["tcp://0.0.0.0:2375"]}', "only unix:///path is served"),
+        (
+            '{"no-new-privileges": true}',
+            '"no-new-privileges" is a security setting that this version of Swarm does not support',
+        ),
+        ('{"live-restore": false}', "always keep running when"),
+        ('{"ip": "127.0.0.1"}', 'published on all addresses of this node, not only on "127.0.0.1"'),
+        ('{"default-runtime": "runsc"}', '"runsc" may isolate containers more'),
+        ('{"hosts": ["tcp://0.0.0.0:2375"]}', "only unix:///path is supported"),
         ('{"log-driver": "splunk"}', 'logging driver "splunk" is not available'),
         ('{"log-opts": {"max-size": 5}}', "log-opts: Expected `str`, got `int`"),
         ('{"default-ulimits": {"files": {"Hard": 1, "Soft": 1}}}', "invalid ulimit type: files"),
-        ('{"dns": ["here"]}', '--dns "here": no IP address'),
+        ('{"dns": ["here"]}', 'key "dns": "here": not a valid IP address'),
         ('{"default-address-pools": [{"base": "10.0.0.0/24", "size": 16}]}', "must be 24 to 29"),
-        ('{"labels": ["=x"]}', '--label "=x": write NAME=VALUE'),
-        ('{"userns-remap": "dockremap"}', "--userns-remap dockremap: write default"),
+        ('{"labels": ["=x"]}', 'key "labels": "=x": expected NAME=VALUE'),
+        ('{"userns-remap": "dockremap"}', 'key "userns-remap": dockremap: only default'),
     ],
 )
 def test_keys_of_dockerd_that_cannot_be_followed(tmp_path, text, sentence):
@@ -108,6 +116,13 @@ def test_keys_of_dockerd_that_cannot_be_followed(tmp_path, text, sentence):
     file.write_text(text)
     with pytest.raises(InvalidError, match=re.escape(sentence)):
         read_options(["--config-file", str(file)])
+
+
+def test_unknown_key_set_to_false_is_reported_as_ignored(tmp_path):
+    """It does not stop the daemon, but the log and --check name it."""
+    file = tmp_path / "swarmd.toml"
+    file.write_text("debgu = false\ndebug = false\n")
+    assert read_options(["--config-file", str(file)]).ignored_keys == ("debgu",)
 
 
 def test_a_file_in_toml(tmp_path):

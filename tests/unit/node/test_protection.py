@@ -80,10 +80,10 @@ async def test_a_kernel_without_such_rules_is_told_of():
     kernel, protection = Kernel(), PortProtection(lambda: state)
     protection.use(kernel, is_open_to_containers=False)
 
-    kernel.error = RuntimeFailedError("nftables refused")
+    kernel.error = RuntimeFailedError("nftables rejected")
     await protection.protect()
     assert "does not limit" in protection.warning
-    assert "nftables refused" in protection.warning
+    assert "nftables rejected" in protection.warning
 
     kernel.error = None
     await protection.protect()

@@ -112,7 +112,7 @@ async def test_who_follows_is_told_at_once():
     cluster = Cluster(a="here", b="there")
     cluster.failing = {"b": "there is nothing to read"}
     lines, missing = await read_all(cluster.logs(), cluster.tasks(), follow=True)
-    said = "swarm: the output of this task is not complete: there is nothing to read\n"
+    said = "swarm: the logs of this task are incomplete: there is nothing to read\n"
     assert [line for line in lines if line[0] == "b"] == [("b", "b 1"), ("b", said)]
     assert missing == ""
 
@@ -131,7 +131,7 @@ async def test_a_manager_that_is_alone_says_what_it_cannot_know():
     cluster = Cluster(a="here", b="gone")
     lines, missing = await read_all(cluster.logs(is_alone=True), cluster.tasks())
     assert [task for task, _ in lines] == ["a", "a"]
-    assert missing == "node gone is not in the swarm any more"
+    assert missing == "node gone is no longer in the swarm"
 
 
 async def test_a_manager_that_was_alone_reads_the_nodes_that_came_since():

@@ -134,7 +134,7 @@ def test_a_ring_without_the_key_is_named(prepare):
     files = prepare(1)
     ring, _ = opened(files)
     ring.forget(TLS_KEY)
-    with pytest.raises(CorruptError, match="not in the ring"):
+    with pytest.raises(CorruptError, match="not in the key ring"):
         open_credentials(ring, PLACE, files)
     ring.close()
 

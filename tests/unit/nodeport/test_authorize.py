@@ -75,7 +75,7 @@ def test_roles(method, role):
     else:
         with pytest.raises(DeniedError, match="node n1 has the role"):
             check_role(identity, method, "c1", 50.0)
-    with pytest.raises(DeniedError, match="belongs to cluster c1, this is c2"):
+    with pytest.raises(DeniedError, match="belongs to cluster c1, but this is cluster c2"):
         check_role(identity, method, "c2", 50.0)
     with pytest.raises(DeniedError, match=r"expired|has the role"):
         check_role(identity, method, "c1", 100.0)

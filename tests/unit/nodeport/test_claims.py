@@ -112,7 +112,7 @@ def test_a_data_path_address_that_is_none_is_refused(text):
 )
 def test_a_tunnel_key_that_is_none_is_refused(more):
     """All other nodes write it into the configuration of their tunnels, which would be refused."""
-    with pytest.raises(InvalidError, match="none of WireGuard"):
+    with pytest.raises(InvalidError, match="not WireGuard keys"):
         checked_description(NodeDescription(**more))
 
 

@@ -45,7 +45,7 @@ async def test_a_connection_ends_whether_the_other_side_closes_it_or_not(monkeyp
             stream.pieces.put_nowait(pb.RelayPiece(is_closed=True))
             await carrying
         else:
-            with pytest.raises(UnavailableError, match="does not close"):
+            with pytest.raises(UnavailableError, match="peer did not close"):
                 await carrying
     assert b"".join(piece.data for piece in stream.sent) == b"bye"
     assert stream.sent[-1].is_closed

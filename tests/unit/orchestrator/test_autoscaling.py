@@ -125,16 +125,16 @@ def test_rules_are_read():
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("", "means nothing in it"),
-        ("min=2,cpu=70%", "it needs a max"),
-        ("min=5,max=2,cpu=70%", "a min from 1 to that"),
-        ("min=0,max=2,cpu=70%", "a min from 1 to that"),
-        ("max=2", "neither for cpu nor for memory"),
+        ("", "unknown key"),
+        ("min=2,cpu=70%", "max is required"),
+        ("min=5,max=2,cpu=70%", "min must be between 1 and max"),
+        ("min=0,max=2,cpu=70%", "min must be between 1 and max"),
+        ("max=2", "a cpu or memory target is required"),
         ("max=2,cpu=170%", "a percentage from 1% to 100%"),
         ("max=2,cpu=0", "a percentage from 1% to 100%"),
-        ("max=2,cpu=50%,down=2h", "one hour at most"),
-        ("max=2,max=3,cpu=50%", "it has max twice"),
-        ("max=2,gpu=50%", '"gpu" means nothing'),
+        ("max=2,cpu=50%,down=2h", "at most one hour"),
+        ("max=2,max=3,cpu=50%", "max is specified twice"),
+        ("max=2,gpu=50%", 'unknown key "gpu"'),
     ],
 )
 def test_what_is_wrong_with_a_rule_is_said(text, reason):

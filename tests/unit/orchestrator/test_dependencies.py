@@ -179,7 +179,7 @@ async def test_a_service_waits_until_another_is_healthy_and_says_so(stack):
     """Also after a change of the leader, and however long it takes."""
     await stack.create("db")
     await stack.create("web", "db=healthy")
-    waits = ("PENDING", "waits for service db to be healthy")
+    waits = ("PENDING", "waiting for service db to be healthy")
     assert stack.task("web") == waits
     await stack.report("db", TaskState.STARTING, pid=7)
     stack.clock.now += 10 * ORDER_SECONDS_MAX
@@ -196,7 +196,7 @@ async def test_a_service_that_has_to_have_started_need_not_be_healthy(stack):
     await stack.report("db", TaskState.STARTING)
     stack.clock.now += 10 * ORDER_SECONDS_MAX
     await stack.lead()
-    assert stack.task("web") == ("PENDING", "waits for service db to start")
+    assert stack.task("web") == ("PENDING", "waiting for service db to start")
     await stack.report("db", TaskState.STARTING, pid=7)
     assert stack.task("web") == ASSIGNED
 
@@ -205,7 +205,7 @@ async def test_an_order_holds_nobody_up_for_long(stack):
     """Half of the files that have it were never meant to wait."""
     await stack.create("db")
     await stack.create("web", "db")
-    assert stack.task("web") == ("PENDING", "waits for service db to start, for 30 s at most")
+    assert stack.task("web") == ("PENDING", "waiting for service db to start, for at most 30 s")
     stack.clock.now += ORDER_SECONDS_MAX / 2
     await stack.lead()
     assert stack.task("web")[0] == "PENDING"
@@ -226,10 +226,10 @@ async def test_a_leader_with_a_slow_clock_does_not_prolong_an_order(stack):
 async def test_a_stack_may_be_deployed_in_any_order(stack):
     """The missing part is waited for, as long as it may still be on its way."""
     await stack.create("app_web", "db=healthy", labels={NAMESPACE_LABEL: "app"})
-    reason = "waits for service db to be created, for 30 s at most"
+    reason = "waiting for service db to be created, for at most 30 s"
     assert stack.task("app_web") == ("PENDING", reason)
     await stack.create("app_db", labels={NAMESPACE_LABEL: "app"})
-    assert stack.task("app_web") == ("PENDING", "waits for service db to be healthy")
+    assert stack.task("app_web") == ("PENDING", "waiting for service db to be healthy")
     await stack.report("app_db", TaskState.RUNNING, pid=7)
     assert stack.task("app_web") == ASSIGNED
 
@@ -269,7 +269,7 @@ async def test_a_global_service_without_a_node_holds_nobody_up_for_long(stack):
     nowhere = TaskSpec(placement=Placement(constraints=("node.labels.gpu==yes",)))
     await stack.create("driver", mode=GlobalMode(), task=nowhere)
     await stack.create("web", "driver=healthy")
-    reason = "waits for service driver to be healthy, for 30 s at most"
+    reason = "waiting for service driver to be healthy, for at most 30 s"
     assert stack.task("web") == ("PENDING", reason)
     stack.clock.now += ORDER_SECONDS_MAX
     await stack.lead()
@@ -306,7 +306,7 @@ async def test_a_service_waits_until_another_has_done_its_work(stack, mode):
     await stack.report("migrate", TaskState.RUNNING, pid=7)
     stack.clock.now += 10 * ORDER_SECONDS_MAX
     await stack.lead()
-    assert stack.task("web") == ("PENDING", "waits for service migrate to complete")
+    assert stack.task("web") == ("PENDING", "waiting for service migrate to complete")
     await stack.report("migrate", TaskState.COMPLETE, pid=7)
     assert stack.task("web") == ASSIGNED
 
@@ -336,7 +336,7 @@ async def test_a_whole_service_comes_back_after_the_one_that_it_needs(stack):
         await stack.report(name, TaskState.FAILED)
     stack.clock.now += 10
     await stack.lead()
-    waits = ("PENDING", "waits for service db to run, for 30 s at most")
+    waits = ("PENDING", "waiting for service db to run, for at most 30 s")
     assert stack.newest("web") == waits
     stack.clock.now += ORDER_SECONDS_MAX
     await stack.lead()
@@ -367,7 +367,7 @@ async def test_tasks_of_nodes_that_have_not_come_back_do_not_count_as_running(st
     await settle()
     stack.clock.now += 10
     await stack.lead()
-    assert waiting() == ["waits for service db to run, for 30 s at most"]
+    assert waiting() == ["waiting for service db to run, for at most 30 s"]
     stack.absent.clear()
     await stack.lead()
     assert waiting() == []
@@ -392,10 +392,10 @@ async def test_an_update_begins_after_the_migration(stack):
         await stack.renew(name)
     assert stack.newest("web") == ("RUNNING", "")
     status = stack.service("web").update_status
-    assert status.message.endswith("; it waits for service migrate to complete")
+    assert status.message.endswith("; it is waiting for service migrate to complete")
     await stack.report("migrate", TaskState.COMPLETE, pid=7)
     assert stack.newest("web") == ASSIGNED
-    assert "waits" not in stack.service("web").update_status.message
+    assert "waiting" not in stack.service("web").update_status.message
 
 
 async def test_an_update_that_waits_too_long_is_paused(stack):
@@ -410,7 +410,7 @@ async def test_an_update_that_waits_too_long_is_paused(stack):
     await stack.lead()
     status = stack.service("web").update_status
     assert (status.state, stack.newest("web")) == (UpdateState.PAUSED, ("RUNNING", ""))
-    assert status.message == "update paused, since it still waits for service db to run"
+    assert status.message == "update paused while still waiting for service db to run"
     web = ordered(stack.service("web"), UpdateOrder.RESUME, now=stack.clock.now)
     await stack.store.update(lambda tx: tx.update(web))
     await settle()
@@ -449,7 +449,7 @@ async def test_a_job_with_a_schedule_has_done_its_work_after_one_run(stack):
     mode = ReplicatedJobMode(max_concurrent=1, total_completions=1)
     await stack.create("backup", mode=mode, labels=labels)
     await stack.create("web", "backup=completed")
-    assert stack.task("web") == ("PENDING", "waits for service backup to complete")
+    assert stack.task("web") == ("PENDING", "waiting for service backup to complete")
     stack.clock.now += 60
     await stack.lead()
     await stack.report("backup", TaskState.COMPLETE, pid=7)
@@ -478,7 +478,7 @@ async def test_a_service_that_is_created_again_follows_the_removed_one_to_its_vo
     await services.remove("db")
     await services.create(spec, service_id="second")
     await stack.lead()
-    assert stack.task("second")[1].startswith("waits for the end of the removed service's tasks")
+    assert stack.task("second")[1].startswith("waiting for the removed service's tasks")
     ended = TaskStatus(state=TaskState.SHUTDOWN)
     await store.update(lambda tx: tx.update(replace(tx.tasks.get(before.id), status=ended)))
     await stack.lead()

@@ -80,7 +80,7 @@ def test_the_status_says_until_when_and_then_the_rest_follows_at_full_speed(make
 
     assert plan.is_empty
     assert plan.wake_at == world.now + MONITOR
-    message = "update in progress; first batch under observation until 22:13:25 UTC"
+    message = "update in progress; monitoring the canary until 22:13:25 UTC"
     assert world.service.update_status.message == message
     assert len([t for t in world.running() if world.image(t) == "web:2"]) == 1
 
@@ -115,7 +115,7 @@ def test_a_lone_replica_is_observed_beside_the_one_that_it_replaces(make_world):
     _roll_out(world, MONITOR - 1)
 
     assert len(world.running()) == 2
-    assert "under observation" in world.service.update_status.message
+    assert "monitoring" in world.service.update_status.message
     _roll_out(world, 2)
     assert [world.image(task) for task in world.running()] == ["web:2"]
     assert world.service.update_status.state == "completed"
@@ -213,3 +213,22 @@ def test_an_update_that_overtakes_another_keeps_what_was_healthy(make_world):
     assert [old.id, "web:3"] == [
         task.id if task.id == old.id else world.image(task) for task in world.wanted()
     ]
+
+
+def test_the_status_message_of_an_older_manager_is_replaced(make_world):
+    """After an upgrade in mid-update, the old wording does not stay in the status."""
+    world = make_world(replicas=5)
+    world.settle()
+    world.now = 1_700_000_000.0  # 22:13:20 UTC
+    world.change(image="web:2")
+    for _ in range(5):
+        world.step()
+        world.obey()
+    old = "update in progress; first batch under observation until 22:13:25 UTC"
+    status = msgspec.structs.replace(world.service.update_status, message=old)
+    world.service = msgspec.structs.replace(world.service, update_status=status)
+
+    world.step()
+
+    message = "update in progress; monitoring the canary until 22:13:25 UTC"
+    assert world.service.update_status.message == message

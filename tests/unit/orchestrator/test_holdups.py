@@ -134,7 +134,7 @@ def test_a_task_that_never_starts_times_out(make_world):
 
         assert world.service.update_status.state == "paused"
         message = world.service.update_status.message
-        assert f"did not run within {seconds} s: no suitable node" in message
+        assert f"did not start within {seconds} s: no suitable node" in message
 
 
 def test_a_node_that_comes_and_goes_does_not_put_the_time_out_off(make_world):
@@ -162,7 +162,7 @@ def test_a_task_that_never_ends_does_not_hold_its_successor_up_for_ever(make_wor
     world.now += 1
     world.step()
 
-    assert world.service.update_status.message.endswith("the task before it does not end")
+    assert world.service.update_status.message.endswith("the previous task has not stopped")
 
 
 @pytest.mark.parametrize(("nodes", "seconds"), [(3, 30), (630, 42.8)])
@@ -306,7 +306,7 @@ def test_a_node_that_repeats_a_state_does_not_put_the_time_out_off(make_world, s
         world.step()
         world.now += 60
 
-    assert "did not run within 600 s" in world.service.update_status.message
+    assert "did not start within 600 s" in world.service.update_status.message
 
 
 def test_each_later_state_gives_a_task_the_whole_time_again(make_world):

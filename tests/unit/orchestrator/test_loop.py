@@ -286,7 +286,7 @@ async def test_tasks_wait_for_addresses(led):
     (waiting,) = [one for one in tasks if one.status.state is TaskState.NEW]
     given = {one.networks[0].addresses[0] for one in tasks if one is not waiting}
     assert given == {f"10.0.0.{last}/29" for last in range(2, 7)}
-    assert "network app has no free address" in waiting.status.err
+    assert "network app has no free IP address" in waiting.status.err
     ended = next(one for one in tasks if one is not waiting)
     status = replace(ended.status, state=TaskState.FAILED, timestamp=1.0)
     await store.update(lambda tx: tx.update(replace(ended, status=status)))

@@ -125,7 +125,7 @@ def test_a_rebalancing_yields_to_an_update(make_world):
     world.service = msgspec.structs.replace(world.service, rebalance=Rebalance(moves_left=9))
     walk(world)
 
-    assert world.service.rebalance.outcome.startswith("an update began")
+    assert world.service.rebalance.outcome.startswith("an update started")
     assert {"web:2"} == {world.image(task) for task in world.running()}
     assert len(world.running()) == 6
 

@@ -162,7 +162,7 @@ def test_runs_that_never_end_do_not_pile_up():
         tick(world)
     assert len(world.running()) == RUNS_AT_ONCE_MAX
     last = world.service.job_schedule.runs[-1]
-    assert (last.outcome, last.reason) == (RunOutcome.LEFT_OUT, "20 runs had not ended")
+    assert (last.outcome, last.reason) == (RunOutcome.LEFT_OUT, "20 runs were still active")
     end(world, count=1)
     tick(world, MINUTE)
     tick(world)

@@ -126,7 +126,7 @@ def test_nothing_happens_where_nothing_would():
 def test_what_users_may_not_do_is_refused():
     """With the sentences of the real commands."""
     view = cluster_with(service_of("agent", GlobalMode()))
-    with pytest.raises(InvalidError, match="agent has one task on each node"):
+    with pytest.raises(InvalidError, match="agent is global"):
         foretold(view, scaled={"agent": 3})
     with pytest.raises(NotFoundError, match="host9"):
         foretold(view, killed=("host9",))

@@ -46,13 +46,14 @@ def test_a_step_may_wait_for_a_user_or_a_time(make_world):
     world.live(10, lifetimes={})
     status = world.service.update_status
     assert (status.state, _new(world)) == ("paused", 2)
-    assert status.message.endswith("2 of 10 tasks are new: go on with swarm service update "
-                                   "--resume web")  # fmt: skip
+    assert status.message.endswith(
+"2 of 10 tasks are updated: resume with swarm service update --resume web"
+)  # fmt: skip
 
     world.service = ordered(world.service, UpdateOrder.RESUME, now=world.now)
     world.live(60, lifetimes={})
     assert _new(world) == 5
-    assert "step 2 of 2, 5 of 10 tasks, under observation" in world.service.update_status.message
+    assert "step 2 of 2, 5 of 10 tasks, monitoring" in world.service.update_status.message
     world.set_node(0, state=NodeState.DOWN)
     world.live(10, lifetimes={})
     assert _new(world) == 5
@@ -87,7 +88,7 @@ def test_a_bad_version_gets_no_further_than_its_step(make_world):
 def test_the_label(text, steps):
     """Numbers and percentages grow; what makes no sense is refused with an example."""
     if steps is None:
-        with pytest.raises(InvalidError, match="as in 1,pause,10%,10m,50%"):
+        with pytest.raises(InvalidError, match="such as 1,pause,10%,10m,50%"):
             check_choices({UPDATE_STEPS: text})
     else:
         assert update_steps({UPDATE_STEPS: text}) == steps

@@ -101,5 +101,5 @@ def test_a_name_that_another_daemon_has_is_refused_with_its_directory() -> None:
     """Two directories with one name: the second is told whose it is, and the way out."""
     other = Instance(SECOND.suffix, "/srv/c")
     observed = Observed(instance=other, links=(bridge_of(SECOND, 4),))
-    with pytest.raises(ConflictError, match=r"--state-dir /srv/b; start this one with another"):
+    with pytest.raises(ConflictError, match=r"--state-dir /srv/b; start this daemon with another"):
         diff.decide_gateway("", observed, frozenset())

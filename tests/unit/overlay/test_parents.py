@@ -45,8 +45,8 @@ def test_the_options_name_the_parent_and_the_mode() -> None:
     [
         ({"macvlan_mode": "l2"}, "requested macvlan mode \"l2\" is not valid, 'bridge' mode is"),
         ({"parent": "lo"}, "loopback interface is not a valid macvlan parent link"),
-        ({"parent": "a-very-long-name"}, "cannot be the name of a network interface"),
-        ({"parent": "../x"}, "cannot be the name of a network interface"),
+        ({"parent": "a-very-long-name"}, "is not a valid interface name"),
+        ({"parent": "../x"}, "is not a valid interface name"),
     ],
 )
 def test_options_that_cannot_be(options: dict[str, str], reason: str) -> None:
@@ -97,7 +97,7 @@ def test_who_may_share_a_parent() -> None:
     for own, other in ((plain, alone), (alone, plain)):
         with pytest.raises(ConflictError, match="network one is already using parent interface"):
             parents.refuse_shared(own, {"one": other})
-    with pytest.raises(ConflictError, match="cannot carry both kinds"):
+    with pytest.raises(ConflictError, match="cannot be used by both drivers"):
         parents.refuse_shared(parent_of("ipvlan", parent="eth0"), {"one": plain})
 
 

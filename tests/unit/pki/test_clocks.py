@@ -54,7 +54,9 @@ def test_dates_alone_tell_what_they_can(issue):
     made = issue(expiry=7_200.0)
     with pytest.raises(InvalidError, match="61 minutes behind that of the managers"):
         check_clock(made.certificate_pem, b"", NOW - 3_660.0)
-    with pytest.raises(InvalidError, match=r"ended 10 minutes ago, .* or the certificate was not"):
+    with pytest.raises(
+        InvalidError, match=r"expired 10 minutes ago, .* or the certificate was not"
+    ):
         check_clock(made.certificate_pem, made.roots_pem, NOW + 7_800.0)
     with pytest.raises(InvalidError, match="behind"):
         check_clock(b"", made.roots_pem, NOW - 5_000.0)
@@ -72,8 +74,11 @@ def test_a_nodes_own_dates_are_explained_with_what_to_do(is_manager):
 
     assert not said(begin)
     assert not said(end - 1)
-    remedy = "trying to get another" if is_manager else "run `swarm leave` on it, then join anew"
-    for now, what in ((end, "ended on 2027-01-16 08:00 UTC"), (begin - 1, "begins on 2027-01-15")):
+    remedy = "trying to renew it" if is_manager else "run `swarm leave` on it, then join again"
+    for now, what in (
+        (end, "expired on 2027-01-16 08:00 UTC"),
+        (begin - 1, "is not valid until 2027-01-15"),
+    ):
         assert what in said(now)
         assert "set the clock" in said(now)
         assert remedy in said(now)

@@ -313,13 +313,16 @@ def test_what_does_not_fit_is_refused_before_it_is_written(issue, parts, old, ot
     other = parts(issue("node1"))
     for change, sentence in (
         ({**old, "key_pem": other["key_pem"]}, "does not belong"),
-        ({**other, "roots_pem": other_root.certificate_pem.encode()}, "not issued by a root"),
-        (parts(issue("node2")), "is that of node node2"),
-        ({**old, "certificate_pem": b"x"}, "not a certificate"),
+        (
+            {**other, "roots_pem": other_root.certificate_pem.encode()},
+            "not issued by a trusted root",
+        ),
+        (parts(issue("node2")), "belongs to node node2"),
+        ({**old, "certificate_pem": b"x"}, "not a PEM certificate"),
     ):
         with pytest.raises(InvalidError, match=sentence):
             credentials.replace(**change)
-    with pytest.raises(InvalidError, match="not issued by a root"):
+    with pytest.raises(InvalidError, match="not issued by a trusted root"):
         credentials.set_roots(other_root.certificate_pem.encode())
     with pytest.raises(InvalidError):
         credentials.set_roots(b"")

@@ -288,14 +288,14 @@ async def test_a_certificate_from_a_clock_that_was_ahead_is_renewed(
 
 async def test_a_renewal_that_fails_is_named_until_it_succeeds(renewer, requests):
     """Since when and why the authority gives no certificate; nothing when it does."""
-    requests.failures = [UnavailableError("no manager answered as leader")]
+    requests.failures = [UnavailableError("no manager responded as leader")]
     running = asyncio.create_task(renewer.run())
     await asyncio.sleep(0)
     assert renewer.trouble == ""
     renewer.hurry()
     await until(lambda: renewer.trouble != "")
     assert renewer.trouble.startswith("waiting for a new certificate of this node since ")
-    assert renewer.trouble.endswith(" UTC (no manager answered as leader)")
+    assert renewer.trouble.endswith(" UTC (no manager responded as leader)")
     renewer.hurry()
     await until(lambda: renewer.trouble == "")
     running.cancel()

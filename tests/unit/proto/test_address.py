@@ -37,14 +37,14 @@ def test_the_port_is_optional(text, expected):
         ("10.0.0.5:x", '"x" is not a port'),
         ("10.0.0.5:", '"" is not a port'),
         ("10.0.0.5:²", "is not a port"),
-        ("10.0.0.5:" + "9" * 5000, "names no host"),
+        ("10.0.0.5:" + "9" * 5000, "has no valid host"),
         ("[fd00::1", r"must be of the form \[IP\]:port"),
         ("[fd00::1]99", r"must be of the form \[IP\]:port"),
         ("[name]:99", r"must be of the form \[IP\]:port"),
         ("a:b:c", "more than one colon"),
         ("fe80::1%" + "x" * 16, "more than one colon"),
-        ("a b", "names no host"),
-        ("\x1bchost:99", r'"\\x1bchost:99" names no host'),
+        ("a b", "has no valid host"),
+        ("\x1bchost:99", '"\\\\x1bchost:99" has no valid host'),
     ],
 )
 def test_what_is_wrong_is_said(text, reason):

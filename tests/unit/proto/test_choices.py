@@ -22,7 +22,7 @@ def test_a_period_is_written_as_docker_writes_durations(text, seconds):
 def test_what_is_no_period_is_refused(text):
     """A service that was stored before there was such a label has the default."""
     labels = {DRAIN_DELAY.label: text}
-    with pytest.raises(InvalidError, match="write a duration of at most 86400 seconds, such as 10"):
+    with pytest.raises(InvalidError, match="use a duration of at most 86400 seconds, such as 10"):
         check_choices(labels)
     assert DRAIN_DELAY.of(labels) == 0
 
@@ -31,7 +31,7 @@ def test_what_is_no_period_is_refused(text):
 def test_what_is_no_dependency_is_refused(text):
     """A service that was stored before there was such a label waits for nobody by it."""
     labels = {DEPENDS_ON: text}
-    with pytest.raises(InvalidError, match="as in db=healthy,cache=started"):
+    with pytest.raises(InvalidError, match="such as db=healthy,cache=started"):
         check_choices(labels)
     assert all(condition is Condition.ORDER for condition in dependencies_of(labels).values())
 
@@ -50,5 +50,5 @@ def test_an_address_is_one_of_ipv4():
         check_choices(labels)
         assert PUBLISH_ADDRESS.of(labels) == address
     for text in ("::1", "localhost", "127.0.0.1:80", "1.2.3.4 }"):
-        with pytest.raises(InvalidError, match="write an IPv4 address"):
+        with pytest.raises(InvalidError, match="use an IPv4 address"):
             check_choices({PUBLISH_ADDRESS.label: text})

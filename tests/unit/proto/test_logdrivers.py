@@ -36,7 +36,7 @@ def test_options(driver, expected):
     [
         (
             Driver(name="splunk"),
-            'logging driver "splunk" is not available: there are fluentd, gelf',
+            'logging driver "splunk" is not available: the supported drivers are fluentd, gelf',
         ),
         (Driver(name="local", options={"tag": "x"}), "unknown log opt 'tag' for local log driver"),
         (Driver(name="syslog", options={"max-size": "1m"}), "unknown log opt 'max-size' for sysl"),
@@ -45,7 +45,7 @@ def test_options(driver, expected):
         (Driver(name="syslog", options={"syslog-facility": "local8"}), "is not a facility"),
         (Driver(name="syslog", options={"syslog-format": "new"}), "'new' is not rfc3164"),
         (Driver(name="gelf"), "gelf-address is a required parameter"),
-        (Driver(name="gelf", options={"gelf-address": "udp://log"}), "write udp://host:port"),
+        (Driver(name="gelf", options={"gelf-address": "udp://log"}), "use udp://host:port"),
         (
             Driver(
                 name="gelf",
@@ -60,21 +60,21 @@ def test_options(driver, expected):
             ),
             "'10' is not a number from -1 to 9",
         ),
-        (Driver(name="fluentd", options={"fluentd-address": "udp://log"}), "write host:port"),
+        (Driver(name="fluentd", options={"fluentd-address": "udp://log"}), "use host:port"),
         (Driver(name="fluentd", options={"fluentd-request-ack": "yes"}), "is not true or false"),
         (Driver(options={"max-sise": "1m"}), "unknown log opt 'max-sise'"),
         (Driver(options={"mode": "x"}), "logging mode not supported: x"),
-        (Driver(options={"max-size": "big"}), "'big' is not a size"),
-        (Driver(options={"max-size": "0"}), "'0' is not a size"),
+        (Driver(options={"max-size": "big"}), "'big' is not a valid size"),
+        (Driver(options={"max-size": "0"}), "'0' is not a valid size"),
         (
             Driver(options={"max-size": "1m", "max-file": "0"}),
-            "is not a whole number of at least 1",
+            "is not a positive integer",
         ),
         (
             Driver(options={"max-size": "1m", "max-file": "two"}),
-            "is not a whole number of at least 1",
+            "is not a positive integer",
         ),
-        (Driver(options={"env-regex": "(A"}), "is no regular expression: missing"),
+        (Driver(options={"env-regex": "(A"}), "is not a valid regular expression: missing"),
     ],
 )
 def test_bad_options(driver, sentence):

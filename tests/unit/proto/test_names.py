@@ -45,7 +45,7 @@ def test_names_of_volumes(name, expected):
     """A volume is a directory of its name."""
     assert expected is is_volume_name(name)
     if not expected:
-        with pytest.raises(InvalidError, match=r"invalid volume name .* take a bind mount"):
+        with pytest.raises(InvalidError, match=r"invalid volume name .*, use a bind mount"):
             check_volume_name(name)
 
 

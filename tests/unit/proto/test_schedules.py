@@ -62,19 +62,19 @@ def test_both_directions_agree_while_clocks_change(line, change, offset):
     ("line", "zone", "message"),
     [
         ("61 * * * *", "UTC", "bad minute"),
-        ("* * * *", "UTC", "no cron line"),
-        ("* * * * * *", "UTC", "no cron line"),
-        ("0 0 30 2 *", "UTC", "no cron line"),
+        ("* * * *", "UTC", "not a valid cron expression"),
+        ("* * * * * *", "UTC", "not a valid cron expression"),
+        ("0 0 30 2 *", "UTC", "not a valid cron expression"),
         ("@often", "UTC", "five fields"),
-        ("@daily", "Europe/Atlantis", "not known"),
-        ("@daily", "../../etc/passwd", "not known"),
+        ("@daily", "Europe/Atlantis", "unknown time zone"),
+        ("@daily", "../../etc/passwd", "unknown time zone"),
     ],
 )
 def test_what_is_no_schedule_is_refused(line, zone, message):
     """The sentence says what to write."""
     with pytest.raises(InvalidError, match=message) as caught:
         Schedule(line, zone).check()
-    assert "write" in str(caught.value)
+    assert ": use " in str(caught.value)
 
 
 def test_nicknames():

@@ -364,14 +364,14 @@ def test_damage_that_appears_after_opening_is_not_applied(node):
     node.files.put(path, content[:place] + bytes([content[place] ^ 1]) + content[place + 1 :])
     chunks = log.storage.read_snapshot()
     assert next(chunks) == b"chunk one"
-    with pytest.raises(CorruptError, match="not authentic"):
+    with pytest.raises(CorruptError, match="failed authentication"):
         next(chunks)
     node.files.put(path, content)
     # The same for the log, which is read again only after a fault of the disk.
     (segment,) = node.segments()
     content = node.files.content(segment)
     node.files.put(segment, content[:-1] + bytes([content[-1] ^ 1]))
-    with pytest.raises(CorruptError, match="not authentic"):
+    with pytest.raises(CorruptError, match="failed authentication"):
         log.storage.reopen()
     node.files.put(segment, content)
     again = log.storage.reopen()

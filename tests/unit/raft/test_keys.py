@@ -132,7 +132,7 @@ def test_a_ring_is_made_once_and_opened_once():
         KeyRing.open(PLACE, files=files)
     assert KeyRing.read(PLACE, files=files).ids == ring.ids
     ring.close()
-    with pytest.raises(ConflictError, match="key ring already"):
+    with pytest.raises(ConflictError, match="already contains a key ring"):
         KeyRing.create(PLACE, files=files)
     with pytest.raises(NotFoundError):
         KeyRing.open(Path("/none"), files=files)

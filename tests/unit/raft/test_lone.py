@@ -114,7 +114,7 @@ async def test_entry_size_is_limited(node):
     member = await node.start()
     last = member.raft.last_index
     for size in (0, ENTRY_BYTES_MAX + 1):
-        with pytest.raises(InvalidError, match="one may have"):
+        with pytest.raises(InvalidError, match="the limit is"):
             member.propose(bytes(size))
     assert await member.propose(bytes(ENTRY_BYTES_MAX)) == last + 1
     await member.close()
@@ -193,7 +193,7 @@ async def test_a_failed_open_releases_the_lock(node):
     good = node.files.content(path)
     node.files.put(path, b"x" + good[1:])
     for _ in range(2):
-        with pytest.raises(CorruptError, match="damaged"):
+        with pytest.raises(CorruptError, match="corrupt"):
             await node.start()
     node.files.put(path, good)
     member = await node.start()
@@ -401,7 +401,7 @@ async def test_open_without_the_data_key_is_refused(node):
     other.add_data_key()
     other.retain_data_keys([])
     node.keys = other
-    sentence = r"\.wal is damaged .* data key 1 is not in the key ring"
+    sentence = r"\.wal is corrupt .* data key 1 is not in the key ring"
     with pytest.raises(CorruptError, match=sentence):
         await node.start()
 

@@ -49,7 +49,7 @@ def test_a_learner_that_is_silent_does_not_become_a_voter(group):
         leader.tick()
         leader.step(HeartbeatReply(TWO, ONE, leader.term, leader._round))
     assert leader.propose_change(Promote(THREE)) == Refused(
-        RefusalCode.LAGGING, "member 3 did not answer lately"
+        RefusalCode.LAGGING, "member 3 has not responded recently"
     )
 
 

@@ -78,7 +78,7 @@ def test_a_change_that_loses_the_quorum_is_refused():
     assert quorum_refusal(after, [1, 2]) is None
     refusal = quorum_refusal(after, [1])
     assert refusal.code is RefusalCode.QUORUM_LOSS
-    assert "1 of the 3 voters" in refusal.reason
+    assert "1 of the 3 remaining voters" in refusal.reason
     assert quorum_refusal(Membership(), [1]).code is RefusalCode.QUORUM_LOSS
 
 

@@ -319,7 +319,7 @@ def test_proposals_are_refused_from_the_bound_on(group):
     assert isinstance(leader.propose([b"x" * 9]), Accepted)
     assert isinstance(leader.propose([b"x"]), Accepted)
     assert leader.propose([b"x"]) == Refused(
-        RefusalCode.BUSY, "2 entries wait to be committed; try again"
+        RefusalCode.BUSY, "2 entries are waiting to be committed; try again"
     )
 
 

@@ -50,7 +50,7 @@ def test_it_is_found_out_and_told_what_to_do(play):
         )
         assert third.node.has_forgotten
         assert third.node.failure == third.machine.failed.message
-        with pytest.raises(UnavailableError, match="put back"):
+        with pytest.raises(UnavailableError, match="restored"):
             await third.node.read_barrier()
         sent = []
         third.wire.send = lambda *what, **_: sent.append(what)

@@ -210,10 +210,10 @@ def test_a_full_disk_refuses_and_recovers(play):
         await peer.propose(b"1")
         peer.files.room_bytes = 10
         assert await outcome(peer.propose(b"2")) is ResourceExhaustedError
-        with pytest.raises(ResourceExhaustedError, match="make room"):
+        with pytest.raises(ResourceExhaustedError, match="free space"):
             peer.propose(b"3")
         await asyncio.sleep(5)
-        with pytest.raises(ResourceExhaustedError, match="make room"):
+        with pytest.raises(ResourceExhaustedError, match="free space"):
             peer.propose(b"3")
         peer.files.room_bytes = None
         await group.until(lambda: peer.node.is_leader, 3.0)
@@ -405,7 +405,7 @@ def test_members_come_and_go(play):
         member_id = node.status()[0].member_id
         assert len({status.member_id for status in node.status()}) == 3
         assert await node.add_learner("b", "b:1") in {s.member_id for s in node.status()}
-        with pytest.raises(ConflictError, match="node b is a manager already, at b:1"):
+        with pytest.raises(ConflictError, match="node b is already a manager, at b:1"):
             await node.add_learner("b", "b:2")
         await node.change_address("b", "b:2")
         await group.until(lambda: group["c"].node._linked.get("b") == "b:2")
@@ -436,9 +436,9 @@ def test_removal_that_would_lose_quorum_is_refused_with_the_reason(play):
         leader = await group.form("abc")
         group["c"].kill()
         await asyncio.sleep(2)
-        with pytest.raises(ConflictError, match="cannot remove b: 1 of the 2 voters"):
+        with pytest.raises(ConflictError, match="cannot remove b: 1 of the 2 remaining voters"):
             await leader.node.remove("b")
-        with pytest.raises(ConflictError, match="cannot demote b: 1 of the 2 voters"):
+        with pytest.raises(ConflictError, match="cannot demote b: 1 of the 2 remaining voters"):
             await leader.node.demote("b")
         await leader.node.remove("c")
         with pytest.raises(NotFoundError, match="manager c not found"):
@@ -619,9 +619,9 @@ def test_a_second_cluster_is_not_made_over_the_first(play):
     async def story(group):
         peer = await group.form("a")
         peer.kill()
-        with pytest.raises(ConflictError, match="holds a log already"):
+        with pytest.raises(ConflictError, match="already contains a Raft log"):
             await peer.start("create")
-        with pytest.raises(ConflictError, match="holds a log already"):
+        with pytest.raises(ConflictError, match="already contains a Raft log"):
             await peer.start("join", member_id=5, peers=())
         await peer.restart()
         other = group.peers["x"] = type(peer)(group, "x")

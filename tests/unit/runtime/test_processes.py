@@ -153,7 +153,7 @@ async def test_a_runtime_that_hangs_in_its_trial_is_passed_over(
     stopped_program(programs / "crun")
     monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
     async with asyncio.timeout(60):
-        with pytest.raises(RuntimeFailedError, match=r"no container can be run: crun refuses: .*"):
+        with pytest.raises(RuntimeFailedError, match=r"cannot run containers: crun failed: .*"):
             await probe.probe(tmp_path / "state", candidates=("crun",), cgroup_parent="/trial")
 
 

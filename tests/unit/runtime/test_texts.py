@@ -248,8 +248,8 @@ def test_failures(program: str, message: str, sentence: str):
 @pytest.mark.parametrize(
     ("reported", "sentence"),
     [
-        (b"", "conmon ended before the container was created"),
-        (b"garbage", "conmon ended before the container was created: garbage"),
+        (b"", "conmon exited before the container was created"),
+        (b"garbage", "conmon exited before the container was created: garbage"),
         (b'{"data": -1, "message": "why \\n"}', "why"),
         (b'{"data": -1, "message": "w\xff"}', "w\N{REPLACEMENT CHARACTER}"),
     ],
@@ -452,7 +452,7 @@ def test_a_freeze_that_fails_is_taken_back(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(cgroups, "MOUNT_POINT", tmp_path)
     monkeypatch.setattr("time.sleep", pauses.append)
     (tmp_path / "cgroup.events").write_text("frozen 0\n")
-    with pytest.raises(RuntimeFailedError, match="does not stop"):
+    with pytest.raises(RuntimeFailedError, match="did not stop"):
         cgroups.freeze(cgroups.Layout(2, (tmp_path,), has_swap_limit=True), "/", is_frozen=True)
     assert (tmp_path / "cgroup.freeze").read_text() == "0"
     assert sum(pauses) > 1

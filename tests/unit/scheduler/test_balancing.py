@@ -89,7 +89,7 @@ def test_moves_end_and_leave_the_tasks_even(where, others, is_by_zone):
 @pytest.mark.parametrize(
     ("spec", "reason"),
     [
-        (ServiceSpec(mode=GlobalMode()), "one task on each node"),
+        (ServiceSpec(mode=GlobalMode()), "a global service"),
         (ServiceSpec(mode=ReplicatedJobMode()), "job"),
         (
             ServiceSpec(
@@ -117,7 +117,7 @@ def test_some_tasks_stay_where_they_are(spec, reason):
 def test_what_the_cluster_chooses_for_its_services_counts():
     """Where tasks fill one node after the other, nothing is to be evened out."""
     packed = {STRATEGY.label: "binpack"}
-    assert "fill one node" in binding_of(ServiceSpec(), packed)
+    assert "binpack placement strategy" in binding_of(ServiceSpec(), packed)
     assert binding_of(ServiceSpec(labels={STRATEGY.label: "spread"}), packed) == ""
 
 

@@ -40,19 +40,19 @@ def test_the_order_is_that_in_which_tasks_are_placed():
     [
         (
             TaskSpec(resources=ResourceRequirements(reservations=Resources(nano_cpus=5 * 10**9))),
-            "it has 4 of 4 CPUs left, and 5 are wanted",
+            "it has 4 of 4 CPUs available, and 5 are requested",
         ),
         (
             TaskSpec(resources=ResourceRequirements(reservations=Resources(memory_bytes=2**33))),
-            "it has 4GiB of 4GiB memory left, and 8GiB are wanted",
+            "it has 4GiB of 4GiB memory available, and 8GiB are requested",
         ),
         (
             TaskSpec(resources=ResourceRequirements(reservations=Resources(swap_bytes=2**30))),
-            "it has 0B of 0B swap left, and 1GiB are wanted",
+            "it has 0B of 0B swap available, and 1GiB are requested",
         ),
         (
             TaskSpec(placement=Placement(constraints=("node.role==manager", "node.id!=n"))),
-            "node.id!=n is not satisfied: here it is 'n'",
+            "node.id!=n is not satisfied: the node's value is 'n'",
         ),
         (
             TaskSpec(placement=Placement(constraints=("node.labels.disk==ssd",))),
@@ -64,15 +64,15 @@ def test_the_order_is_that_in_which_tasks_are_placed():
         ),
         (
             TaskSpec(placement=Placement(constraints=("node.shoe==1",))),
-            "node.shoe==1 is not satisfied: nodes have no such property",
+            "node.shoe==1 is not satisfied: unknown node attribute",
         ),
         (
             TaskSpec(placement=Placement(platforms=(Platform(os="linux", architecture="arm64"),))),
-            "it is linux/x86_64, the image for linux/arm64",
+            "it is linux/x86_64, but the image is for linux/arm64",
         ),
         (
             TaskSpec(placement=Placement(max_replicas_per_node=1)),
-            "it has 1 tasks of the service, and may have 1",
+            "it has 1 tasks of the service, and the limit is 1",
         ),
     ],
 )

@@ -101,7 +101,7 @@ def test_a_service_chooses_before_the_cluster():
     assert is_packed({}, binpack)
     assert not is_packed(spread, binpack)
     assert not is_packed({}, {})
-    with pytest.raises(InvalidError, match=r"cluster label swarm.placement.strategy is 'x': write"):
+    with pytest.raises(InvalidError, match=r"cluster label swarm.placement.strategy is 'x': use"):
         STRATEGY.check({STRATEGY.label: "x"}, "cluster")
 
 
@@ -130,9 +130,9 @@ def test_a_node_on_which_a_version_keeps_failing_comes_last():
     busy = usage(running("x", "b"))
     assert place(waiting, Fleet(nodes), busy) == [NodeChoice(TaskID("t0"), NodeID("b"))]
     answers = explain(waiting, nodes, busy)
-    assert [(one.node_id, one.obstacle[:23]) for one in answers] == [
+    assert [(one.node_id, one.obstacle[:34]) for one in answers] == [
         ("b", ""),
-        ("a", "such tasks keep failing"),
+        ("a", "tasks of this service keep failing"),
     ]
 
 

@@ -121,9 +121,9 @@ def test_explain_says_how_many_are_left():
     """With the kind, or the name that is taken."""
     nodes = [with_stock("a", *named("x"))]
     (answer,) = explain(group(0, wanting(TWO)), nodes, of())
-    assert answer.obstacle == "it has 1 gpu left, and 2 are wanted"
+    assert answer.obstacle == "it has 1 gpu available, and 2 are requested"
     (answer,) = explain(group(0, wanting(*named("q"))), nodes, of())
-    assert answer.obstacle == "its gpu q is taken, or it has none of this name"
+    assert answer.obstacle == "its gpu q is in use or does not exist"
 
 
 def with_label(text):

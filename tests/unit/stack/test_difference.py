@@ -34,7 +34,7 @@ def test_each_field_has_its_line() -> None:
     }
     changes = changes_of(SPEC, wanted)
     assert list(lines_of(changes)) == [
-        "Data: another content",
+        "Data: content changed",
         'TaskTemplate.ContainerSpec.Env.B: "B=2" becomes "B=3"',
         'TaskTemplate.ContainerSpec.Env.C: "C=0" is added',
         'TaskTemplate.ContainerSpec.Image: "web:1" becomes "web:2"',

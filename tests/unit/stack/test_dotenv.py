@@ -41,11 +41,11 @@ def test_values(text: str, value: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("A=1\nB C=secret", "f:2: this is not a variable"),
-        ('\n\nA="secret', "f:3: the quotes around the value of A do not end"),
+        ("A=1\nB C=secret", "f:2: invalid variable definition"),
+        ('\n\nA="secret', "f:3: the value of A has an unterminated quote"),
         (
             'A="secret" "b"',
-            "f:1: the quotes around the value of A do not end, or something follows",
+            "f:1: the value of A has an unterminated quote, or text after the closing quote",
         ),
         ("A=secret${B", "f:1: A cannot be expanded: the expression at character 7 is malformed"),
         ("A=secret${B:?no}", "f:1: A cannot be expanded: the required variable B is missing"),

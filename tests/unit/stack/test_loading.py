@@ -66,22 +66,28 @@ def read(*texts: str, profiles: frozenset[str] = frozenset(), **variables: str) 
             "services.a.ports[1] is not a valid port",
         ),
         ("services: {a: {deploy: {replicas: -1}}}", "a.deploy.replicas must be 0 or more, not -1"),
-        ("services: {a: {hostname: $}}", "write $$"),
+        ("services: {a: {hostname: $}}", "use $$"),
         ("services: {a: {hostname: '${A:?set it}'}}", "the required variable A is missing"),
         (
             "services: {a: {hostname: '" + 5000 * "${A:-" + 5000 * "}" + "'}}",
-            "more than 50 expressions are nested in one another",
+            "expressions are nested more than 50 levels deep",
         ),
-        ("services: {a: {extends: b}}", "names the service b, which does not exist"),
+        ("services: {a: {extends: b}}", "refers to the service b, which does not exist"),
         ("services: {a: {extends: b}, b: {extends: a}}", "extends a service that extends this"),
         ("include: [circle.yml]\nservices: {}", "includes circle.yml, which includes this"),
         ("version: [x]", "0.yml:1:1: version must be a string"),
-        ("services: {a: {cpus: 1}}", "services.a.cpus is not for stacks: use deploy.resources."),
-        ("services: {a: {env_file: [{path: ''}]}}", "a.env_file[0] names the file /s: "),
-        ("services: {a: {env_file: gone}}", "names the file /s/gone: no such file or directory"),
+        (
+            "services: {a: {cpus: 1}}",
+            "services.a.cpus is not supported in stacks: use deploy.resources.",
+        ),
+        ("services: {a: {env_file: [{path: ''}]}}", "a.env_file[0] refers to the file /s: "),
+        (
+            "services: {a: {env_file: gone}}",
+            "refers to the file /s/gone: no such file or directory",
+        ),
         (
             "configs: {c: {content: x, file: y}}\nservices: {}",
-            "has file and content, which exclude",
+            "has file and content, which are mutually exclusive",
         ),
         (
             "secrets: {s: {environment: GONE}}\nservices: {}",
@@ -101,17 +107,20 @@ def read(*texts: str, profiles: frozenset[str] = frozenset(), **variables: str) 
         ("include: [{file: x}]", "0.yml:1:12: include[0].file is not a known key here"),
         (
             "services:\n  web: {image: i, depends_on: [dbb]}\n  db: {image: i}",
-            "0.yml:2:32: services.web.depends_on[0] names the service dbb, which does not exist",
+            (
+                "0.yml:2:32: services.web.depends_on[0] refers to the service dbb, which does not "
+                "exist"
+            ),
         ),
         (
             "services: {a: {depends_on: [b]}, b: {profiles: [x]}}",
-            "names the service b, which is only active with the profile x",
+            "refers to the service b, which is only active with the profile x",
         ),
         (
             "services: {a: {depends_on: [b]}, b: {depends_on: {a: {condition: service_healthy}}}}",
-            "makes services wait for each other: a -> b -> a",
+            "creates a dependency cycle: a -> b -> a",
         ),
-        ("services: {a: {depends_on: [a]}}", "makes services wait for each other: a -> a"),
+        ("services: {a: {depends_on: [a]}}", "creates a dependency cycle: a -> a"),
     ],
 )
 def test_a_mistake_is_told_with_its_place(text: str, sentence: str) -> None:
@@ -126,24 +135,24 @@ def test_a_file_of_aliases_is_refused_at_once() -> None:
     lines = ["a: &a [x, x, x, x, x, x, x, x, x]"]
     for former, name in itertools.pairwise("abcdefghij"):
         lines.append(f"{name}: &{name} [{', '.join([f'*{former}'] * 9)}]")
-    with pytest.raises(InvalidError, match="aliases stand for more than 50000 values"):
+    with pytest.raises(InvalidError, match="aliases expand to more than 50000 values"):
         read("\n".join(lines))
 
 
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("x-a: &a {k: v}\nx-b: [" + 100_000 * "*a, " + "]", "aliases stand for more than 50000"),
-        ("x-a: &a {k: v}\nx-b: {<<: [" + 50_000 * "*a, " + "]}", "aliases stand for more than"),
-        ("x-a: " + 200 * "[" + 200 * "]", "more than 100 values are nested in one another"),
+        ("x-a: &a {k: v}\nx-b: [" + 100_000 * "*a, " + "]", "aliases expand to more than 50000"),
+        ("x-a: &a {k: v}\nx-b: {<<: [" + 50_000 * "*a, " + "]}", "aliases expand to more than"),
+        ("x-a: " + 200 * "[" + 200 * "]", "values are nested more than 100 levels deep"),
         (
             "x-a0: &a0 []\n" + "".join(f"x-a{i}: &a{i} [*a{i - 1}]\n" for i in range(1, 200)),
-            "more than 100 values are nested in one another",
+            "values are nested more than 100 levels deep",
         ),
         (
             "services:\n  s0: {image: a}\n"
             + "".join(f"  s{i}: {{extends: s{i - 1}}}\n" for i in range(1, 100)),
-            "is one of more than 50 services that extend one another",
+            "is part of an extends chain of more than 50 services",
         ),
         (
             f"services:\n  s: {{image: a, dns: [{', '.join(f'd{i}' for i in range(1000))}]}}\n"
@@ -153,8 +162,8 @@ def test_a_file_of_aliases_is_refused_at_once() -> None:
         ("include: [" + 101 * "empty.yml, " + "]\nservices: {}", "includes more than 100 files"),
         ("services: {a: {ports: ['1-65535:1-65535']}}", "has more than 10000 ports"),
         ("x-a: [" + 600_000 * "a," + "]", "0.yml:1:6: there are more than 500000 values"),
-        (f"x-a: &a {200_000 * 'x'}\nx-b: [" + 100 * "*a, " + "]", "aliases stand for more than"),
-        (f"x-a:\n  ? &a {200_000 * 'x'}\nx-b: [" + 100 * "{? *a }, " + "]", "aliases stand for"),
+        (f"x-a: &a {200_000 * 'x'}\nx-b: [" + 100 * "*a, " + "]", "aliases expand to more than"),
+        (f"x-a:\n  ? &a {200_000 * 'x'}\nx-b: [" + 100 * "{? *a }, " + "]", "aliases expand to"),
         (
             f"services:\n  s: {{image: a, labels: [{200_000 * 'x'}]}}\n"
             + "".join(f"  s{i}: {{extends: s}}\n" for i in range(100)),
@@ -381,14 +390,14 @@ def test_keys_of_our_own_become_labels() -> None:
     assert labels["app_a"]["swarm.file.update"] == "swap"
     assert labels["app_a"]["swarm.file.signal"] == "HUP"
     assert labels["app_b"]["swarm.file.update"] == "roll"
-    with pytest.raises(InvalidError, match="x-file-signal is 'NOPE': write a signal such as"):
+    with pytest.raises(InvalidError, match="x-file-signal is 'NOPE': use a signal such as"):
         read("services: {a: {image: i, x-file-signal: NOPE}}")
     found = read("services: {a: {image: i, x-priority: 80, x-update-steps: [1, pause, 10%]}}")
     assert found["services"]["a"]["x-priority"] == "80"
-    with pytest.raises(InvalidError, match="x-priority is 101: write a number from 1 to 100"):
+    with pytest.raises(InvalidError, match="x-priority is 101: use a number from 1 to 100"):
         read("services: {a: {image: i, x-priority: 101}}")
     assert found["services"]["a"]["x-update-steps"] == "1,pause,10%"
-    with pytest.raises(InvalidError, match="x-update-steps is '50%,10%': write steps such as"):
+    with pytest.raises(InvalidError, match="x-update-steps is '50%,10%': use steps such as"):
         read("services: {a: {image: i, x-update-steps: '50%,10%'}}")
 
 
@@ -432,5 +441,5 @@ def test_other_reserved_devices_are_refused() -> None:
     """Nodes say nothing of them."""
     reserved = "deploy: {resources: {reservations: {devices: [{capabilities: [tpu]}]}}}"
     found = read(f"services: {{a: {{image: i, {reserved}}}}}")
-    with pytest.raises(InvalidError, match="services can reserve GPUs"):
+    with pytest.raises(InvalidError, match="services can only reserve GPUs"):
         list(warnings_of(found))

@@ -66,5 +66,5 @@ def test_devices_that_there_are_not():
     assert "unresolvable CDI devices vendor.com/net=three: no file in" in caught.value.message
     assert "/etc/cdi/a.json cannot be read" in caught.value.message
     wrong = DriverRequest(driver="cdi", device_ids=("vendor.com/net",))
-    with pytest.raises(InvalidError, match="write VENDOR/CLASS=NAME"):
+    with pytest.raises(InvalidError, match="use VENDOR/CLASS=NAME"):
         requested([wrong])

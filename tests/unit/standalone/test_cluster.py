@@ -68,6 +68,6 @@ async def test_one_network_by_two_names_is_refused():
     managers = Managers()
     before = await managers.networks.place("a", [PlaceRequest(network="app")], ("a",))
     both = [PlaceRequest(network="app"), PlaceRequest(network="n")]
-    with pytest.raises(ConflictError, match="one network twice"):
+    with pytest.raises(ConflictError, match="lists the same network twice"):
         await managers.networks.place("a", both, ("a",))
     assert await managers.networks.place("a", both[:1], ("a",)) == before

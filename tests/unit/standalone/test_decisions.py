@@ -128,7 +128,7 @@ def test_addresses_on_a_network() -> None:
     with pytest.raises(InvalidError, match="no configured subnet"):
         placed(network, PlaceRequest("net", address="10.1.0.2"), (), taken)
     everybody = frozenset(str(one) for one in ipaddress.IPv4Network("10.0.0.0/29"))
-    with pytest.raises(ResourceExhaustedError, match="no free address"):
+    with pytest.raises(ResourceExhaustedError, match="no free IP address"):
         placed(network, PlaceRequest("net"), (), everybody)
     update = update_of(
         [network], {ContainerID("c" * 64): (place,)}, version=3, data_path_port=4_790

@@ -37,7 +37,7 @@ def test_the_usual_forms_are_read(text: str) -> None:
         ("02:42:ac:11:65:4g", "not a valid mac address"),
         ("01:00:5e:00:00:01", "multicast"),
         ("ff:ff:ff:ff:ff:ff", "multicast"),
-        ("00:00:00:00:00:00", "stands for no interface"),
+        ("00:00:00:00:00:00", "is not a usable MAC address"),
     ],
 )
 def test_addresses_that_no_container_can_have(text: str, reason: str) -> None:
@@ -76,5 +76,5 @@ def test_nobody_gets_the_address_of_another() -> None:
         placed(network, PlaceRequest("net", mac=first.mac), (), taken, macs)
     spec = msgspec.structs.replace(spec, driver="ipvlan", options={"parent": "eth0"})
     network = new_network(spec, NetworkID("net"), (), (), now=1.0)
-    with pytest.raises(InvalidError, match="have the MAC address of its parent"):
+    with pytest.raises(InvalidError, match="use the MAC address of its parent"):
         placed(network, PlaceRequest("net", mac=MAC), (), frozenset())

@@ -293,7 +293,7 @@ def test_what_is_asked_for_at_a_risk_or_in_vain() -> None:
 def test_where_a_container_with_ids_of_its_own_is_root_of_the_node() -> None:
     """In directories of the node that it may change, and not in volumes."""
     (warning,) = bind_warnings_of(spec_of(host_Binds=["/a:/a", "/b:/b:ro", "v1:/v"]))
-    assert "can write to /a as the root of the node" in warning
+    assert "can write to /a as root on the host" in warning
 
 
 @pytest.mark.parametrize(
@@ -347,7 +347,7 @@ def test_names_that_cannot_be(name: str) -> None:
 @pytest.mark.parametrize(
     ("option", "value", "text"),
     [
-        ("enable_icc", "False", "give those that must not one each"),
+        ("enable_icc", "False", "use separate networks to isolate them"),
         ("host_binding_ipv4", "127.0.0.1", "-p 127.0.0.1:8080:80"),
         ("gateway_mode_ipv4", "isolated", "take --internal"),
         ("name", "br7", ""),

@@ -191,8 +191,8 @@ def test_an_image_of_this_node_needs_no_manager(play, assigned: Assigned) -> Non
 @pytest.mark.parametrize(
     ("auth", "what"),
     [
-        (None, "wants credentials"),
-        (RegistryAuth(username="u", password="old"), "refuses the service's credentials"),
+        (None, "requires credentials"),
+        (RegistryAuth(username="u", password="old"), "rejected the service's credentials"),
     ],
 )
 def test_a_registry_that_refuses_is_named_with_the_remedy(

@@ -176,7 +176,7 @@ def test_a_hostname_that_grew_too_long_is_refused(assigned: Make) -> None:
     one = assigned(container=ContainerSpec(image="web", hostname="{{.Node.Hostname}}" * 13))
     image = Image(id=ImageID("sha256:1"), config=ImageConfig(), layer_dirs=("/l1",))
     prepared = prepared_of(one.spec.task.container, image.config, image_id=image.id)
-    with pytest.raises(InvalidError, match="has 65 bytes: it can have 64 at most"):
+    with pytest.raises(InvalidError, match="has 65 bytes: the limit is 64"):
         container_config(one, image, NODE, prepared, netns_path="", mounts=())
 
 

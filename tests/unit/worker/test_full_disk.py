@@ -131,7 +131,7 @@ def test_a_disk_that_hangs_holds_nobody_for_long(play, assigned: Assigned, hung_
         assert agent.troubles() == ()
         await world.until(T2, TaskState.RUNNING)
         (trouble,) = agent.troubles()
-        assert "the disk has not answered for 5 s" in trouble
+        assert "the disk has not responded for 5 s" in trouble
         world.manager.want(T1, TaskState.SHUTDOWN)
         await world.until(T1, TaskState.SHUTDOWN)
         assert world.manager.sessions == 1

@@ -311,7 +311,7 @@ def test_lost_container_is_killed_and_failed(assigned: Make) -> None:
     machine = running(assigned)
     assert said(machine.handle(WaitFailed(T, "its monitor died"), 1)) == [
         Kill(T, "SIGKILL"),
-        (S.FAILED, "task: lost sight of its container: its monitor died"),
+        (S.FAILED, "task: cannot monitor its container: its monitor died"),
         Detach(T),
     ]
 

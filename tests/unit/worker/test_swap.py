@@ -94,7 +94,7 @@ def test_a_process_that_ends_meanwhile_ends_the_task(running, with_content):
     """What comes of the swap does not matter any more."""
     running.handle(Assigned(T, with_content(2)), 1)
     running.handle(Exited(T, ExitStatus(exit_code=0, finished_at=2)), 2)
-    assert running.handle(FilesSwapped(T, ("s.2",), "its process has ended"), 3) == []
+    assert running.handle(FilesSwapped(T, ("s.2",), "its process has exited"), 3) == []
     assert running.status.state is TaskState.COMPLETE
 
 
@@ -133,7 +133,7 @@ def test_the_agent_swaps_files_and_signals_the_process(play, with_content, error
         (file,) = world.runtime.files[container_id]
         if error:
             assert (status.is_outdated, file.data) == (True, b"1")
-            assert status.err.endswith(f"another task takes its place: {error}")
+            assert status.err.endswith(f"the task is replaced: {error}")
             assert world.runtime.signals(container_id) == ()
         else:
             assert (status.files, status.err, file.data) == (("s.2",), "", b"2")

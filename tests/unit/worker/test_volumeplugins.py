@@ -98,7 +98,7 @@ def test_a_volume_that_the_plugin_has_already(plugin, tmp_path):
         dead.bind(str(plugin))
         listed, warnings = store.listed()
         assert [one.name for one in listed] == ["old"]
-        assert "disks does not answer" in warnings[0]
+        assert "disks is not responding" in warnings[0]
         assert store.find("old").driver == "disks"
 
 
@@ -132,7 +132,7 @@ def test_a_disk_that_cannot_remember_who_has_a_volume(tmp_path):
 def test_a_plugin_that_hangs_or_dies(plugin, tmp_path):
     """The sentence names it; what it has can be forgotten all the same."""
     slow = VolumePlugin("disks", seconds_max=0.05)
-    with pytest.raises(RuntimeFailedError, match=r"disks did not answer within 0.05 s"):
+    with pytest.raises(RuntimeFailedError, match=r"disks did not respond within 0.05 s"):
         slow.create("data", {"hang": "0.3"})
     store = VolumeStore(tmp_path / "state")
     store.create("mine", now=1.0, driver="disks")
@@ -143,11 +143,11 @@ def test_a_plugin_that_hangs_or_dies(plugin, tmp_path):
     assert not store.has_mounts(C2)
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(plugin))
-    with pytest.raises(RuntimeFailedError, match=r"disks does not answer .*Connection refused"):
+    with pytest.raises(RuntimeFailedError, match=r"disks is not responding .*Connection refused"):
         store.resolve(VolumeRequest(name="mine"), C2, 2.0)
     store.release(C1)
     assert not store.has_mounts(C1)
-    with pytest.raises(RuntimeFailedError, match="does not answer"):
+    with pytest.raises(RuntimeFailedError, match="is not responding"):
         store.remove("mine")
     store.remove_by_plugin("mine", is_forced=True)
     store.delete(store.set_aside("mine"))
@@ -178,7 +178,7 @@ def test_an_answer_without_an_end(tmp_path, monkeypatch, head, more):
         server.listen()
         dripping = threading.Thread(target=drip)
         dripping.start()
-        with pytest.raises(RuntimeFailedError, match=r"endless did not answer within 0.2 s"):
+        with pytest.raises(RuntimeFailedError, match=r"endless did not respond within 0.2 s"):
             VolumePlugin("endless", seconds_max=0.2).volumes()
         dripping.join()
 
@@ -200,7 +200,7 @@ def test_file_systems():
         ({"type": "tmpfs"}, 'missing required option: "device"'),
         ({"size": "1g", "type": "tmpfs", "device": "tmpfs"}, 'invalid option "size"'),
         ({"type": "none", "device": "/srv"}, "type=none, o=bind and device=/path"),
-        ({"o": "bind,ro", "device": "/srv"}, "make it read-only where it is mounted"),
+        ({"o": "bind,ro", "device": "/srv"}, "to make it read-only, set that on the mount"),
     ],
 )
 def test_options_that_cannot_be(options, sentence):

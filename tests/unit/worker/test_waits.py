@@ -108,7 +108,7 @@ def test_a_node_without_managers_says_which_tasks_need_their_secrets(play, assig
         await world.eventually(lambda: any("its secrets" in one for one in agent.troubles()))
         (said,) = [one for one in agent.troubles() if "its secrets" in one]
         assert said.startswith(
-            "task of-t1.1.t1: waiting for its secrets and configs to come from a manager since "
+            "task of-t1.1.t1: waiting for its secrets and configs from a manager since "
         )
         assert "of-t2" not in " ".join(agent.troubles())
         await world.stop(agent)
@@ -244,7 +244,7 @@ def test_a_former_container_that_is_not_removed_is_shown(play, assigned: Assigne
         gate = hang_up(world.runtime, "remove")
         agent = await world.start()
         await world.eventually(
-            lambda: "waiting for what is left of its container to be removed" in message(world)
+            lambda: "waiting for the leftovers of its container to be removed" in message(world)
         )
         gate.set()
         world.manager.want(T1, TaskState.RUNNING)
@@ -283,10 +283,12 @@ async def test_a_step_that_hangs_in_a_thread_holds_only_its_container(monkeypatc
     hung = asyncio.create_task(pool.run(C1, gate.wait))
     assert await pool.run(C2, lambda: "done") == "done"
     with pytest.raises(
-        RuntimeFailedError, match=r"did not answer within 0\.2 s while container c1"
+        RuntimeFailedError, match=r"did not respond within 0\.2 s while container c1"
     ):
         await hung
-    with pytest.raises(RuntimeFailedError, match="earlier operation on container c1 still waits"):
+    with pytest.raises(
+        RuntimeFailedError, match="earlier operation on container c1 has been waiting"
+    ):
         await pool.run(C1, lambda: "raced")
     gate.set()
     async with asyncio.timeout(10):
@@ -354,9 +356,9 @@ def test_a_network_that_is_not_made_fails_its_task(play_kernel, assigned: Assign
         world.manager.tasks |= {T1: assigned(T1), T2: assigned(T2, slot=2)}
         agent = await world.start()
         await world.until(T2, TaskState.RUNNING)
-        await world.eventually(lambda: "waiting for its network to be made" in message(world))
+        await world.eventually(lambda: "waiting for its network to be created" in message(world))
         assert (await world.until(T1, TaskState.REJECTED)).err == (
-            f"the kernel did not answer within 60 s while container {container_id[:12]} was being "
+            f"the kernel did not respond within 60 s while container {container_id[:12]} was being "
             "connected to its networks"
         )
         await world.eventually(lambda: bool(agent.troubles()))
@@ -378,7 +380,7 @@ def test_a_node_stops_although_its_kernel_hangs(play_kernel, assigned: Assigned)
         gate = hang_up(kernel, "attach")
         world.manager.tasks[T1] = assigned()
         agent = await world.start()
-        await world.eventually(lambda: "waiting for its network to be made" in message(world))
+        await world.eventually(lambda: "waiting for its network to be created" in message(world))
         await world.stop(agent)
         agent = await world.start()
         await asyncio.sleep(SHOWN_SECONDS)
@@ -499,7 +501,7 @@ def test_containers_whose_networks_are_not_shown(play_kernel, assigned: Assigned
         agent = await world.start()
         await asyncio.sleep(2 * SHOWN_SECONDS)
         (trouble,) = agent.troubles()
-        assert trouble.startswith("waiting for the kernel to show the containers' networks since ")
+        assert trouble.startswith("waiting for the kernel to list the containers' networks since ")
         with pytest.raises(RuntimeFailedError, match="the node's networks were being adopted"):
             await world.stop(agent)
         await world.network.close()
@@ -524,9 +526,9 @@ def test_managers_that_do_not_answer_are_shown(play, assigned: Assigned) -> None
         world.manager.tasks[T1] = assigned()
         agent = await world.start()
         await world.eventually(lambda: bool(agent.troubles()))
-        assert agent.troubles()[0].startswith("waiting for a manager to let this node in since ")
+        assert agent.troubles()[0].startswith("waiting for a manager to accept this node since ")
         await asyncio.sleep(REGISTER_SECONDS_MAX)
-        assert "(no manager answered)" in agent.troubles()[0]
+        assert "(no manager responded)" in agent.troubles()[0]
         world.manager.register = register
         await world.eventually(lambda: world.manager.sessions == 1, within=2 * REGISTER_SECONDS_MAX)
         await world.until(T1, TaskState.RUNNING)
@@ -553,7 +555,7 @@ def test_a_manager_that_stores_nothing_is_shown(play, assigned: Assigned) -> Non
         await world.eventually(lambda: len(calls) > 1)
         (trouble,) = agent.troubles()
         assert trouble.startswith("waiting for the manager to store statuses since ")
-        assert trouble.endswith("(it took too long)")
+        assert trouble.endswith("(timed out)")
         world.manager.update_statuses = update
         await world.until(T1, TaskState.RUNNING)
         await world.eventually(lambda: agent.troubles() == ())
@@ -575,7 +577,9 @@ def test_a_hung_overlay_network_holds_only_its_containers(play_kernel) -> None:
         hang_up(overlays, "leave", C2)
         await network.attach(C2)
         await network.detach(C2)
-        with pytest.raises(RuntimeFailedError, match="earlier operation on container c1 still"):
+        with pytest.raises(
+            RuntimeFailedError, match="earlier operation on container c1 has been waiting"
+        ):
             await network.detach(C1)
         gate.set()
         await network.detach(C1)

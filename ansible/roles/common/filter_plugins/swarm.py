@@ -16,7 +16,9 @@ def addresses(hosts, variables):
         try:
             found.append(str(ipaddress.ip_address(address)))
         except ValueError:
-            raise ValueError(f"{address} is no IP address; give {host} a swarm_address") from None
+            raise ValueError(
+                f"{address} is not an IP address; set swarm_address for {host}"
+            ) from None
     return found
 
 

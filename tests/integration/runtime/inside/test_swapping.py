@@ -158,7 +158,7 @@ async def test_an_old_kernel_is_named(runtime, started, monkeypatch):
     monkeypatch.setattr(syscalls, "mount_beneath", refuse)
     container_id, pid = await started()
     before = mounts(pid)
-    sentence = "does not exchange the mount of /etc/app/c .*Linux 6.5 or newer can"
+    sentence = "cannot replace the mount of /etc/app/c .*this requires Linux 6.5 or newer"
     with pytest.raises(RuntimeFailedError, match=sentence):
         await runtime.swap_files(container_id, files("2"))
     assert read(pid) == "2211"

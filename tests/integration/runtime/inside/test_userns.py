@@ -250,7 +250,7 @@ async def test_directory_that_others_cannot_enter(runtime, config, tmp_path):
     tmp_path.chmod(0o700)
     with pytest.raises(RuntimeFailedError, match=rf"run chmod o\+x {tmp_path}"):
         await runtime.create(msgspec.structs.replace(wanted, user_namespace=own))
-    with pytest.raises(RuntimeFailedError, match=rf"cannot enter {tmp_path}"):
+    with pytest.raises(RuntimeFailedError, match=rf"cannot access {tmp_path}"):
         userns.check_kernel(tmp_path / "swarm/run/users/check", tmp_path)
     tmp_path.chmod(0o755)
     userns.check_kernel(tmp_path / "swarm/run/users/check", tmp_path)
