@@ -58,6 +58,7 @@ class Lifecycle:
         self.desired = DesiredRole()
         self._attempts = RetrySchedule()
         self._is_busy = False
+        self._is_unmarked = False  # The identity on disk may lack the mark `is_leaving`.
         # The member that must not take part any more, because it has lost entries that it had
         # confirmed.
         self._forgotten_id: RaftID = NOBODY
@@ -176,7 +177,8 @@ class Lifecycle:
         if self.state is State.FORCING and isinstance(event, on.InitRequested):
             # The role that the other managers wanted does not matter any more.
             self._forced, self.desired = event.request, DesiredRole()
-        return instructions
+        # The identity may have survived the last attempt to leave, which could not mark it.
+        return (on.RemoveIdentity(), *instructions) if self._is_unmarked else instructions
 
     def _heard(self, event: on.SessionHeard, now: float) -> Instructions:
         if self.identity is None or self.state not in TRYING | {State.OPENING}:
@@ -365,7 +367,7 @@ class Lifecycle:
             self.error = reason_of(error)
             return ()
         # Without the mark, which a full disk prevents, the next start would not go on with leaving.
-        self.identity = plans.leaving(self.identity)
+        self.identity, self._is_unmarked = plans.leaving(self.identity), True
         return on.RemoveIdentity(), *plans.CLEARING
 
     def _work(self, identity: Identity) -> None:
@@ -378,6 +380,7 @@ class Lifecycle:
     def _forget(self) -> None:
         """Be in no cluster."""
         self.state, self.identity, self.error = State.INACTIVE, None, ""
+        self._is_unmarked = False
         self.desired = DesiredRole()
         self._forgotten_id, self._letter = NOBODY, None
         self._attempts.cancel()

@@ -147,6 +147,21 @@ def test_a_mark_that_a_full_disk_refuses_does_not_keep_a_node_from_leaving():
     assert not world.containers
 
 
+def test_a_second_leave_removes_an_identity_that_the_first_could_neither_mark_nor_remove():
+    """Otherwise a crash would leave a manager's identity without its log."""
+    world = World()
+    world.start()
+    world.drive(INIT)
+    leave = on.LeaveRequested(is_forced=True)
+    world.drive(leave, fails=lambda step: isinstance(step, on.WriteIdentity | on.RemoveIdentity))
+    assert not world.identity.is_leaving
+
+    world.drive(leave)
+
+    assert world.life.state is State.INACTIVE
+    assert (world.identity, world.log) == (None, None)
+
+
 def test_what_the_leader_wants_while_something_is_done_counts_afterwards():
     """A manager that just stopped, since its log forgot something, hears that it is demoted."""
     world = World()
