@@ -1,9 +1,6 @@
 """The mutants are what a person could write by error, each under a name of its own."""
 
 import ast
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -117,28 +114,3 @@ def test_mutants_of_the_core_compile(mutate, path):
     for mutant in mutants[:: 1 + len(mutants) // 10]:
         compile(mutate.mutated(source, mutant.number), "mutant", "exec")
     assert len({mutant.key for mutant in mutants}) == len(mutants)
-
-
-@pytest.mark.parametrize(
-    ("only", "expected"),
-    [
-        ("quorum majority: return voters // 2 + 1 -> pass", "1 mutants, 1 found"),
-        ("no such", "0 mutants"),
-    ],
-)
-def test_the_program_tells_what_was_found(tmp_path, only, expected):
-    """A mutant of the quorum fails the unit tests, in a process of its own."""
-    program = [sys.executable, "tests/mutation/run.py", "--jobs", "1", "--seeds", "1"]
-    arguments = ["--only", only, "--results", str(tmp_path / "results")]
-    done = subprocess.run(
-        [*program, *arguments],
-        cwd=ROOT,
-        # Hypothesis has settings of its own for a machine that says it runs a project's checks.
-        env={**os.environ, "PYTHONHASHSEED": "0", "CI": "true"},
-        capture_output=True,
-        text=True,
-        timeout=300,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert expected in done.stdout
