@@ -91,7 +91,7 @@ async def test_a_token_that_is_none_is_refused_before_anything_is_asked(
 ) -> None:
     """Truncated, another word, none at all: without a connection."""
     token = cluster_of(managers).join_tokens.worker
-    for text in (token[:-1], "SWMTKN-1-x", token.replace("-", "_"), ""):
+    for text in (token[:-1], "SWMTKN-1-x9z", token.replace("-", "_"), ""):
         error = await refusal(managers, "192.0.2.1:2377", text)
         assert isinstance(error, InvalidError)
         assert ("invalid join token" if text else "join token is necessary") in error.message
