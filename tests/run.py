@@ -64,8 +64,8 @@ def real_parts(*selection):
 def lanes_of(suite):
     """Return the lanes of a suite."""
     if suite == "quick":
-        end_to_end = pytest_part("end-to-end", "-m", "capability", *CLUSTERS, *NODES, *NETWORKS)
-        return [[CHECK, PROPERTY], [UNIT], [end_to_end]]
+        clusters, nodes, networks = real_parts("-m", "capability")
+        return [[clusters, nodes], [networks, PROPERTY], [CHECK, UNIT]]
     if suite == "slow":
         clusters, nodes, networks = real_parts("-m", "not capability")
         return [[clusters], [nodes], [SIM, networks]]

@@ -10,6 +10,7 @@ from tests.labnames import own_name, remove_leftovers
 
 @pytest.mark.integration
 @pytest.mark.parametrize("page", ["tutorial.md", "operations.md"])
+@pytest.mark.capability("the tutorial; autolock, rotation, backup and restore")
 def test_a_reader_can_follow(page, tmp_path):
     """In a checkout; `make machines` follows the tutorial from the installation of the package."""
     needs.root()

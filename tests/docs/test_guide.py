@@ -30,6 +30,7 @@ def lab(tmp_path_factory):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("page", PAGES)
+@pytest.mark.capability("the user guide")
 def test_examples_work(page, lab, tmp_path):
     """Each page removes its services, so that a reader can go on with any other."""
     run = shell_in(tmp_path)

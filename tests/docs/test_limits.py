@@ -38,6 +38,7 @@ def is_limit(constant, number):
     return constant == number
 
 
+@pytest.mark.capability("documented limits")
 def test_each_limit_equals_its_constant():
     """A row without a constant fails too."""
     assert len(ROWS) > 100

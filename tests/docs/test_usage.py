@@ -58,6 +58,7 @@ def fault_of(words):
     return fault_of(rest[rest.index("swarm") + 1 :]) if is_nested else ""
 
 
+@pytest.mark.capability("documented commands")
 def test_commands_and_flags_exist():
     """Also in blocks that no test runs."""
     commands = [(page.name, words) for page in PAGES for words in commands_in(page.read_text())]

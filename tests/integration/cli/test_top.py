@@ -58,6 +58,7 @@ def log_of(app: TopScreen) -> str:
     return "\n".join(app.screen_stack[0].query_one("#logs", Log).lines)
 
 
+@pytest.mark.capability("swarm top")
 async def test_services_are_watched_and_changed(swarm: Client, service: Callable[..., str]) -> None:
     """One screen shows a service and its log, scales it and brings its former version back."""
     text = r"\033]0;evil\007 [red]red[/]"

@@ -73,6 +73,7 @@ def run(client, name, *options, command=("sleep", "1000")):
     client("run", "-d", "--name", name, "--network", "app", *options, "bb:1", *command)
 
 
+@pytest.mark.capability("attachable networks")
 def test_they_find_services_and_one_another(cluster, clients):
     """By names, across nodes, in both directions."""
     for client in clients:

@@ -47,6 +47,7 @@ def _leader(cluster, asked):
 
 
 @pytest.mark.parametrize("kind", ["daemon", "host"])
+@pytest.mark.capability("leader failover")
 def test_leader_dies_under_a_client(formed, eventually, kind):
     """A client of a follower only waits: no create fails and none is done twice."""
     leader = _leader(formed, "m1")
@@ -82,6 +83,7 @@ def test_leader_dies_under_a_client(formed, eventually, kind):
     assert sorted(found) == sorted(created)
 
 
+@pytest.mark.capability("live restore")
 def test_killed_daemon_keeps_its_containers(formed, eventually):
     """A daemon that is killed and comes back adopts its containers: nothing moves."""
     create = ("service", "create", "-d", "--name", "kept", "--replicas", "5")

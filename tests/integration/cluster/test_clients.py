@@ -100,6 +100,7 @@ def alice(cluster):
     return Client(cluster, "alice")
 
 
+@pytest.mark.capability("client certificates")
 def test_the_stock_client_finds_managers_by_address_and_name(cluster, alice):
     """It verifies the manager's certificate."""
     for manager in (cluster.host("m1").address, "m1", "m2"):

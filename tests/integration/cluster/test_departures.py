@@ -64,6 +64,7 @@ def _log(cluster, host, volume):
     return cluster.host(host).exec("cat", f"{path}/log").stdout.splitlines()
 
 
+@pytest.mark.capability("daemon restarts")
 def test_a_stopped_daemon_keeps_its_tasks_while_they_answer(cluster, eventually):
     """Nothing is replaced; only the container that exits meanwhile leaves the load balancer."""
     _create(cluster, "watcher", "--constraint", "node.hostname==m1")

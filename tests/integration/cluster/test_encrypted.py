@@ -64,6 +64,7 @@ def captured(cluster, client):
         return capture.stdout.readline().strip()
 
 
+@pytest.mark.capability("encrypted networks")
 def test_nobody_between_the_nodes_can_listen(cluster, client):
     """There is WireGuard, and neither the text nor VXLAN."""
     assert captured(cluster, client) == "[4790] False"

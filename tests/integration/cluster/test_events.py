@@ -20,6 +20,7 @@ def events(cluster, host, since, *filters):
     return [json.loads(line) for line in told.splitlines()]
 
 
+@pytest.mark.capability("events")
 def test_every_manager_tells_the_same(cluster, eventually):
     """Whoever lost a manager goes on at another, from the last event on that it has seen."""
     begin = f"{time.time():.6f}"

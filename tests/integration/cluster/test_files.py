@@ -144,6 +144,7 @@ def test_a_new_content_reaches_the_containers(cluster, keep, eventually, tmp_pat
     eventually(lambda: not cluster.pids("m1"), what="no task runs")
 
 
+@pytest.mark.capability("secrets and configs")
 def test_a_new_content_is_swapped_into_running_containers(cluster, keep, eventually, tmp_path):
     """By the stock client's labels; a worker that was away makes up for what it has missed."""
     keep("secret", "swapped", "one")
@@ -273,6 +274,7 @@ configs: {settings: {file: ./text}}
 """
 
 
+@pytest.mark.capability("stacks")
 def test_the_stock_client_deploys_a_stack_again_and_again(cluster, tmp_path, eventually):
     """Right after its removal too: nothing is "in use" or "not found"."""
     (tmp_path / "text").write_text("level: 3")

@@ -38,6 +38,7 @@ def replicas(cluster, name):
     return cluster.docker("m1", "service", "ls", *filters).stdout.strip()
 
 
+@pytest.mark.capability("jobs")
 def test_a_job_completes_as_often_as_asked(cluster):
     """A few at a time; and again when it is updated."""
     create(cluster, "five", "replicated-job", "--replicas", "5", "--max-concurrent", "2")
@@ -86,6 +87,7 @@ def test_names_lead_to_the_tasks_that_have_them(cluster):
         assert found.stdout.strip() == task_id
 
 
+@pytest.mark.capability("cron jobs")
 def test_a_job_runs_when_its_schedule_says_so(cluster, eventually):
     """Not before; an operator may let it run now."""
     options = ("--label", "swarm.job.schedule=0 0 29 2 *", "--mode", "replicated-job", "-d")

@@ -62,6 +62,7 @@ def never_fewer(cluster, least):
     assert min(counts) >= least
 
 
+@pytest.mark.capability("drain and rebalance")
 def test_tasks_leave_a_node_with_care_and_come_back(cluster, eventually):
     """A drain that waits for the successors, a rebalancing, and a service that stops and starts."""
     create = ("service", "create", "--name", "web", "--replicas", "6", "--stop-signal", "KILL")

@@ -223,6 +223,7 @@ def test_an_address_leaves_a_node_that_is_down(cluster, network, create, eventua
     assert client.resolve("tasks.web") == ["10.61.0.10"]
 
 
+@pytest.mark.capability("service discovery")
 def test_services_find_one_another(cluster, network, create, eventually):
     """By name, over one address, on whichever node they are; each replica has its share."""
     network("app")
@@ -337,6 +338,7 @@ def ask_who(cluster, name, address, port=8080):
     return tuple(said.splitlines()[-1].split()) if said else ()
 
 
+@pytest.mark.capability("routing mesh")
 def test_every_node_answers_a_published_port(cluster, create, eventually):
     """With a task or without, on its address and on localhost; the task sees who asks."""
     create(

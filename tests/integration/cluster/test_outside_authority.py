@@ -48,6 +48,7 @@ def authority(host, root, trusted_pem, directory):
             server.terminate()
 
 
+@pytest.mark.capability("external CA")
 def test_all_certificates_come_from_outside(formed, eventually, tmp_path):
     """The root moves to an authority whose key no manager has; containers never learn of it."""
     create = ("service", "create", "-d", "--name", "kept", "--mode", "global")

@@ -118,6 +118,7 @@ def conversation(address, data):
         return received
 
 
+@pytest.mark.capability("port forwarding")
 def test_port_forward_leads_to_a_program_inside(cluster, eventually):
     """In both directions at once; also to the container that takes the place of the first one."""
     listen = ("exec", "-d", "web.1", "nc", "-ll", "-p", "81", "-e", "cat")
@@ -159,6 +160,7 @@ def test_port_forward_says_what_is_wrong(cluster):
     assert (done.returncode, done.stderr) == (1, b"no such service, task or container: nosuch\n")
 
 
+@pytest.mark.capability("copying files")
 def test_cp_copies_files_in_and_out(cluster, tmp_path):
     """Directories with their links, larger than any buffer; by the names of `exec`."""
     tree, back = tmp_path / "tree", tmp_path / "back"

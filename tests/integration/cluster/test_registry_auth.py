@@ -78,6 +78,7 @@ def running_on(cluster, service):
     )
 
 
+@pytest.mark.capability("registries")
 def test_every_node_pulls_with_the_stored_credentials(cluster, image, eventually):
     """Also a node that gets its first task after both daemons were killed, by another's update."""
     cluster.docker(

@@ -48,6 +48,7 @@ def test_each_of_many_prints_its_line_and_ends(idle_node):
     assert idle_node.docker("ps", "-aq").stdout == ""
 
 
+@pytest.mark.capability("standalone containers")
 def test_what_comes_in_goes_out(idle_node):
     """A megabyte, and both streams apart; a closed input ends the program."""
     data = "0123456789abcde\n" * (1 << 16)
@@ -242,6 +243,7 @@ def test_volumes_of_containers(idle_node):
     idle_node.docker("volume", "rm", "named")
 
 
+@pytest.mark.capability("health checks")
 def test_health_and_events(idle_node, eventually):
     """A health check runs in the container, and others hear of its result."""
     check = ("--health-cmd", "test -e /ok", "--health-interval", "100ms", "--health-retries", "1")

@@ -83,6 +83,7 @@ def through_ssh(idle_node, tmp_path):
     return run
 
 
+@pytest.mark.capability("SSH access")
 def test_swarm_connects_through_ssh(through_ssh, rootfs):
     """Requests and uploads pass `system dial-stdio`; a wrong socket is named."""
     done = through_ssh("-H", "ssh://node", "image", "import", str(rootfs), "far:1")

@@ -4,6 +4,8 @@ import json
 import tarfile
 from pathlib import Path
 
+import pytest
+
 STATES = Path(__file__).parents[2] / "golden" / "state"
 
 
@@ -25,6 +27,7 @@ def expected(name):
     return {one["Spec"]["Name"]: one["Spec"] for one in answer["services"]}
 
 
+@pytest.mark.capability("upgrades")
 def test_a_manager_goes_on(bare_node, rootfs):
     """The services are there, and another one gets its tasks."""
     start_from(bare_node, "plain")

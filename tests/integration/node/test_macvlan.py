@@ -76,6 +76,7 @@ def test_containers_have_the_mac_addresses_that_users_choose(idle_node):
     idle_node.docker("exec", "one", *PING, "two")
 
 
+@pytest.mark.capability("macvlan networks")
 def test_containers_are_machines_of_the_network_outside(idle_node):
     """With names among themselves, the network's gateway, and nothing left afterwards."""
     assert "macvlan" in idle_node.api.info()["Plugins"]["Network"]

@@ -67,6 +67,7 @@ def watched_node(bare_node, rootfs):
     return bare_node
 
 
+@pytest.mark.capability("metrics")
 def test_a_manager_tells_what_runs_and_how_fast(watched_node, eventually):
     """Each part of the node has its figures, and they agree with what the API shows."""
     node = watched_node

@@ -174,6 +174,7 @@ def test_volumes_are_given_back_when_nobody_runs(idle_node, plugin):
     assert "job.1" in idle_node.docker("ps", "--all").stdout
 
 
+@pytest.mark.capability("volume plugins")
 def test_volumes_of_a_plugin(idle_node, plugin):
     """They are created, used, listed and removed as others; a dead plugin gives a sentence."""
     directory, end = plugin

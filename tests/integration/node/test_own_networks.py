@@ -210,6 +210,7 @@ def test_networks_take_settings_from_another(idle_node):
     idle_node.docker("network", "rm", "settings")
 
 
+@pytest.mark.capability("Docker Compose")
 def test_docker_compose_has_its_project(idle_node):
     """Up, scaled and down again, with networks, a volume and a health check."""
     compose = needs.program("docker-compose")

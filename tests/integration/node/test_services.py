@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from lab.footprint import read_host_footprint
 
 HOST = "10.77.0.1"
@@ -32,6 +34,7 @@ def is_served(node):
     return fetch(node, f"{HOST}:8080") == "hello from swarm\n"
 
 
+@pytest.mark.capability("services with the docker client")
 def test_stock_client_goes_through_a_services_life(node, eventually):
     """create, ls, ps, logs, inspect, scale and rm print what they print against an engine."""
     node.docker(
@@ -54,6 +57,7 @@ def test_stock_client_goes_through_a_services_life(node, eventually):
     assert "service web not found" in refused or "No such service: web" in refused
 
 
+@pytest.mark.capability("services with docker-py")
 def test_docker_py_goes_through_a_services_life(node, eventually):
     """create, list, tasks, scale, logs, update, remove through the Python SDK."""
     service = node.api.services.create(
@@ -166,6 +170,7 @@ def test_removal_leaves_nothing_behind(node, eventually):
     eventually(lambda: [p for p in volumes.iterdir() if p.is_dir()] == [], what="no volume left")
 
 
+@pytest.mark.capability("rolling updates")
 def test_update_image_rolls_one_by_one(node, rootfs, eventually):
     """`service update --image` replaces every task; rollback brings the old image again."""
     node.docker("import", "--change", "ENV VERSION=2", str(rootfs), "bb:2")

@@ -121,6 +121,7 @@ def test_over_restarts(remapped, eventually):
     assert not list((remapped.host.run / "users").iterdir())
 
 
+@pytest.mark.capability("user namespaces")
 def test_tasks(remapped, eventually):
     """Tasks of a swarm have IDs of their own, too, and their secrets belong to their users."""
     remapped.init()
