@@ -120,7 +120,7 @@ async def _whole(content: aiohttp.StreamReader) -> bytes:
         await content.readexactly(ANSWER_BYTES_MAX)
     except asyncio.IncompleteReadError as ended:
         return ended.partial
-    raise UnavailableError("the response header from the task's node is too long")
+    raise UnavailableError("the response from the task's node is too long")
 
 
 class _Connected(aiohttp.BaseConnector):

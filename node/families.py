@@ -90,7 +90,7 @@ def node(facts: NodeInfo, certificate: tuple[float, float] | None) -> list[Famil
                 date,
             )
             for name, verb, date in zip(
-                ("start", "expiry"), ("begins", "ends"), certificate, strict=True
+                ("start", "expiry"), ("becomes valid", "expires"), certificate, strict=True
             )
         ]
     return found

@@ -200,8 +200,8 @@ def packed(*members: tuple[str, bytes]) -> bytes:
         (b"nonsense", "not a valid context archive"),
         (b"", "not a valid context archive"),
         (b"PK\x03\x04nonsense", "not a valid context archive"),
-        (packed(), "no meta.json"),
-        (packed(("meta.json", b"[]")), "no meta.json"),
+        (packed(), "meta.json is missing"),
+        (packed(("meta.json", b"[]")), "meta.json is missing"),
         (packed(("meta.json", b"{")), "not a valid context archive"),
         (packed(("meta.json", b"{}"), ("tls/../../x", b"")), "unexpected file in context archive"),
         (
