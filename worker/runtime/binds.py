@@ -115,9 +115,9 @@ def opened_source(mount: ContainerMount) -> int:
     except OSError as error:
         what = f'subpath "{mount.subpath}" of the volume at {mount.source}'
         if error.errno in _OUTSIDE:
-            raise RuntimeFailedError(f"{what} leads outside of the volume") from error
-        if error.errno in _MISSING:
             raise RuntimeFailedError(f"{what} points outside the volume") from error
+        if error.errno in _MISSING:
+            raise RuntimeFailedError(f"{what} does not exist") from error
         raise
     finally:
         os.close(volume)

@@ -180,8 +180,8 @@ def test_cp_copies_files_in_and_out(cluster, tmp_path):
 def test_cp_says_what_is_wrong(cluster, tmp_path):
     """On either side."""
     for arguments, sentence in [
-        (("web.1:/nosuch", str(tmp_path)), b"there is no /nosuch in the container"),
-        (("web.1:/etc/passwd", str(tmp_path / "no" / "x")), b"there is no directory"),
+        (("web.1:/nosuch", str(tmp_path)), b"no such file or directory in the container: /nosuch"),
+        (("web.1:/etc/passwd", str(tmp_path / "no" / "x")), b"no such directory"),
         ((str(tmp_path), "web.1:/etc/passwd"), b"which is a file"),
         ((str(tmp_path / "nosuch"), "web.1:/tmp"), b"no such file"),
         ((str(tmp_path), "web.1:/no/such"), b"Could not find the file /no"),

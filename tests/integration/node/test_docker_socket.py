@@ -92,4 +92,4 @@ def test_swarm_connects_through_ssh(through_ssh, rootfs):
     done = through_ssh("-H", "ssh://node/run/none.sock", "image", "ls")
     assert done.returncode == 1
     assert b"unix:///run/none.sock. Is swarmd running?" in done.stderr
-    assert b"Check that ssh logs in there" in done.stderr
+    assert b"Check that you can log in with ssh" in done.stderr

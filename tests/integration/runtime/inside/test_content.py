@@ -348,9 +348,9 @@ async def test_part_of_a_volume(run, config, volume):
 @pytest.mark.parametrize(
     ("subpath", "sentence"),
     [
-        ("out", "leads outside of the volume"),
-        ("up", "leads outside of the volume"),
-        ("../outside", "leads outside of the volume"),
+        ("out", "points outside the volume"),
+        ("up", "points outside the volume"),
+        ("../outside", "points outside the volume"),
         ("none", "does not exist"),
         ("sub/file/none", "does not exist"),
     ],
@@ -379,7 +379,7 @@ async def test_exchanged_part_of_a_volume(runtime, config, volume, until_said, s
     runtime.after_step = exchange
     wanted = config("cat /part/file; echo x > /part/written", mounts=(part_of(volume, "sub"),))
     if step in {"mount", "content"}:
-        with pytest.raises(RuntimeFailedError, match="leads outside of the volume"):
+        with pytest.raises(RuntimeFailedError, match="points outside the volume"):
             await runtime.create(wanted)
     else:
         await runtime.create(wanted)
