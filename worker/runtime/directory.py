@@ -10,7 +10,8 @@ The daemon stores nothing else about a container. The files are written in this 
     oom exit         how the container has ended
 
 conmon writes the last two to another directory, in memory, since the disk may be full then, and the
-exit code would be lost. This program moves them.
+exit code would be lost. This program moves them. That directory also has the empty file `started`,
+which distinguishes a running container from a created one (see `starting`).
 
 A container without `process.json` is incomplete ("broken"). So is one whose process is running, but
 whose monitor has ended without an `exit` file. If the process has ended, too, for example by a
@@ -31,9 +32,6 @@ from proto.ids import ContainerID
 from worker.runtime import procfs
 from worker.runtime.api import ContainerConfig, ContainerState, ExitStatus
 
-# This file exists while the container's process waits for its start. crun and runc, too,
-# distinguish "created" and "running" by it.
-START_FIFO = "exec.fifo"
 MAKING, DELETING = ".new-", ".gone-"
 UNKNOWN_EXIT_CODE = 255
 LOST_EXIT_CODE = 137
@@ -120,6 +118,11 @@ class ContainerDirectory:
         """Read a PID file; None if it is missing or empty."""
         return read_pid(self.path / name)
 
+    def mark_started(self) -> None:
+        """Record that the container's process was started."""
+        self.outcome.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_private(self.outcome / "started", b"")
+
     def keep_exit(self) -> None:
         """Move the exit code to the disk, where it survives a restart of the machine.
 
@@ -176,7 +179,7 @@ class ContainerDirectory:
             ended = ended or self._unseen_end()
         if ended is not None:
             return ContainerState(container_id, name, "exited", exit=ended, labels=labels)
-        waits = (self.state_directory / START_FIFO).exists()
+        waits = not (self.outcome / "started").exists()
         return ContainerState(
             container_id, name, "created" if waits else "running", record.pid, labels=labels
         )

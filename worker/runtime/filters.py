@@ -4,7 +4,7 @@ crun takes 35 ms of processor time to compile the default profile, which is more
 steps of a creation together, and Debian's crun is built without its own cache. crun writes the
 result into its state directory, and can use such a result for another container (annotation
 `run.oci.seccomp_bpf_data`). The profile stays in the config, so a crun without this feature still
-works, but more slowly.
+works, but more slowly. The filter is passed on unchanged, and the cache is in memory only.
 
 Source: crun.1, "run.oci.seccomp_bpf_data"; crun `src/libcrun/seccomp.c`.
 """
@@ -16,11 +16,9 @@ from pathlib import Path
 
 import msgspec
 
-from worker.runtime.bpf import shortened
-
 ANNOTATION = "run.oci.seccomp_bpf_data"
 _FILE = "seccomp.bpf"
-# The size of the cache. There is one filter of about 4 KiB for each set of capabilities and for
+# The size of the cache. There is one filter of about 12 KiB for each set of capabilities and for
 # each custom profile.
 _FILTERS_MAX = 32
 _INSTRUCTION_BYTES = 8
@@ -51,4 +49,4 @@ class FilterCache:
             return
         if len(self._filters) >= _FILTERS_MAX:
             del self._filters[next(iter(self._filters))]
-        self._filters[bytes(profile)] = base64.b64encode(shortened(compiled)).decode()
+        self._filters[bytes(profile)] = base64.b64encode(compiled).decode()

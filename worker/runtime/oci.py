@@ -215,6 +215,8 @@ class OciRuntime:
         # A block of a log has hundreds of lines, each of which is taken apart.
         self._pace = Pace(1)
         self._removing: set[ContainerID] = set()
+        # The containers that this daemon has created and not yet started.
+        self._unstarted: set[ContainerID] = set()
         self._filters = FilterCache(binaries.name)
         self._expected: asyncio.Future[None] | None = None
         self._volume_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -352,6 +354,7 @@ class OciRuntime:
                 unstage = partial(userns.unstage, self._users / config.id)
                 await self._threads.run(config.id, unstage)
             self.after_step("unpinned")
+            self._unstarted.add(config.id)
             self._write_record(directory, pid)
             self.after_step("recorded")
         except Exception as error:
@@ -429,27 +432,46 @@ class OciRuntime:
             return record.pid
         try:
             async with asyncio.timeout(START_SECONDS_MAX):
-                # Hooks of devices may be for the moment after the start, when only the runtime's
-                # own command calls them.
-                if self._binaries.name == "crun" and not config.hooks:
-                    starting.release_of_crun(directory.state_directory, record)
-                    return record.pid
-                if self._binaries.name == "runc":
-                    await starting.release(directory.state_directory, record)
-                    return record.pid
-                finished = await spawn.run(
-                    [self._binaries.runtime, f"--root={self._state}", "start", container_id],
-                    environment=conmon.environment(),
-                    output_bytes_max=_MESSAGE_BYTES_MAX,
-                )
+                await starting.start(self._binaries, directory, config, record)
+            self._mark_started(container_id)
         except TimeoutError as error:
             raise RuntimeFailedError(
                 f"the container runtime did not start container {container_id[:12]} within "
                 f"{START_SECONDS_MAX:g} s"
             ) from error
-        if finished.code != 0:
-            raise self._with_disk(conmon.failure(finished.output.decode(errors="replace"), config))
+        except RuntimeFailedError as error:
+            raise self._with_disk(error) from error.__cause__
+        except OSError as error:
+            raise RuntimeFailedError(
+                f"cannot record the start of container {container_id[:12]}: {reason_of(error)}"
+            ) from error
+        except asyncio.CancelledError:
+            # The command may have succeeded; the next listing asks the runtime.
+            self._unstarted.discard(container_id)
+            raise
         return record.pid
+
+    def _mark_started(self, container_id: ContainerID) -> None:
+        self._unstarted.discard(container_id)
+        directory = self._directory(container_id)
+        # A removal may have begun while the runtime's command ran.
+        if container_id not in self._removing and directory.record() is not None:
+            directory.mark_started()
+
+    async def _adopted(self, state: ContainerState) -> ContainerState:
+        """Correct the state of a container whose start was not recorded."""
+        if state.state != "created" or state.id in self._unstarted:
+            return state
+        # If the runtime cannot tell, it cannot start the container either. It counts as running
+        # then, so that a workload is not replaced because of a failed query.
+        reported = await starting.status(self._binaries, self._directory(state.id))
+        if reported == "created" or state.id in self._unstarted:
+            return state
+        try:
+            self._mark_started(state.id)
+        except OSError as error:
+            log.warning("start_not_recorded", container_id=state.id, error=reason_of(error))
+        return msgspec.structs.replace(state, state="running")
 
     async def wait(self, container_id: ContainerID) -> ExitStatus:
         """Return when the container has ended; at once if it has ended already.
@@ -568,6 +590,7 @@ class OciRuntime:
     async def _remove_by(self, function: Callable[..., None], container_id: ContainerID) -> None:
         """Call `removal.destroy` or `removal.clear` in a thread."""
         self._removing.add(container_id)
+        self._unstarted.discard(container_id)
         try:
             await self._threads.run(
                 container_id,
@@ -596,7 +619,15 @@ class OciRuntime:
                 self._keep_log(config, directory)
             if state.exit is None or has_rest(config, directory):
                 self._send_log(config, directory)
-        return [state for state, _ in states]
+        slots = asyncio.Semaphore(_THREADS_MAX)
+
+        async def adopted(state: ContainerState) -> ContainerState:
+            async with slots:
+                return await self._adopted(state)
+
+        unsure = (state for state, _ in states if state.state == "created")
+        corrected = {state.id: state for state in await asyncio.gather(*map(adopted, unsure))}
+        return [corrected.get(state.id, state) for state, _ in states]
 
     def _keep_log(self, config: ContainerConfig, directory: ContainerDirectory) -> None:
         """Keep a container's log within its limit, and from filling the disk."""

@@ -1,8 +1,8 @@
 """Hostile containers, a runtime that hangs, and a daemon that is killed in the middle of a stop."""
 
+import base64
 import concurrent.futures
 import fcntl
-import itertools
 import json
 import os
 import shutil
@@ -10,7 +10,6 @@ import signal
 from pathlib import Path
 
 from lab.host import HOST_ADDRESS
-from tests.filters import answer, instructions
 
 SLEEP = ("bb:1", "sleep", "1000")
 HANGING = """#!/bin/sh
@@ -37,7 +36,6 @@ def test_a_removal_gives_up_a_start_that_hangs(
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     node.start_daemon("--runtime", "crun")
     node.docker("import", str(rootfs), "bb:1")
-    # The runtime's own `start` is only called for containers with hooks.
     edits = {"hooks": [{"hookName": "poststart", "path": "/bin/true"}]}
     described = {
         "cdiVersion": "0.6.0",
@@ -193,18 +191,13 @@ def test_a_file_server_that_cannot_be_had_is_named(idle_node):
 
 
 def test_later_containers_are_confined_as_the_first(idle_node):
-    """Their filter of system calls is shorter, and says the same for all that either compares."""
+    """They get the filter that crun compiled for the first, unchanged, through the annotation."""
     made = [idle_node.docker("run", "-d", "--cap-add", "SYS_PTRACE", *SLEEP).stdout for _ in "ab"]
-    files = [idle_node.host.run / "crun" / one.strip() / "seccomp.bpf" for one in made]
-    first, later = (instructions(file.read_bytes()) for file in files)
-    assert len(later) < len(first) / 2
-    constants = sorted({one[3] + near for one in first + later for near in (-1, 0, 1)} - {-1})
-    # An unknown one, and x86 and ARM with 64 and 32 bits.
-    architectures = {0, 0xC000003E, 0x40000003, 0xC00000B7, 0x40000028}
-    for architecture, number in itertools.product(architectures, constants):
-        for argument in (0, 16, 38, 0x10000000):
-            words = (number, architecture, 0, 0, argument, 0, 0, 0, 9, *[0] * 7)
-            assert answer(first, words) == answer(later, words)
+    states = [idle_node.host.run / "crun" / one.strip() for one in made]
+    first, later = ((state / "seccomp.bpf").read_bytes() for state in states)
+    assert later == first
+    annotations = json.loads((states[1] / "config.json").read_text())["annotations"]
+    assert base64.b64decode(annotations["run.oci.seccomp_bpf_data"]) == first
 
 
 def test_a_container_in_the_network_of_another_has_its_names(node):

@@ -16,7 +16,7 @@ import pytest
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
 from worker.runtime import conmon, procfs, removal, spawn
-from worker.runtime.api import ContainerConfig, ContainerHook
+from worker.runtime.api import ContainerConfig
 from worker.runtime.conmon import Binaries
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
 
@@ -130,8 +130,7 @@ async def test_a_runtime_that_hangs_at_the_start_is_named(tmp_path: Path, monkey
     container_id = ContainerID("d" * 64)
     directory = runtime._directory(container_id)
     directory.path.mkdir()
-    hooks = (ContainerHook("poststart", "/bin/true", (), ()),)  # Without any, crun is not called.
-    config = ContainerConfig(id=container_id, name="c", layers=(), argv=("true",), hooks=hooks)
+    config = ContainerConfig(id=container_id, name="c", layers=(), argv=("true",))
     directory.write("container.json", msgspec.json.encode(config))
     record = ProcessRecord(boot_id=BOOT, pid=1, pid_started=1, monitor_pid=1, monitor_started=1)
     directory.write("process.json", msgspec.json.encode(record))

@@ -14,7 +14,7 @@ import pytest
 from proto.errors import RuntimeFailedError
 from proto.logs import LogOptions
 from worker.runtime import procfs, starting
-from worker.runtime.directory import START_FIFO, ContainerDirectory, ProcessRecord
+from worker.runtime.directory import ContainerDirectory, ProcessRecord
 
 
 async def states(runtime):
@@ -310,18 +310,59 @@ async def test_what_ends_before_its_start_is_not_waited_for(runtime, config):
     os.kill(record.pid, signal.SIGKILL)
     await runtime.wait(wanted.id)
     with pytest.raises(RuntimeFailedError, match="already stopped"):
-        await starting.release(directory.state_directory, record)
+        await starting.start(runtime._binaries, directory, wanted, record)
 
 
-async def test_a_start_that_was_only_begun_is_finished(runtime, config):
-    """The daemon was killed when the program ran already, but still looked as if it waited."""
+async def start_unrecorded(runtime, wanted):
+    """Start a container as an earlier version did, or a daemon that was killed just afterwards."""
+    await runtime.create(wanted)
+    directory = runtime._directory(wanted.id)
+    await starting.start(runtime._binaries, directory, wanted, directory.record())
+    return directory.record().pid
+
+
+async def test_unrecorded_start_can_be_repeated(make, config):
+    """The runtime rejects the second start, but reports that the container runs."""
+    wanted = config("exec sleep 1000")
+    pid = await start_unrecorded(make(), wanted)
+    second = make()
+    assert await second.start(wanted.id) == pid
+    assert (await states(second))[wanted.id].state == "running"
+
+
+async def test_adoption_asks_the_runtime_about_unrecorded_starts(make, config):
+    """A running container accepts commands afterwards, and a created one can be started."""
+    first, running, waiting = make(), config("exec sleep 1000"), config("exit 7")
+    await start_unrecorded(first, running)
+    await first.create(waiting)
+    second = make()
+    found = await states(second)
+    assert (found[running.id].state, found[waiting.id].state) == ("running", "created")
+    assert await second.exec(running.id, ["echo", "x"], timeout=120) == (0, b"x\n")
+    await second.start(waiting.id)
+    assert (await second.wait(waiting.id)).exit_code == 7
+
+
+async def test_failing_runtime_fails_a_start_but_not_an_adoption(make, config):
+    """A container whose status cannot be read counts as running."""
+    first, running, waiting = make(), config("exec sleep 1000"), config("true")
+    await start_unrecorded(first, running)
+    second = make()
+    await second.create(waiting)
+    second._binaries = msgspec.structs.replace(second._binaries, runtime="/bin/false")
+    with pytest.raises(RuntimeFailedError, match="failed without a message"):
+        await second.start(waiting.id)
+    found = await states(second)
+    assert (found[running.id].state, found[waiting.id].state) == ("running", "created")
+
+
+async def test_cancelled_start_is_not_killed_halfway(runtime, config):
+    """The runtime's command finishes, as it must when the daemon shuts down during a start."""
     wanted = config("exec sleep 1000")
     await runtime.create(wanted)
-    fifo = runtime._directory(wanted.id).state_directory / START_FIFO
-    if runtime._binaries.name == "runc":
-        assert await asyncio.to_thread(fifo.read_bytes) == b"0"
-    pid = await runtime.start(wanted.id)
-    assert await runtime.start(wanted.id) == pid
-    assert not fifo.exists()
-    (state,) = await runtime.list_containers()
-    assert state.state == "running"
+    start = asyncio.create_task(runtime.start(wanted.id))
+    await asyncio.sleep(0)
+    start.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await start
+    assert (await states(runtime))[wanted.id].state == "running"
