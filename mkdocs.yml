@@ -33,4 +33,4 @@ nav:
       - upgrade.md
       - security.md
   - Reference: [commands.md, options.md, labels.md, limits.md, api.md]
-  - Design and performance: [architecture.md, figures.md, scale.md]
+  - Design and performance: [architecture.md, figures.md, scale.md, private-apis.md]

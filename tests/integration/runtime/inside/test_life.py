@@ -366,3 +366,13 @@ async def test_cancelled_start_is_not_killed_halfway(runtime, config):
     with pytest.raises(asyncio.CancelledError):
         await start
     assert (await states(runtime))[wanted.id].state == "running"
+
+
+async def test_crun_does_not_execute_itself_again(runtime, config):
+    """A created container's process runs the daemon's sealed copy."""
+    if runtime._binaries.name != "crun":
+        pytest.skip("runc is too large to be sealed")
+    wanted = config("true")
+    await runtime.create(wanted)
+    program = Path(f"/proc/{runtime._directory(wanted.id).record().pid}/exe")
+    assert await asyncio.to_thread(program.samefile, runtime._binaries.runtime)
