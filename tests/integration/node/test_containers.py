@@ -310,7 +310,7 @@ def test_a_browser_attaches_by_a_websocket(idle_node):
     script = "read line; echo got $line; echo end >&2"
     idle_node.docker("run", "-d", "-i", "--name", "one", "bb:1", "sh", "-c", script)
     status, answer = Client(idle_node.host.socket).ask("GET", "/containers/one/attach/ws?stream=1")
-    assert (status, b"needs a WebSocket" in answer) == (400, True)
+    assert (status, b"requires a WebSocket" in answer) == (400, True)
 
     async def talk():
         connector = aiohttp.UnixConnector(str(idle_node.host.socket))
