@@ -31,6 +31,7 @@ from proto.objects import (
     NODE_NETWORKS,
     ContainerSpec,
     Driver,
+    HealthConfig,
     Mount,
     Platform,
     ResourceRequirements,
@@ -42,6 +43,7 @@ from resolver.rules import ADDRESS as RESOLVER_ADDRESS
 from worker.api import Assignment
 from worker.genericresources import gpu_settings, resource_devices, resource_variables
 from worker.images.api import Image, ImageConfig
+from worker.options.health import merged
 from worker.runtime.api import (
     ContainerConfig,
     ContainerLimits,
@@ -51,8 +53,6 @@ from worker.runtime.api import (
     LogOrigin,
     UserNamespace,
 )
-from worker.task.events import Prepared
-from worker.task.health import merged
 
 GRACE_SECONDS_DEFAULT = 10.0
 STOP_SIGNAL_DEFAULT = "SIGTERM"
@@ -82,6 +82,25 @@ _PROC_TARGETS = frozenset(
         "uptime",
     )
 )
+
+
+class Prepared(msgspec.Struct, frozen=True, kw_only=True):
+    """Facts about a container that are known once it is created; a label of it stores them.
+
+    Attributes:
+        image_id: the image from which the container was created.
+        stop_signal: the signal that asks the process to stop.
+        grace_seconds: how many seconds the process then has until it is killed.
+        healthcheck: the health check, merged from the spec and the image; None if there is none.
+        address: its address on the node's bridge; "" if it is not on it. This is not in the label,
+            as the node's network has it.
+    """
+
+    image_id: ImageID = ImageID("")
+    stop_signal: str = "SIGTERM"
+    grace_seconds: float = 10.0
+    healthcheck: HealthConfig | None = None
+    address: str = ""
 
 
 class NodeFacts(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 from proto.errors import InvalidError
 from proto.objects import DriverRequest, GenericResource
+from worker.options.gpus import gpu_variables
 from worker.runtime.api import DeviceMapping
-from worker.standalone.gpus import gpu_variables
 
 _DEVICES = "/dev/"
 _NVIDIA = "/dev/nvidia"

@@ -24,7 +24,7 @@ from proto.errors import NotFoundError, RuntimeFailedError, SwarmError, reason_o
 from proto.ids import ContainerID, NetworkID, TaskID, container_id_of
 from proto.networks import Endpoint, NetworkPlace, NetworkUpdate, OverlayNetwork
 from proto.objects import Network
-from worker.standalone.addressing import JoinedNetwork, PlaceRequest, made_from, placed, seen_as
+from worker.addressing import JoinedNetwork, PlaceRequest, made_from, placed, seen_as
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -1,1 +1,1 @@
-"""Sends the output of containers to log servers: syslog, GELF, fluentd and journald."""
+"""Alias of `worker.runtime.logservers`."""

@@ -37,8 +37,6 @@ from proto.signals import parse_signal
 from worker.defaults import ContainerDefaults
 from worker.diskspace import FULL_ERRNOS, full_disk
 from worker.files import filling
-from worker.logservers.connections import refuse_missing
-from worker.logservers.sending import LogServers, has_rest
 from worker.runtime import (
     apparmor,
     attaching,
@@ -91,6 +89,8 @@ from worker.runtime.idranges import choose_range
 from worker.runtime.limits import missing_limits, resources_of
 from worker.runtime.logguard import LogGuard
 from worker.runtime.logs import LogReader
+from worker.runtime.logservers.connections import refuse_missing
+from worker.runtime.logservers.sending import LogServers, has_rest
 from worker.runtime.monitor import Monitor
 from worker.runtime.prepare import Preparation, rewrite_network_files
 from worker.runtime.rotation import Rotator

@@ -30,7 +30,7 @@ from proto.examination import (
 from proto.ids import ContainerID, NodeID
 from proto.logs import LogOptions, LogRecord
 from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork
-from worker.networking import NOBODY, NameSettings, NetworkFigures
+from worker.networktypes import NOBODY, NameSettings, NetworkFigures
 from worker.runtime.api import (
     ContainerConfig,
     ContainerFile,

@@ -16,12 +16,13 @@ import msgspec
 from proto.errors import ConflictError, InvalidError
 from proto.objects import DriverRequest, Mount
 from proto.text import quoted
+from worker.options.gpus import CDI_DRIVER
 from worker.runtime.api import ContainerConfig, ContainerHook, ContainerMount, DeviceMapping
 
 DIRECTORIES = ("/etc/cdi", "/var/run/cdi")
 """What is in a later one counts."""
 SUFFIXES = frozenset({".json", ".yaml", ".yml"})
-DRIVER = "cdi"
+DRIVER = CDI_DRIVER
 _NAME = re.compile(
     r"[A-Za-z][A-Za-z0-9_.-]*/[A-Za-z][A-Za-z0-9_-]*=[A-Za-z0-9][A-Za-z0-9_.:-]*", re.ASCII
 )

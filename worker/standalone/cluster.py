@@ -33,8 +33,8 @@ from proto.ids import ContainerID, NetworkID
 from proto.networks import NetworkPlace
 from proto.objects import ATTACHMENTS_BYTES_MAX, AttachedContainer, AttachmentRequest, Node
 from proto.text import quoted
+from worker.addressing import PlaceRequest
 from worker.networking import ContainerNetworks, NameSettings
-from worker.standalone.addressing import PlaceRequest
 from worker.summary import NetworkMembership
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -15,10 +15,9 @@ import msgspec
 from proto.errors import DeniedError, InvalidError, NotFoundError
 from proto.mtu import check_mtu
 from proto.objects import ALL_ADDRESSES, Network, NetworkSpec
+from worker.addressing import CONFIG_DRIVER
 
-CONFIG_DRIVER = "null"
-"""The driver that clients are shown for a network that only holds settings."""
-
+__all__ = ["CONFIG_DRIVER", "check_configuration", "check_options", "check_removal", "configured"]
 
 _OPTIONS = "com.docker.network.bridge."
 _CONFINING = {

@@ -36,19 +36,7 @@ from proto.logs import LogOptions, LogRecord
 from proto.objects import Driver, Mount, StandaloneSpec
 from proto.signals import parse_signal
 from proto.waiting import closing
-from worker.container import stop_signal_of
-from worker.files.packing import pack_layer
-from worker.logservers.connections import refuse_missing
-from worker.runner import Images
-from worker.runtime.api import (
-    ConsoleRuntime,
-    ContainerConsole,
-    ContainerState,
-    ExecCommand,
-    Execution,
-    ExitStatus,
-)
-from worker.standalone.addressing import (
+from worker.addressing import (
     PlaceRequest,
     endpoints_of,
     linked_names,
@@ -60,6 +48,18 @@ from worker.standalone.addressing import (
     without_disabled,
     without_network,
 )
+from worker.container import stop_signal_of
+from worker.files.packing import pack_layer
+from worker.runner import Images
+from worker.runtime.api import (
+    ConsoleRuntime,
+    ContainerConsole,
+    ContainerState,
+    ExecCommand,
+    Execution,
+    ExitStatus,
+)
+from worker.runtime.logservers.connections import refuse_missing
 from worker.standalone.changes import ChangeKind, changes_of
 from worker.standalone.container import StandaloneContainer
 from worker.standalone.files import ContainerFiles

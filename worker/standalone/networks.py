@@ -42,9 +42,7 @@ from proto.errors import (
 from proto.ids import ContainerID, NetworkID
 from proto.networks import NetworkPlace, NetworkUpdate
 from proto.objects import AttachedContainer, Network, NetworkSpec, NodePort, SubnetConfig
-from worker.networking import ContainerNetworks, NameSettings
-from worker.runtime import hostdns
-from worker.standalone.addressing import (
+from worker.addressing import (
     BRIDGE_NAME,
     HERE,
     JoinedNetwork,
@@ -56,6 +54,8 @@ from worker.standalone.addressing import (
     preferred_way_out,
     update_of,
 )
+from worker.networking import ContainerNetworks, NameSettings
+from worker.runtime import hostdns
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.configurations import (
     check_configuration,

@@ -46,6 +46,8 @@ from worker.container import (
     tag_fields,
 )
 from worker.images.api import ImageConfig
+from worker.options.gpus import gpu_variables
+from worker.options.health import merged
 from worker.runtime.api import (
     UMASK_DEFAULT,
     ContainerConfig,
@@ -59,11 +61,9 @@ from worker.runtime.api import (
     UserNamespace,
 )
 from worker.standalone import cdi
-from worker.standalone.gpus import gpu_variables
 from worker.standalone.limiting import check_limits
 from worker.standalone.record import Record
 from worker.standalone.sharing import check_modes, has_host_ids, network_of
-from worker.task.health import merged
 
 STANDALONE_LABEL = INTERNAL_LABEL_PREFIX + "standalone"
 """The runtime's containers with this label belong to users, and not to tasks."""

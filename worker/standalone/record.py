@@ -20,8 +20,8 @@ from disk.replace import TEMPORARY, replace_file
 from proto.errors import ResourceExhaustedError, RuntimeFailedError, reason_of
 from proto.ids import ContainerID, ImageID
 from proto.objects import AttachedContainer, Mount, NodePort, StandaloneSpec
+from worker.addressing import JoinedNetwork
 from worker.diskspace import FULL_ERRNOS
-from worker.standalone.addressing import JoinedNetwork
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

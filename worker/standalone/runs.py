@@ -21,6 +21,12 @@ from proto.clock import Clock
 from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError, UnavailableError
 from proto.ids import ContainerID
 from proto.waiting import Changes
+from worker.addressing import (
+    BRIDGE_NAME,
+    bridge_request,
+    endpoints_of,
+    place_requests,
+)
 from worker.container import ANONYMOUS_LABEL, PlannedMount, container_mount
 from worker.networking import NameSettings
 from worker.ports import DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN
@@ -33,12 +39,6 @@ from worker.runtime.api import (
     UserNamespace,
 )
 from worker.standalone import cdi
-from worker.standalone.addressing import (
-    BRIDGE_NAME,
-    bridge_request,
-    endpoints_of,
-    place_requests,
-)
 from worker.standalone.container import StandaloneContainer
 from worker.standalone.hostports import is_used
 from worker.standalone.links import ContainerLink, aliases_of, bridge_lines, read_link, variables_of

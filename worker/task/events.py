@@ -10,30 +10,60 @@ from __future__ import annotations
 import msgspec
 
 from overlay.api import PublishedPort
-from proto.ids import ContainerID, ImageID, TaskID
-from proto.objects import HealthConfig, TaskStatus
+from proto.ids import ContainerID, TaskID
+from proto.objects import TaskStatus
 from worker.api import Assignment, AssignmentMessage
+from worker.container import Prepared
 from worker.runtime.api import ContainerState, ExitStatus
 
-
-class Prepared(msgspec.Struct, frozen=True, kw_only=True):
-    """Facts about a container that are known once it is created; a label of it stores them.
-
-    Attributes:
-        image_id: the image from which the container was created.
-        stop_signal: the signal that asks the process to stop.
-        grace_seconds: how many seconds the process then has until it is killed.
-        healthcheck: the health check, merged from the spec and the image; None if there is none.
-        address: its address on the node's bridge; "" if it is not on it. This is not in the label,
-            as the node's network has it.
-    """
-
-    image_id: ImageID = ImageID("")
-    stop_signal: str = "SIGTERM"
-    grace_seconds: float = 10.0
-    healthcheck: HealthConfig | None = None
-    address: str = ""
-
+__all__ = [
+    "Assigned",
+    "CancelPrepare",
+    "Detach",
+    "Detached",
+    "Event",
+    "Exited",
+    "FilesSwapped",
+    "Forget",
+    "Found",
+    "HealthcheckDone",
+    "Instruction",
+    "Kill",
+    "MachineInstruction",
+    "Observation",
+    "PortsApplied",
+    "PortsFailed",
+    "Prepare",
+    "PrepareCancelled",
+    "PrepareDone",
+    "PrepareFailed",
+    "Prepared",
+    "Publish",
+    "PublishFailed",
+    "PublishPorts",
+    "Published",
+    "Remove",
+    "RemoveFailed",
+    "RemoveStray",
+    "Removed",
+    "Report",
+    "ReportBug",
+    "RunHealthcheck",
+    "Start",
+    "StartFailed",
+    "Started",
+    "StrayKept",
+    "SwapFiles",
+    "TaskEvent",
+    "TaskInstruction",
+    "Tick",
+    "Unassigned",
+    "Wait",
+    "WaitFailed",
+    "Waiting",
+    "Withdraw",
+    "Withdrawn",
+]
 
 # --- events ---------------------------------------------------------------------------------
 

@@ -31,6 +31,7 @@ from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
 from worker.container import prepared_of
 from worker.images.api import ImageConfig
+from worker.options.health import Health, HealthMonitor
 from worker.ports import ports_of
 from worker.runtime.api import ContainerState, ExitStatus
 from worker.task.events import (
@@ -71,7 +72,6 @@ from worker.task.events import (
     Withdraw,
     Withdrawn,
 )
-from worker.task.health import Health, HealthMonitor
 from worker.task.phases import (
     PHASES_AFTER,
     PHASES_HOLDING_PORTS,

@@ -9,7 +9,7 @@ import pytest
 
 from cli.endpoint import DaemonAddress, _tls_context
 from proto.logtargets import LogTarget
-from worker.logservers.connections import _tls
+from worker.runtime.logservers.connections import _tls
 
 MAKE = """
 key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"

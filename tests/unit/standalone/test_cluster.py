@@ -8,7 +8,7 @@ import pytest
 
 from proto.errors import ConflictError, InvalidError
 from proto.objects import AttachedContainer
-from worker.standalone.addressing import PlaceRequest
+from worker.addressing import PlaceRequest
 from worker.standalone.cluster import ClusterNetworks
 
 

@@ -12,7 +12,7 @@ from engine.detachkeys import DEFAULT_KEYS, KeyScanner, parse_keys
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, ImageID, NetworkID
 from proto.objects import HostSettings, Network, NetworkSpec, StandaloneSpec, SubnetConfig
-from worker.standalone.addressing import (
+from worker.addressing import (
     JoinedNetwork,
     PlaceRequest,
     new_network,

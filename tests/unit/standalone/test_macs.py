@@ -9,7 +9,7 @@ from proto.errors import ConflictError, InvalidError
 from proto.ids import NetworkID
 from proto.macs import parse_mac
 from proto.objects import HostSettings, NetworkSpec, StandaloneSpec, SubnetConfig
-from worker.standalone.addressing import (
+from worker.addressing import (
     PlaceRequest,
     bridge_request,
     main_mac,

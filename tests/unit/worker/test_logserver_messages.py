@@ -11,8 +11,8 @@ import pytest
 from proto.logdrivers import log_settings_of
 from proto.logs import LogRecord
 from proto.objects import Driver
-from worker.logservers.messages import LogSource, writer_of
 from worker.runtime.api import LogOrigin
+from worker.runtime.logservers.messages import LogSource, writer_of
 
 ORIGIN = LogOrigin(
     tag="web 1", container_name="web.1.x", image_name="web:2", image_id="sha256:" + "b" * 64

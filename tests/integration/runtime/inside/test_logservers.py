@@ -14,7 +14,7 @@ from proto.errors import SettingsRefusedError
 from proto.logs import LogOptions
 from proto.objects import Driver
 from worker.container import log_of
-from worker.logservers import sending
+from worker.runtime.logservers import sending
 
 SECONDS = 30
 

@@ -1,0 +1,1 @@
+"""The container options that tasks and standalone containers share. Pure."""
