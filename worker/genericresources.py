@@ -38,7 +38,13 @@ def resource_devices(resources: Iterable[GenericResource]) -> tuple[DeviceMappin
 
 
 def gpu_settings(resources: Iterable[GenericResource]) -> tuple[tuple[str, ...], bool]:
-    """Return the variables for NVIDIA's hook about a task's GPUs, and whether it can be spared.
+    """Return the result of `gpu_requests`, with the requests as variables for NVIDIA's hook."""
+    requests, has_devices = gpu_requests(resources)
+    return gpu_variables(requests), has_devices
+
+
+def gpu_requests(resources: Iterable[GenericResource]) -> tuple[tuple[DriverRequest, ...], bool]:
+    """Return a task's GPUs as `--gpus` requests them, and whether NVIDIA's hook can be spared.
 
     It can if all of them are named after their devices, which the container gets in any case.
 
@@ -54,5 +60,4 @@ def gpu_settings(resources: Iterable[GenericResource]) -> tuple[tuple[str, ...],
     names = [one.value.removeprefix(_NVIDIA) for one in gpus]
     known = tuple(name for name in names if not name.startswith(_DEVICES))
     request = DriverRequest(device_ids=known, capabilities=(("gpu",),))
-    variables = gpu_variables([request]) if known else ()
-    return variables, all(one.value.startswith(_DEVICES) for one in gpus)
+    return (request,) if known else (), all(one.value.startswith(_DEVICES) for one in gpus)

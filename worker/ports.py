@@ -17,11 +17,27 @@ from overlay.api import PublishedPort
 from proto.assignments import Assignment
 from proto.ids import ServiceID, TaskID
 from proto.objects import PortConfig, PortMode
+from worker.options.ports import (
+    DYNAMIC_PORT_MAX,
+    DYNAMIC_PORT_MIN,
+    HostPorts,
+    WantedPort,
+    allocated_message,
+)
 
-# The range for host ports without a number in the spec, which is the kernel's own dynamic range.
-# Source: Linux Documentation/networking/ip-sysctl, ip_local_port_range.
-DYNAMIC_PORT_MIN = 32768
-DYNAMIC_PORT_MAX = 60999
+__all__ = [
+    "DYNAMIC_PORT_MAX",
+    "DYNAMIC_PORT_MIN",
+    "Claim",
+    "PortKey",
+    "conflict",
+    "conflict_sentence",
+    "ports_of",
+    "published_ports",
+    "with_host_ports",
+    "with_known_numbers",
+]
+
 
 PortKey = tuple[int, str]
 
@@ -97,10 +113,7 @@ def conflict(wanted: Claim, held: Iterable[Claim]) -> PortConfig | None:
 
 def conflict_sentence(port: PortConfig) -> str:
     """Return the message for a conflict, in Docker's words, as scripts look for them."""
-    return (
-        f"driver failed programming external connectivity: Bind for 0.0.0.0:"
-        f"{port.published_port} failed: port is already allocated"
-    )
+    return allocated_message(port.published_port)
 
 
 def with_host_ports(wanted: Claim, held: Iterable[Claim]) -> tuple[PortConfig, ...]:
@@ -109,18 +122,21 @@ def with_host_ports(wanted: Claim, held: Iterable[Claim]) -> tuple[PortConfig, .
     Returns:
         The ports in their order. A number stays 0 only if no port is free.
     """
-    taken = set(_taken(held)) | {(port.published_port, port.protocol) for port in wanted.ports}
+    host_ports = HostPorts(
+        # A task's number counts as taken on all addresses of the node.
+        (
+            (port.protocol, port.published_port, "")
+            for claim in (wanted, *held)
+            for port in claim.ports
+        ),
+        dynamic=range(DYNAMIC_PORT_MIN, DYNAMIC_PORT_MAX + 1),
+    )
     ports: list[PortConfig] = []
     for port in wanted.ports:
         chosen = port
         if port.publish_mode is PortMode.HOST and not port.published_port:
-            free = (
-                number
-                for number in range(DYNAMIC_PORT_MIN, DYNAMIC_PORT_MAX + 1)
-                if (number, port.protocol) not in taken
-            )
-            chosen = msgspec.structs.replace(port, published_port=next(free, 0))
-            taken.add((chosen.published_port, chosen.protocol))
+            number = host_ports.allocate(WantedPort(port.target_port, port.protocol))
+            chosen = msgspec.structs.replace(port, published_port=number or 0)
         ports.append(chosen)
     return tuple(ports)
 

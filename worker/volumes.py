@@ -34,8 +34,8 @@ from proto.errors import (
 )
 from proto.ids import ContainerID
 from proto.names import check_volume_name, is_volume_name
-from worker.container import VolumePath, VolumeRequest
 from worker.files import tree
+from worker.options.mounts import VolumePath, VolumeRequest
 from worker.runtime.api import ContainerConfig, ContainerMount
 from worker.volumemounts import VolumeMounts
 from worker.volumeoptions import directory_of, filesystem_of

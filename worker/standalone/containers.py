@@ -48,8 +48,8 @@ from worker.addressing import (
     without_disabled,
     without_network,
 )
-from worker.container import stop_signal_of
 from worker.files.packing import pack_layer
+from worker.options.config import stop_signal_of
 from worker.runner import Images
 from worker.runtime.api import (
     ConsoleRuntime,

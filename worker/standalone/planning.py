@@ -1,5 +1,7 @@
 """Computes the configuration of a stand-alone container from what its user asked for. Pure.
 
+This module validates and translates the request; `worker.options` implements the options.
+
 Source: moby daemon/create.go, daemon/oci_linux.go, volume/mounts/linux_parser.go, and Docker's
 reference of `docker run` (facts, not code).
 """
@@ -22,7 +24,6 @@ from proto.names import check_hostname, check_volume_name, clean_target
 from proto.objects import (
     ALL_ADDRESSES,
     ALL_ADDRESSES6,
-    DeviceRate,
     Driver,
     HostSettings,
     Mount,
@@ -30,33 +31,30 @@ from proto.objects import (
     PortBinding,
     PortMode,
     StandaloneSpec,
-    are_addresses_apart,
 )
 from proto.text import quoted
-from resolver.rules import ADDRESS as RESOLVER_ADDRESS
-from worker.container import (
-    ANONYMOUS_LABEL,
+from worker.images.api import ImageConfig
+from worker.options.config import (
     GRACE_SECONDS_DEFAULT,
     INTERNAL_LABEL_PREFIX,
-    PlannedMount,
+    ContainerPlan,
+    Security,
     hosts_of,
-    log_of,
     merged_env,
-    planned_of,
-    tag_fields,
+    nameservers_for,
+    parse_cgroup_parent,
+    parse_device_rule,
+    runtime_config,
 )
-from worker.images.api import ImageConfig
 from worker.options.gpus import gpu_variables
 from worker.options.health import merged
+from worker.options.limits import cgroup_limits
+from worker.options.mounts import ANONYMOUS_LABEL, PlannedMount, planned_of, with_anonymous_volumes
+from worker.options.ports import HostPorts, WantedPort, allocated_message
 from worker.runtime.api import (
-    UMASK_DEFAULT,
     ContainerConfig,
     ContainerLimits,
     ContainerMount,
-    DeviceLimits,
-    DeviceMapping,
-    DeviceRule,
-    DiskLimits,
     Processors,
     UserNamespace,
 )
@@ -65,6 +63,29 @@ from worker.standalone.limiting import check_limits
 from worker.standalone.record import Record
 from worker.standalone.sharing import check_modes, has_host_ids, network_of
 
+__all__ = [
+    "STANDALONE_LABEL",
+    "WantedPort",
+    "bind_warnings_of",
+    "check_container_name",
+    "check_spec",
+    "committed",
+    "container_config",
+    "exposed_ports_of",
+    "grace_seconds_of",
+    "hosts_lines",
+    "limits_of",
+    "mounts_of",
+    "nameservers_of",
+    "numbered",
+    "planned_mounts",
+    "ports_of",
+    "resting_config",
+    "with_image",
+    "with_log_driver",
+    "with_volumes_from",
+]
+
 STANDALONE_LABEL = INTERNAL_LABEL_PREFIX + "standalone"
 """The runtime's containers with this label belong to users, and not to tasks."""
 
@@ -72,7 +93,6 @@ STANDALONE_LABEL = INTERNAL_LABEL_PREFIX + "standalone"
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 _PORT = re.compile(r"([0-9]{1,5})(?:/(tcp|udp|sctp))?")
 _HOST_PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
-_DEVICE_RULE = re.compile(r"([acb]) ([0-9]{1,7}|\*):([0-9]{1,7}|\*) ([rwm]{1,3})")
 # This node has one of them, and clients name the other one by habit.
 _RUNTIMES = frozenset({"", "runc", "crun", "io.containerd.runc.v2"})
 _PORT_MAX = 65_535
@@ -133,9 +153,9 @@ def check_spec(spec: StandaloneSpec, machine: Processors) -> None:
     _refuse_labels(host)
     gpu_variables(host.device_requests)
     cdi.requested(host.device_requests)
-    _cgroup_parent(host.cgroup_parent)
+    parse_cgroup_parent(host.cgroup_parent)
     for rule in host.device_cgroup_rules:
-        _device_rule(rule)
+        parse_device_rule(rule)
 
 
 def _check_log(host: HostSettings) -> None:
@@ -146,19 +166,6 @@ def _check_log(host: HostSettings) -> None:
 
 
 # --- ports ----------------------------------------------------------------------------------
-
-
-class WantedPort(msgspec.Struct, frozen=True):
-    """A port to publish.
-
-    `numbers` are those of the node that may be taken, none meaning any; `address` is the node's
-    only one for the port, "" for all.
-    """
-
-    target: int
-    protocol: Literal["tcp", "udp", "sctp"]
-    numbers: range = range(0)
-    address: str = ""
 
 
 def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
@@ -252,25 +259,13 @@ def numbered(
     Raises:
         ConflictError: none is free; the message is Docker's.
     """
-    known = {(one.target_port, one.protocol, one.address): one.published_port for one in former}
-    used: dict[tuple[str, int], set[str]] = {}
-    for one in taken:
-        used.setdefault((one.protocol, one.published_port), set()).add(one.address)
+    used = ((port.protocol, port.published_port, port.address) for port in taken)
+    host_ports = HostPorts(used, dynamic=dynamic, former=former)
     chosen = []
     for port in wanted:
-        numbers = list(port.numbers or dynamic)
-        before = known.get((port.target, port.protocol, port.address))
-        if before is not None and (before in numbers or not port.numbers):
-            numbers.insert(0, before)
-        number = next(
-            (one for one in numbers if _is_free(port, used.get((port.protocol, one), set()))), None
-        )
+        number = host_ports.allocate(port)
         if number is None:
-            raise ConflictError(
-                "driver failed programming external connectivity: Bind for "
-                f"{port.address or ALL_ADDRESSES}:{numbers[0]} failed: port is already allocated"
-            )
-        used.setdefault((port.protocol, number), set()).add(port.address)
+            raise ConflictError(allocated_message(next(host_ports.candidates(port)), port.address))
         chosen.append(
             NodePort(
                 address=port.address,
@@ -281,11 +276,6 @@ def numbered(
             )
         )
     return tuple(chosen)
-
-
-def _is_free(port: WantedPort, addresses: set[str]) -> bool:
-    """Tell whether a number is free for a port, if others have it at these addresses."""
-    return not addresses or (bool(port.numbers) and are_addresses_apart({port.address}, addresses))
 
 
 # --- mounts ---------------------------------------------------------------------------------
@@ -301,12 +291,7 @@ def mounts_of(spec: StandaloneSpec) -> tuple[Mount, ...]:
     mounts = [_with_driver(_bind(text), host.volume_driver) for text in host.binds]
     mounts += host.mounts
     mounts += [_tmpfs(target, options) for target, options in host.tmpfs.items()]
-    targets = {clean_target(one.target) for one in mounts}
-    for path in spec.volumes:
-        if clean_target(path) not in targets:
-            new = Mount(type="volume", target=path)
-            mounts.append(_with_driver(new, host.volume_driver))
-    return tuple(mounts)
+    return with_anonymous_volumes(tuple(mounts), spec.volumes, driver=host.volume_driver)
 
 
 def bind_warnings_of(spec: StandaloneSpec) -> tuple[str, ...]:
@@ -527,68 +512,26 @@ def container_config(
     Raises:
         InvalidError: an option is not valid.
     """
-    spec, host = record.spec, record.spec.host
-    is_unconfined, profile, apparmor, no_new_privileges = _security_of(host)
-    shared = (("ipc", host.ipc_mode), ("pid", host.pid_mode), ("uts", host.uts_mode))
-    # Only the node's root can write it, and never for the node itself.
-    domain = spec.domainname if host.uts_mode != "host" and user_namespace is None else ""
-    return ContainerConfig(
+    spec = record.spec
+    plan = ContainerPlan(
         id=record.id,
         name=record.name,
+        image_id=record.image_id,
         layers=record.layers,
-        argv=(*spec.entrypoint, *spec.command),
-        env=(*variables, *spec.env),
-        working_dir=spec.working_dir,
-        user=spec.user,
-        groups=host.group_add,
-        hostname=spec.hostname,
-        address=record.own_address or address,
+        spec=msgspec.structs.replace(spec, host=_normalized(spec.host)),
+        security=_security_of(spec.host),
         hosts=hosts_lines(record, node_address, links),
-        nameservers=nameservers_of(record),
-        search_domains=host.search_domains,
-        dns_options=host.dns_options,
-        netns_path=netns_path,
         mounts=mounts,
-        limits=limits_of(host),
-        log=log_of(
-            Driver(name=host.log_driver, options=host.log_options),
-            spec.env,
-            spec.labels,
-            tag_fields(record.id, record.name, record.image_id, spec.image),
-        ),
-        tty=spec.tty,
-        open_stdin=spec.open_stdin,
-        is_input_once=spec.stdin_once,
-        read_only=host.readonly_rootfs,
-        init=bool(host.init),
-        capability_add=host.capability_add,
-        capability_drop=host.capability_drop,
-        no_new_privileges=no_new_privileges,
-        seccomp="unconfined" if is_unconfined else "custom" if profile else "default",
-        seccomp_profile=profile,
-        apparmor=apparmor,
-        sysctls={**({"kernel.domainname": domain} if domain else {}), **host.sysctls},
-        ulimits=tuple((one.name, one.soft, one.hard) for one in host.ulimits),
-        oom_score_adj=host.oom_score_adj,
-        labels={**spec.labels, STANDALONE_LABEL: "1"},
-        is_lasting=True,
-        is_privileged=host.privileged,
-        shared_with_host=tuple(name for name, mode in shared if mode == "host"),
-        cgroup_namespace=host.cgroupns_mode,
-        joined=joined or {},
-        is_joinable=host.ipc_mode == "shareable",
-        masked_paths=host.masked_paths,
-        readonly_paths=host.readonly_paths,
-        shm_bytes=host.shm_size,
-        has_shm=host.ipc_mode != "none",
-        devices=tuple(DeviceMapping(one.source, one.target, one.access) for one in host.devices),
-        device_rules=tuple(map(_device_rule, host.device_cgroup_rules)),
-        gpus=gpu_variables(host.device_requests),
-        cgroup_parent=_cgroup_parent(host.cgroup_parent),
-        umask=UMASK_DEFAULT if host.umask is None else host.umask,
-        annotations=host.annotations,
+        address=record.own_address or address,
+        uses_resolver=_uses_resolver(record),
+        netns_path=netns_path,
         user_namespace=user_namespace,
+        is_lasting=True,
+        joined=joined or {},
+        extra_env=variables,
+        extra_labels={STANDALONE_LABEL: "1"},
     )
+    return runtime_config(plan)
 
 
 def resting_config(record: Record, mounts: tuple[ContainerMount, ...]) -> ContainerConfig:
@@ -610,41 +553,25 @@ def hosts_lines(record: Record, node_address: str, links: Iterable[str]) -> tupl
 
 def nameservers_of(record: Record) -> tuple[str, ...]:
     """Return the name servers of a container; on networks with names it is the node's resolver."""
-    has_names = record.places or record.attachments
-    return (RESOLVER_ADDRESS,) if has_names else record.spec.host.nameservers
+    return nameservers_for(record.spec.host, uses_resolver=_uses_resolver(record))
+
+
+def _uses_resolver(record: Record) -> bool:
+    return bool(record.places or record.attachments)
 
 
 def limits_of(host: HostSettings) -> ContainerLimits:
     """Return the limits of a container's cgroup."""
-    swap: int | None = host.memory_swap or 2 * host.memory or None
-    swappiness = host.memory_swappiness
-    return ContainerLimits(
-        nano_cpus=host.nano_cpus,
-        memory_bytes=host.memory,
-        memory_reservation_bytes=host.memory_reservation,
-        swap_bytes=swap,
-        # Clients send -1 for "as it is".
-        memory_swappiness=None if swappiness == -1 else swappiness,
-        survives_full_memory=bool(host.oom_kill_disable),
-        pids=max(host.pids_limit or 0, -1),  # Docker takes any negative number.
-        cpu_shares=host.cpu_shares,
-        cpu_period=host.cpu_period,
-        cpu_quota=host.cpu_quota,
-        cpus=host.cpus,
-        memory_nodes=host.memory_nodes,
-        disks=DiskLimits(
-            weight=host.blkio_weight,
-            weights=tuple((one.path, one.weight) for one in host.blkio_weight_device),
-            read_bps=_rates(host.blkio_device_read_bps),
-            write_bps=_rates(host.blkio_device_write_bps),
-            read_iops=_rates(host.read_iops),
-            write_iops=_rates(host.write_iops),
-        ),
+    return cgroup_limits(_normalized(host))
+
+
+def _normalized(host: HostSettings) -> HostSettings:
+    """Replace the values that clients send for "not set" and "unlimited" with the runtime's."""
+    return msgspec.structs.replace(
+        host,
+        memory_swappiness=None if host.memory_swappiness == -1 else host.memory_swappiness,
+        pids_limit=max(host.pids_limit or 0, -1),  # Docker takes any negative number.
     )
-
-
-def _rates(found: Iterable[DeviceRate]) -> DeviceLimits:
-    return tuple((one.path, one.rate) for one in found)
 
 
 def _host_line(text: str) -> str:
@@ -655,30 +582,8 @@ def _host_line(text: str) -> str:
     return f"{address} {name}"
 
 
-def _cgroup_parent(text: str) -> str:
-    """Read a value of `--cgroup-parent`, which begins at the root of the hierarchies."""
-    parts = [part for part in text.split("/") if part]
-    if {".", ".."} & set(parts):
-        raise InvalidError(f"invalid cgroup parent {quoted(text)}: use /NAME or /NAME/NAME")
-    return "".join(f"/{part}" for part in parts)
-
-
-def _device_rule(text: str) -> DeviceRule:
-    """Read a value of `--device-cgroup-rule`, such as `c 42:* rmw`."""
-    match = _DEVICE_RULE.fullmatch(text)
-    if match is None:
-        raise InvalidError(f"invalid device cgroup rule format: '{text}'")
-    major, minor = (None if number == "*" else int(number) for number in match.group(2, 3))
-    return DeviceRule(match[1], major, minor, match[4])
-
-
-def _security_of(host: HostSettings) -> tuple[bool, bytes, str, bool]:
-    """Read the values of `--security-opt`.
-
-    Returns:
-        Whether seccomp is off; its profile, b"" for the default; the profile of AppArmor; and
-        whether no process may get more privileges.
-    """
+def _security_of(host: HostSettings) -> Security:
+    """Read the values of `--security-opt`."""
     is_unconfined, profile, apparmor, no_new_privileges = False, b"", "default", False
     for option in host.security_opt:
         name, value = _split_option(option)
@@ -698,7 +603,12 @@ def _security_of(host: HostSettings) -> tuple[bool, bytes, str, bool]:
                 pass  # See `_refuse_labels`.
             case _:
                 raise InvalidError(f"invalid --security-opt: {quoted(option)}")
-    return is_unconfined, profile, apparmor, no_new_privileges
+    return Security(
+        seccomp_mode="unconfined" if is_unconfined else "custom" if profile else "default",
+        seccomp_profile=profile,
+        apparmor=apparmor,
+        no_new_privileges=no_new_privileges,
+    )
 
 
 def _refuse_labels(host: HostSettings) -> None:

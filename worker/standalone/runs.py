@@ -27,9 +27,9 @@ from worker.addressing import (
     endpoints_of,
     place_requests,
 )
-from worker.container import ANONYMOUS_LABEL, PlannedMount, container_mount
 from worker.networking import NameSettings
-from worker.ports import DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN
+from worker.options.mounts import ANONYMOUS_LABEL, PlannedMount, container_mount
+from worker.options.ports import DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN
 from worker.runtime.api import (
     NEW_NAMESPACE,
     ConsoleRuntime,

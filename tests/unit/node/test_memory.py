@@ -9,7 +9,7 @@ import pytest
 
 from node.memory import outlive_containers
 from proto.version import swarm_version
-from tests.packages import ROOT
+from tests.packages import PACKAGES, ROOT
 
 # Frees 40 MB in the middle of the heap, where the allocator does not return it by itself.
 TRIM = r"""
@@ -66,6 +66,17 @@ def test_libraries_for_rare_features_are_loaded_on_first_use():
     """Not even a manager loads them when it starts."""
     loaded = set(output_of(f"import node.manager{WORKER}"))
     assert {"cronsim", "zoneinfo", "re2", "yaml", "importlib.metadata"} & loaded == set()
+
+
+def test_an_idle_daemon_does_not_load_stack():
+    """The layers allow `engine` to import it, so the import has to be in the function using it."""
+    assert "stack" not in output_of(f"import node.manager{WORKER}")
+
+
+def test_stack_loads_without_the_client():
+    """The daemon can convert a compose file without loading `cli` or `lab`."""
+    loaded = output_of("import sys, stack.loading, stack.conversion; print(*sys.modules)")
+    assert {name.partition(".")[0] for name in loaded} & {*PACKAGES} == {"stack", "gotext", "proto"}
 
 
 @pytest.mark.parametrize("name", ["manager.control", "manager.store", "raft.core"])
