@@ -18,8 +18,7 @@ import msgspec
 
 ANNOTATION = "run.oci.seccomp_bpf_data"
 _FILE = "seccomp.bpf"
-# The size of the cache. There is one filter of about 12 KiB for each set of capabilities and for
-# each custom profile.
+# The size of the cache. Each set of capabilities and each custom profile has its own filter.
 _FILTERS_MAX = 32
 _INSTRUCTION_BYTES = 8
 
