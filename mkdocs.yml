@@ -27,10 +27,11 @@ nav:
   - Administration:
       - operations.md
       - monitoring.md
+      - audit.md
       - troubleshooting.md
       - failures.md
       - daemon.md
       - upgrade.md
       - security.md
-  - Reference: [commands.md, options.md, labels.md, limits.md, api.md]
+  - Reference: [commands.md, options.md, labels.md, limits.md, api.md, endpoints.md]
   - Design and performance: [architecture.md, figures.md, scale.md, private-apis.md]

@@ -52,6 +52,7 @@ TABLES: dict[str, dict[str, Entry]] = {
             "commands.adopt", "ADOPT", "Migrate services from a Docker Swarm to this swarm"
         ),
         "doctor": Entry(_DOCTOR, "DOCTOR", "Diagnose problems on this node and in the swarm"),
+        "audit": Entry("commands.audit", "AUDIT", "Show who did what in the swarm"),
         "backup": Entry(_BACKUP, "BACKUP", "Back up the swarm's state to an encrypted file"),
         "backup-key": Entry(_BACKUP, "BACKUP_KEY", "Create a key pair for encrypting backups"),
         "restore": Entry(_BACKUP, "RESTORE", "Restore a swarm from a backup"),

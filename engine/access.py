@@ -13,21 +13,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from engine.backend import Backend
 from engine.forward import FORWARDED_BY
+from engine.gate.call import CALL, declared
+from engine.gate.entrances import reject_voucher, source_of
+from engine.gate.principal import PRINCIPAL_HEADER, Principal
+from engine.gate.route import Audience, Place
 from engine.peers import Peers
 from engine.quorum import (
     RECHECK_SECONDS,
-    RELAYED_STALE_ROUTE,
     STREAM_SECONDS_MAX,
     confirm_quorum,
     may_be_stale,
-    route_of,
 )
+from engine.released import module_getattr
 from engine.requests import CALLER, CLIENT, CLOCK, FRESHNESS, PEERS, STALE, backend_of
 from manager.control.clients import is_trusted
 from nodeport.standing import OpenCall, OpenCalls
@@ -54,7 +58,6 @@ from proto.objects import ClientCertificate, Cluster, Node, NodeRole
 
 # A request for a certificate takes 1 KiB.
 JOIN_BYTES_MAX = 64 * 1024
-JOIN_PATHS = frozenset({"/join/v1/root", "/join/v1/certificate"})
 WITHDRAW_PATH = "/join/v1/node"
 STAND_IN_PATH = "/join/v1/stand-in"
 CLIENTS_PATH = "/clients/v1"
@@ -128,11 +131,19 @@ def check_client(
 @web.middleware
 async def only_certified(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Refuse all requests of others than managers and clients, except those for joining."""
-    resource = request.match_info.route.resource
-    if resource is not None and resource.canonical in JOIN_PATHS:
+    route = request[CALL].route
+    request[CALL].principal = Principal("anonymous", source=source_of(request))
+    # Joining nodes send no API version; with one, these paths are like any other.
+    audience = (
+        Audience.AUTHORIZED if route is None or "version" in request.match_info else route.audience
+    )
+    request[CALL].is_joining = audience is not Audience.AUTHORIZED
+    if audience is Audience.ANYONE:
+        if PRINCIPAL_HEADER in request.headers:
+            await _checked_caller(request)
         await _read_small_body(request)
         return await handler(request)
-    if resource is not None and resource.canonical in {WITHDRAW_PATH, STAND_IN_PATH}:
+    if audience is Audience.OWN_NODE:
         await _check_own(request)
         await _read_small_body(request)
         return await handler(request)
@@ -142,7 +153,7 @@ async def only_certified(request: web.Request, handler: Handler) -> web.StreamRe
     # The caller was allowed to make the request when it began, so a change that has begun is
     # finished. But clients also make requests that last, such as uploads and terminals. A client
     # that revokes or renews its own certificate gets the answer.
-    is_renewal = resource is not None and resource.canonical.endswith(CLIENTS_PATH)
+    is_renewal = route is not None and route.outlives_revocation
     lasts = request.method != "DELETE" and not is_renewal and caller.role in CLIENTS
     if request.method not in _ONLY_READ and not lasts:
         return await handler(request)
@@ -162,7 +173,8 @@ async def _check_current(request: web.Request, caller: CertificateIdentity) -> N
     if peers is None:
         return
     if may_be_stale(request):
-        if route_of(request) != RELAYED_STALE_ROUTE:
+        # A relay hands the whole connection to another node, so that needs a quorum after all.
+        if declared(request).place is not Place.TASK_NODE:
             return
         request[STALE] = not await request.app[FRESHNESS].is_fresh(backend)
     elif caller.is_manager and FORWARDED_BY in request.headers:
@@ -182,6 +194,8 @@ async def _check_own(request: web.Request) -> None:
     if identity.is_manager and FORWARDED_BY in request.headers:
         request[CALLER] = await _checked_caller(request)
         return
+    request[CALL].principal = _principal_of(request, identity)
+    reject_voucher(request)
     cluster = backend_of(request).control().cluster.get()
     check_identity(identity, cluster.id, request.app[CLOCK].wall(), roles=NODES)
     if request.query.get("id") != identity.node_id:
@@ -245,10 +259,11 @@ async def _read_small_body(request: web.Request) -> None:
     """Read a body without a manager's certificate, within the time limit for a request's head."""
     if not request.body_exists:
         return
-    size = request.content_length
-    if size is None or size > JOIN_BYTES_MAX:
+    size, limit = request.content_length, declared(request).body.bytes_max
+    assert limit is not None
+    if size is None or size > limit:
         raise InvalidError(
-            f"the request body is larger than {JOIN_BYTES_MAX} bytes, or has no Content-Length"
+            f"the request body is larger than {limit} bytes, or has no Content-Length"
         )
     await request.read()  # The request keeps the body for its handler.
 
@@ -263,9 +278,25 @@ def _shown(request: web.Request) -> CertificateIdentity:
 
 
 async def _checked_caller(request: web.Request) -> CertificateIdentity:
-    identity = _shown(request)
-    await _check_proven(request, identity)
+    """Check the caller's certificate, and set the principal: the caller, or whom it vouches for."""
+    identity, call = _shown(request), request[CALL]
+    try:
+        await _check_proven(request, identity)
+    finally:
+        call.principal = _principal_of(request, identity)  # The audit log names a denied one too.
+    if identity.is_manager and PRINCIPAL_HEADER in request.headers:
+        call.accept_voucher(request.headers[PRINCIPAL_HEADER])
+    else:
+        reject_voucher(request)
     return identity
+
+
+def _principal_of(request: web.Request, identity: CertificateIdentity) -> Principal:
+    caller_id, source = identity.node_id, source_of(request)
+    if identity.role not in CLIENTS:
+        return Principal("node", caller_id, caller_id, source)
+    row = backend_of(request).control().clients.find(caller_id)
+    return Principal("client", caller_id, caller_id if row is None else row.name, source)
 
 
 async def _check_proven(request: web.Request, identity: CertificateIdentity) -> None:
@@ -307,3 +338,7 @@ def _check_now(request: web.Request, identity: CertificateIdentity) -> None:
     if node is not None and node.id != identity.node_id:
         node = None  # `node` also finds names, but a certificate contains an ID.
     check_caller(identity, control.cluster.get(), node, request.app[CLOCK].wall())
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

@@ -6,24 +6,21 @@ import random
 
 from aiohttp import web
 
+from engine.audit.trail import Trail
 from engine.backend import Backend
 from engine.commands import COMMANDS, Commands
 from engine.figures import API_FIGURES, ApiFigures
-from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder, sent_to_leader
+from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
 from engine.freshness import Freshness, Patience
+from engine.gate.entrances import SocketPeers
+from engine.gate.pipeline import install_gate
+from engine.gate.policy import Policy
 from engine.journal import JOURNAL, Journal, keep_journal
 from engine.lists import WRITTEN, WrittenServices
 from engine.metrics import PAGE, MetricsPage
 from engine.metrics import ROUTES as METRICS_ROUTES
-from engine.middleware import (
-    access_logged,
-    add_headers,
-    checked_version,
-    errors_as_json,
-    linearized,
-)
+from engine.middleware import access_logged, add_headers
 from engine.peers import Peers
-from engine.relay import sent_to_node
 from engine.requests import (
     BACKEND,
     BODY_BYTES_MAX,
@@ -38,6 +35,7 @@ from engine.requests import (
 )
 from engine.routes import (
     attach,
+    audit,
     backup,
     balance,
     clients,
@@ -55,6 +53,7 @@ from engine.routes import (
     logs,
     networks,
     nodes,
+    openapi,
     others,
     runs,
     services,
@@ -97,8 +96,12 @@ _TABLES = (
     networks.ROUTES,
     files.ROUTES,
     others.ROUTES,
+    audit.ROUTES,
+    openapi.ROUTES,
     METRICS_ROUTES,
 )
+ROUTES = tuple(route for table in _TABLES for route in table)
+"""The route table: everything that the API serves."""
 
 
 def make_app(
@@ -110,6 +113,8 @@ def make_app(
     pause_seconds_max: float = PAUSE_SECONDS_MAX,
     journal: Journal | None = None,
     figures: ApiFigures | None = None,
+    policy: Policy | None = None,
+    trail: Trail | None = None,
 ) -> web.Application:
     """Build the application that serves `backend`, for one listener.
 
@@ -121,18 +126,10 @@ def make_app(
         pause_seconds_max: how long a request waits until there is a leader.
         journal: the daemon's events, if another application keeps them; by default this one does.
         figures: counts the requests of all of the daemon's listeners; by default of this one.
+        policy: decides what callers may do; by default, every known caller may do everything.
+        trail: writes the audit log; by default there is none.
     """
-    app = web.Application(
-        middlewares=[
-            access_logged,
-            errors_as_json,
-            checked_version,
-            sent_to_leader,
-            linearized,
-            sent_to_node,
-        ],
-        client_max_size=BODY_BYTES_MAX,
-    )
+    app = web.Application(middlewares=[access_logged], client_max_size=BODY_BYTES_MAX)
     app[BACKEND] = backend
     app[PEERS] = peers
     patience = Patience()
@@ -140,7 +137,7 @@ def make_app(
         app[FORWARDER] = Forwarder(peers, patience, pause_seconds_max)
         app.on_cleanup.append(_close_forwarder)
     app[STREAMS] = Streams()
-    app[UPLOADS] = DirectUploads()
+    app[UPLOADS] = DirectUploads(ROUTES)
     app[LASTING] = set()
     app[COMMANDS] = Commands()
     app[PACE] = Pace()
@@ -154,10 +151,7 @@ def make_app(
     if journal is None:
         app.cleanup_ctx.append(keep_journal)
     app[HEADERS] = _headers_of(backend)
-    for table in _TABLES:
-        for method, path, handler in table:
-            app.router.add_route(method, path, handler)
-            app.router.add_route(method, "/v{version:[0-9]{1,4}\\.[0-9]{1,4}}" + path, handler)
+    install_gate(app, ROUTES, SocketPeers(), policy=policy, trail=trail)
     app.on_response_prepare.append(add_headers)
     app.on_shutdown.append(_end_streams)
     return app

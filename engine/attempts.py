@@ -9,22 +9,19 @@ changes nothing.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from enum import Enum, auto
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from engine.peers import Quorum
+from engine.released import module_getattr
 from proto.ids import NodeID
 from proto.managers import ManagerPeer
 
-# The first parts of the paths of objects that only the leader changes.
-_OBJECTS = frozenset({"clients", "configs", "networks", "nodes", "secrets", "services"})
-_ROTATIONS = ("rotateWorkerToken", "rotateManagerToken", "rotateManagerUnlockKey")
 # This manager already waited when it found out that it cannot reach a majority. The short time here
 # is for a majority that comes back at this moment.
 LOST_SECONDS_MAX = 1.0
-_NO = frozenset({"", "0", "no", "false", "none"})
 
 
 class Kind(Enum):
@@ -67,34 +64,6 @@ class AttemptHistory(msgspec.Struct, frozen=True):
     """What is known about the earlier attempts at a request."""
 
     is_in_doubt: bool = False
-
-
-def kind_of(method: str, path: str, query: Mapping[str, str]) -> Kind | None:
-    """Return the kind of a request for the leader; None if any manager can answer the request.
-
-    Args:
-        method: the method of HTTP.
-        path: the path without the API's version.
-        query: the decoded parameters.
-    """
-    parts = path.strip("/").split("/")
-    if method in {"GET", "HEAD"}:
-        # Only the leader knows which managers are reachable, and can ask nodes for something.
-        is_live = parts[0] == "doctor" or (
-            parts[0] == "nodes" and query.get("consistency") != "stale"
-        )
-        return Kind.READ if is_live else None
-    if parts == ["join", "v1", "certificate"]:
-        return Kind.ONCE
-    if parts in (["join", "v1", "node"], ["join", "v1", "stand-in"]):
-        return Kind.REPEATABLE
-    if parts == ["swarm", "update"]:
-        rotates = any(query.get(name, "").strip().lower() not in _NO for name in _ROTATIONS)
-        return Kind.ONCE if rotates else Kind.REPEATABLE
-    if parts[0] in _OBJECTS and method in {"POST", "DELETE"}:
-        is_once = bool(query.get("rollback") or query.get("progress")) or parts[-1] == "rebalance"
-        return Kind.ONCE if is_once else Kind.REPEATABLE
-    return None
 
 
 def place_of(own: NodeID, leader: ManagerPeer | None, *, is_leader: bool) -> Destination:
@@ -156,3 +125,7 @@ def in_doubt(sentence: str) -> str:
     return (
         f"{sentence}; the change may or may not have been applied: check, and retry if it was not"
     )
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

@@ -23,14 +23,15 @@ from engine.attempts import (
     Kind,
     NextStep,
     in_doubt,
-    kind_of,
     next_attempt,
     no_leader,
     place_of,
 )
 from engine.freshness import Patience
+from engine.gate.call import CALL, declared
+from engine.gate.route import Audience, Place
 from engine.leader import LeaderSession, LeaderWatch
-from engine.middleware import NOT_LEADER, REFUSAL, UNKNOWN, unversioned
+from engine.middleware import NOT_LEADER, REFUSAL, UNKNOWN
 from engine.ownnetworks import concerns_this_node
 from engine.peers import Peers
 from engine.requests import ATTEMPT, CALLER, RNG, Attempt, backend_of, body_bytes
@@ -127,7 +128,7 @@ class Forwarder:
                     # The answer has this manager's own state, and a header that it may be stale.
                     return await handler(request)
                 if step is not NextStep.REPEAT:
-                    if request.path.startswith(JOIN_PREFIX) and done.sentence:
+                    if _is_for_joining(request) and done.sentence:
                         # Joining again is harmless, so the reason is enough.
                         raise UnavailableError(done.sentence)
                     raise self._given_up(step, done.sentence)
@@ -142,7 +143,7 @@ class Forwarder:
             # This manager can answer reads itself, from a state that may be stale.
             pause = self._patience.seconds(asyncio.get_running_loop().time())
             return min(pause, self._pause_seconds_max)
-        if request.path.startswith(JOIN_PREFIX):
+        if _is_for_joining(request):
             return min(JOIN_PAUSE_SECONDS_MAX, self._pause_seconds_max)
         return self._pause_seconds_max
 
@@ -172,6 +173,7 @@ class Forwarder:
         own = self._session.own()
         headers = {name: request.headers[name] for name in _SENT_HEADERS if name in request.headers}
         headers |= {FORWARDED_BY: own.node_id, OBJECT_ID: attempt.object_id}
+        headers |= request[CALL].voucher(own.node_id)
         if attempt.is_repeat:
             headers[REPEAT] = "1"
         lost = f"lost the connection to the leader {leader.node_id} ({leader.address})"
@@ -230,6 +232,10 @@ async def _answer_here(
         return _Unsettled(Ended.UNKNOWN, error.message)
 
 
+def _is_for_joining(request: web.Request) -> bool:
+    return declared(request).audience is not Audience.AUTHORIZED
+
+
 def _sentence_in(body: bytes) -> str:
     """Return the message in the leader's error response."""
     try:
@@ -247,8 +253,7 @@ def _answered(answer: aiohttp.ClientResponse, body: bytes) -> web.Response:
 def _path_for_leader(request: web.Request, own: NodeID) -> str:
     """Return the request's path for the leader, with this node's ID in place of `self`."""
     path = request.rel_url.raw_path_qs
-    parts = path.partition("?")[0].split("/")
-    if "nodes" in parts and SELF in parts:
+    if declared(request).resource.kind == "node" and request.match_info.get("id") == SELF:
         return path.replace(f"/{SELF}", f"/{own}", 1)
     return path
 
@@ -265,10 +270,7 @@ async def sent_to_leader(request: web.Request, handler: Handler) -> web.StreamRe
             request.headers.get(OBJECT_ID, ""), is_repeat=REPEAT in request.headers
         )
         return await handler(request)
-    resource = request.match_info.route.resource
-    kind, path = None, unversioned(request.path)
-    if resource is not None:
-        kind = kind_of(request.method, path, request.query)
-    if kind is None or await concerns_this_node(request, path):
+    route = declared(request)
+    if route.place is not Place.LEADER or await concerns_this_node(request):
         return await handler(request)
-    return await forwarder.serve(request, handler, kind)
+    return await forwarder.serve(request, handler, route.retry_for(request.query))

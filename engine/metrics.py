@@ -9,17 +9,27 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
 import structlog
 from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
+from engine.audit.trail import Trail
 from engine.backend import Backend
 from engine.exposition import CONTENT_TYPE, text_of
 from engine.figures import ApiFigures
+from engine.gate.entrances import admit_scraper
+from engine.gate.pipeline import install_gate
+from engine.gate.policy import Policy, Resource
+from engine.gate.route import Consistency, Doc, Route
+from engine.gate.targets import (
+    listed,
+)
+from engine.gate.visibility import Visibility, visibility_of
 from engine.listening import listen_on
-from engine.middleware import errors_as_json
 from engine.serverlog import SERVER_LOGGER
 from proto.address import join_port
+from proto.metrics import Family, Sample
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -37,20 +47,23 @@ class MetricsPage:
         """Begin without a page."""
         self._backend = backend
         self._api = api
-        self._present: asyncio.Task[bytes] | None = None
+        self._present: asyncio.Task[tuple[list[Family], bytes]] | None = None
 
-    async def response(self) -> web.Response:
-        """Answer with the page, which may be a second old."""
+    async def response(self, visibility: Visibility | None = None) -> web.Response:
+        """Answer with the page, which may be a second old, or with its visible part."""
         if self._present is None:
             self._present = asyncio.create_task(self._read())
-        body = await asyncio.shield(self._present)
+        families, body = await asyncio.shield(self._present)
+        if visibility is not None and not visibility.is_complete:
+            shown = [_visible_part(family, visibility) for family in families]
+            body = (await asyncio.to_thread(text_of, shown)).encode()
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
 
-    async def _read(self) -> bytes:
+    async def _read(self) -> tuple[list[Family], bytes]:
         try:
             families = [*await self._backend.metrics(), *self._api.families()]
             text = await asyncio.to_thread(text_of, families)
-            return text.encode()
+            return families, text.encode()
         finally:
             asyncio.get_running_loop().call_later(REUSE_SECONDS, self._forget)
 
@@ -58,15 +71,39 @@ class MetricsPage:
         self._present = None
 
 
+def _visible_part(family: Family, visibility: Visibility) -> Family:
+    def mentioned(sample: Sample) -> list[Resource]:
+        found, labels = [Resource("metric", name=family.name)], sample.labels
+        if family.name.startswith("container_"):
+            found.append(Resource("container", labels.get("id", ""), labels.get("name", "")))
+        if "service" in labels:
+            found.append(Resource("service", name=labels["service"]))
+        if "node_id" in labels:
+            found.append(Resource("node", labels["node_id"], labels.get("hostname", "")))
+        return found
+
+    return msgspec.structs.replace(family, samples=visibility.reports(family.samples, mentioned))
+
+
 PAGE: web.AppKey[MetricsPage] = web.AppKey("metrics_page", MetricsPage)
 
 
 async def metrics(request: web.Request) -> web.StreamResponse:
     """Return the figures of this daemon in Prometheus's text format."""
-    return await request.app[PAGE].response()
+    return await request.app[PAGE].response(visibility_of(request))
 
 
-ROUTES = (("GET", "/metrics", metrics),)
+ROUTES = (
+    Route(
+        "GET",
+        "/metrics",
+        metrics,
+        "metrics.read",
+        listed("metric"),
+        consistency=Consistency.LOCAL,
+        doc=Doc("Return Prometheus metrics.", response="text/plain"),
+    ),
+)
 
 
 class MetricsListener:
@@ -118,16 +155,24 @@ class MetricsListener:
         await self._runner.cleanup()
 
 
-async def serve_metrics(backend: Backend, api: ApiFigures, address: str) -> MetricsListener:
+async def serve_metrics(
+    backend: Backend,
+    api: ApiFigures,
+    address: str,
+    *,
+    policy: Policy | None = None,
+    trail: Trail | None = None,
+) -> MetricsListener:
     """Serve the figures without encryption to whoever can connect to an address.
 
     Raises:
         InvalidError: the address is not HOST:PORT.
         InUseError, UnavailableError: it cannot be listened on.
     """
-    app = web.Application(middlewares=[errors_as_json])
+    app = web.Application()
     app[PAGE] = MetricsPage(backend, api)
-    app.router.add_get("/metrics", metrics)
+    routes = (*ROUTES, msgspec.structs.replace(ROUTES[0], method="HEAD"))
+    install_gate(app, routes, admit_scraper, policy=policy, trail=trail, has_versions=False)
     runner = web.AppRunner(app, access_log=None, logger=SERVER_LOGGER, handler_cancellation=True)
     await runner.setup()
     listener = MetricsListener(runner)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from engine.figures import API_FIGURES
+from engine.gate.call import CALL, declared
+from engine.released import module_getattr
 from engine.requests import (
     BODY_BYTES_MAX,
     CALLER,
@@ -41,12 +44,6 @@ _UNSERVED = {
     "session": "building images",
     "volumes": "this command on volumes",
 }
-
-
-# The first parts of paths that show the cluster's state.
-CLUSTER_READS = frozenset(
-    {"clients", "configs", "doctor", "networks", "nodes", "secrets", "services", "swarm", "tasks"}
-)
 
 
 # This header tells a manager that has forwarded a request whether it may repeat the request.
@@ -87,7 +84,9 @@ def _check_address(request: web.Request) -> None:
 
 def _http_error(request: web.Request, error: web.HTTPException) -> web.Response:
     if isinstance(error, web.HTTPRequestEntityTooLarge):
-        message = f"the request body is larger than {BODY_BYTES_MAX} bytes"
+        route = request[CALL].route if CALL in request else None
+        limit = BODY_BYTES_MAX if route is None else route.body.bytes_max
+        message = f"the request body is larger than {limit} bytes"
         return json_response({"message": message}, error.status)
     if isinstance(error, web.HTTPNotFound | web.HTTPMethodNotAllowed):
         what = _UNSERVED.get(_first_part(request.path))
@@ -135,7 +134,7 @@ async def linearized(request: web.Request, handler: Handler) -> web.StreamRespon
     manager's own state, with a header that says that it may be stale. With `?consistency=stale` a
     client gets this at once.
     """
-    is_read = request.method in {"GET", "HEAD"} and _first_part(request.path) in CLUSTER_READS
+    is_read = declared(request).consistency.is_linearized
     if not is_read or request.query.get("consistency") == "stale":
         return await handler(request)
     request[STALE] = not await request.app[FRESHNESS].is_fresh(backend_of(request))
@@ -172,3 +171,7 @@ async def add_headers(request: web.Request, response: web.StreamResponse) -> Non
     response.headers.update(request.app[HEADERS])
     if request.get(STALE):
         response.headers["Warning"] = STALE_WARNING
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

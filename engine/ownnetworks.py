@@ -9,7 +9,8 @@ from __future__ import annotations
 from aiohttp import web
 
 from engine.convert.network import network_spec_of
-from engine.requests import backend_of, json_body
+from engine.gate.call import declared
+from engine.requests import backend_of, json_body, once_per_request
 from overlay.parents import MODES
 from proto.errors import NotFoundError, UnavailableError
 from proto.objects import NetworkSpec
@@ -44,25 +45,32 @@ def is_alone(request: web.Request) -> bool:
     return backend_of(request).facts().swarm.local_node_state == "inactive"
 
 
-async def concerns_this_node(request: web.Request, path: str) -> bool:
-    """Tell whether a request that changes a network is for one of this node.
+@once_per_request
+async def network_spec_in(request: web.Request) -> NetworkSpec:
+    """Decode the body of a request to create a network."""
+    return network_spec_of(await json_body(request))
 
-    Args:
-        request: the request.
-        path: its path without the API's version.
-    """
-    parts = path.strip("/").split("/")
-    if parts[0] != "networks" or standalone_of(request) is None:
-        return False
-    match parts[1:]:
-        case _ if is_alone(request):
-            return True
-        case ["create"]:
-            return is_own(network_spec_of(await json_body(request)))
-        case ["prune"]:
-            # Of the cluster's networks, the leader removes those that are not in use.
-            return not backend_of(request).is_manager
-        case [_, "connect" | "disconnect"]:
-            return True  # The container is here, whosever the network is.
-        case _:
-            return len(parts) > 1 and has_own(request, parts[1])
+
+async def creates_own(request: web.Request) -> bool:
+    """Tell whether this node serves a request to create a network."""
+    return standalone_of(request) is not None and (
+        is_alone(request) or is_own(await network_spec_in(request))
+    )
+
+
+async def removes_own(request: web.Request) -> bool:
+    """Tell whether this node serves a request to remove a network."""
+    return standalone_of(request) is not None and (
+        is_alone(request) or has_own(request, request.match_info["name"])
+    )
+
+
+async def prunes_own(request: web.Request) -> bool:
+    """Tell whether this node serves a prune; the leader removes the cluster's unused networks."""
+    return standalone_of(request) is not None and not backend_of(request).is_manager
+
+
+async def concerns_this_node(request: web.Request, path: str = "") -> bool:  # noqa: ARG001 -- released
+    """Tell whether this node serves a request itself although its route is the leader's."""
+    is_local = declared(request).is_local
+    return is_local is not None and await is_local(request)

@@ -1,7 +1,7 @@
 """Limits what a manager without a quorum serves on the API port.
 
-Such a manager cannot know whether a caller's certificate was revoked. So it only serves the lists
-and inspections of `STALE_ROUTES`. Every other request waits until a majority has confirmed that the
+Such a manager cannot know whether a caller's certificate was revoked. So it only serves the routes
+whose consistency allows it. Every other request waits until a majority has confirmed that the
 manager's state is current, and requests that last are ended when that is not so any more. The
 daemon's own socket has no such limit, since it is the way to recover a cluster.
 """
@@ -9,50 +9,17 @@ daemon's own socket has no such limit, since it is the way to recover a cluster.
 from __future__ import annotations
 
 import asyncio
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
 from engine.attempts import LOST_SECONDS_MAX, no_leader
 from engine.backend import Backend
 from engine.forward import PAUSE_SECONDS_MAX
-from engine.middleware import unversioned
+from engine.gate.call import CALL
 from engine.peers import Peers
+from engine.released import module_getattr
 from proto.errors import LockedError, UnavailableError
-
-STALE_ROUTES = frozenset(
-    {
-        "/_ping",
-        "/clients/v1",
-        "/configs",
-        "/configs/{id}",
-        "/containers/json",
-        "/containers/{name}/json",
-        "/images/json",
-        "/images/{name}/history",
-        "/images/{name}/json",
-        "/info",
-        "/metrics",
-        "/networks",
-        "/networks/{name}",
-        "/nodes",
-        "/nodes/{id}",
-        "/secrets",
-        "/secrets/{id}",
-        "/services",
-        "/services/{id}",
-        "/services/{id}/history",
-        "/system/df",
-        "/tasks",
-        "/tasks/{id}",
-        "/version",
-        "/volumes",
-        "/volumes/{name}",
-    }
-)
-"""What GET and HEAD may read without a quorum. A route that is not named here needs one."""
-
-RELAYED_STALE_ROUTE = "/containers/{name}/json"
-"""A relay hands the whole connection to another node, so without a quorum this is not relayed."""
 
 RECHECK_SECONDS = 1.0
 """How often the quorum is confirmed while requests are open."""
@@ -61,18 +28,18 @@ STREAM_SECONDS_MAX = 3.0
 """How long open requests go on after the manager knows that it has lost the majority."""
 
 _RETRY_SECONDS = 0.02
-_VERSION = "/v{version}"
 
 
 def route_of(request: web.Request) -> str:
     """Return the pattern of a request's route without the API version; "" if it has none."""
-    resource = request.match_info.route.resource
-    return "" if resource is None else unversioned(resource.canonical.removeprefix(_VERSION))
+    route = request[CALL].route
+    return "" if route is None else route.pattern
 
 
 def may_be_stale(request: web.Request) -> bool:
     """Tell whether a request is served without a quorum."""
-    return request.method in {"GET", "HEAD"} and route_of(request) in STALE_ROUTES
+    route = request[CALL].route
+    return route is not None and not route.consistency.needs_quorum
 
 
 async def confirm_quorum(
@@ -115,3 +82,7 @@ async def _pass_barrier(backend: Backend) -> None:
             await asyncio.sleep(_RETRY_SECONDS)
         else:
             return
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

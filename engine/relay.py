@@ -11,17 +11,17 @@ import asyncio
 import contextlib
 import json
 import socket
-from collections.abc import AsyncIterator
 
-import aiohttp
 import structlog
 from aiohttp import web
-from aiohttp.client_proto import ResponseHandler
 from aiohttp.typedefs import Handler
-from typing_extensions import override
 
 from engine.commands import container_of_command
+from engine.gate.authorize import check_objects
+from engine.gate.call import CALL, declared
+from engine.gate.policy import Resource
 from engine.relaylistener import is_relayed
+from engine.relayupload import ANSWER_BYTES_MAX, put, status_in
 from engine.requests import (
     CALLER,
     PEERS,
@@ -32,16 +32,14 @@ from engine.requests import (
 )
 from engine.takeover import Answered, detached
 from engine.uploads import upload_of
-from nodeport.relay.api import NodeConnection
 from proto.errors import NotFoundError, UnavailableError
+from proto.ids import container_id_of
 from proto.objects import Task
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-ANSWER_BYTES_MAX = 1 << 20
-"""How long the answer to an upload may be. Those of honest nodes are empty, or name an error."""
+__all__ = ["ANSWER_BYTES_MAX", "put", "sent_to_node"]
 
-_NO_LIMIT = aiohttp.ClientTimeout(total=None)
 _SENT_HEADERS = (
     "Accept", "Connection", "Content-Type", "Upgrade", "Sec-WebSocket-Key", "Sec-WebSocket-Version",
 )  # fmt: skip
@@ -49,18 +47,30 @@ _SENT_HEADERS = (
 
 @web.middleware
 async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Relay a request for a container that this node does not have, if it is that of a task."""
-    try:
+    """Relay a request for the container of another node's task; pass all others to the handler."""
+    task = await _task_elsewhere(request) if _may_be_relayed(request) else None
+    if task is None:
         return await handler(request)
-    except NotFoundError as error:
-        if error.kind not in {"container", "exec instance"} or not _may_be_relayed(request):
-            raise
-        task = await _task_of(request)
-        if task is None:
-            raise
-    if request.method == "PUT":
+    call, route = request[CALL], declared(request)
+    tasks = backend_of(request).control().tasks
+    labels = tasks.spec_of(task).task.container.labels
+    call.resource = Resource("container", container_id_of(task.id), tasks.name(task), labels)
+    if call.is_restricted:
+        await check_objects(request, route, call.resource)
+    if route.body.is_streamed:
         return await _upload(request, task)
     return await _converse(request, task)
+
+
+async def _task_elsewhere(request: web.Request) -> Task | None:
+    """Return the task whose container a request names, unless this node has such a container."""
+    target = declared(request).resource
+    assert target.lookup is not None
+    try:
+        await target.lookup(request, *target.references(request, None))
+    except NotFoundError:
+        return await _task_of(request)
+    return None
 
 
 def _may_be_relayed(request: web.Request) -> bool:
@@ -89,16 +99,23 @@ async def _converse(request: web.Request, task: Task) -> web.StreamResponse:
     body = await body_bytes(request)
     headers = {name: request.headers[name] for name in _SENT_HEADERS if name in request.headers}
     headers |= {"Host": "swarm", "Content-Length": str(len(body))}
+    call = request[CALL]
+    headers |= call.voucher(backend_of(request).node_id)
     lines = [f"{request.method} {request.rel_url.raw_path_qs} HTTP/1.1"]
     lines += [f"{name}: {value}" for name, value in headers.items()]
     head = "\r\n".join([*lines, "", ""]).encode()
     connection = await backend_of(request).connect_node(task)
+
+    def note_status(answer: bytes) -> None:
+        call.status = status_in(answer)
+
     with request.app[STREAMS].held():
         async with detached(request) as (client, rest):
             try:
-                await connection.relay(client, head + body + rest)
+                await connection.relay(client, head + body + rest, note_status)
             except UnavailableError as error:
                 log.info("relay_failed", path=request.path, reason=error.message)
+                call.status = error.http_status
                 await _refuse(client, error)
             finally:
                 client.close()
@@ -114,62 +131,12 @@ async def _refuse(client: socket.socket, error: UnavailableError) -> None:
         await asyncio.get_running_loop().sock_sendall(client, head.encode() + body)
 
 
-async def _whole(content: aiohttp.StreamReader) -> bytes:
-    """Read an answer, which is short unless the node is hostile."""
-    try:
-        await content.readexactly(ANSWER_BYTES_MAX)
-    except asyncio.IncompleteReadError as ended:
-        return ended.partial
-    raise UnavailableError("the response from the task's node is too long")
-
-
-class _Connected(aiohttp.BaseConnector):
-    """Uses one socket that is connected already."""
-
-    def __init__(self, connected: socket.socket) -> None:
-        super().__init__(force_close=True)
-        self._connected = connected
-
-    @override
-    async def _create_connection(self, *_: object) -> ResponseHandler:
-        loop = asyncio.get_running_loop()
-        connected = await loop.create_unix_connection(self._factory, sock=self._connected)
-        return connected[1]
-
-
 async def _upload(request: web.Request, task: Task) -> web.StreamResponse:
     """Send a request whose body may have any size, and return the node's answer.
 
     The node may answer before it has everything, for example as its disk is full.
     """
-    connection = await backend_of(request).connect_node(task)
-    return await put(connection, request.rel_url.raw_path_qs, upload_of(request))
-
-
-async def put(connection: NodeConnection, path: str, body: AsyncIterator[bytes]) -> web.Response:
-    """Send a PUT request to a node, and return its answer.
-
-    Raises:
-        UnavailableError: the connection broke, or the answer has no end.
-    """
-    own, relayed = socket.socketpair()
-    relayed.setblocking(False)
-    with relayed:
-        relaying = asyncio.create_task(connection.relay(relayed, b""))
-        # Without this, the answer of a node that is gone would be waited for without end.
-        relaying.add_done_callback(lambda _: relayed.shutdown(socket.SHUT_RDWR))
-        try:
-            async with (
-                aiohttp.ClientSession(connector=_Connected(own), timeout=_NO_LIMIT) as session,
-                session.put(f"http://swarm{path}", data=body) as answer,
-            ):
-                return web.Response(
-                    status=answer.status,
-                    body=await _whole(answer.content),
-                    content_type=answer.content_type,
-                )
-        except aiohttp.ClientError as error:
-            raise UnavailableError("lost the connection to the task's node") from error
-        finally:
-            relaying.cancel()
-            await asyncio.gather(relaying, return_exceptions=True)
+    backend = backend_of(request)
+    connection = await backend.connect_node(task)
+    headers = request[CALL].voucher(backend.node_id)
+    return await put(connection, request.rel_url.raw_path_qs, upload_of(request), headers)

@@ -1,56 +1,41 @@
 """Serves clients of managers that ask for the containers of tasks on this node.
 
 A manager relays their connections. They get the same answers as on the node's own socket, but only
-to the requests in `RELAYED`, and only for containers of tasks.
+on the routes that run on a task's node, and only for containers of tasks. The manager writes the
+first request of a connection and vouches for its caller. Whatever follows comes from the client, so
+a connection serves no second request.
 """
 
 from __future__ import annotations
 
 import asyncio
 import socket
+import weakref
 from collections.abc import Callable
 from http import HTTPStatus
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_protocol import RequestHandler
 
-from engine.middleware import errors_as_json
+from engine.gate.call import CALL
+from engine.gate.entrances import ENTRANCE
+from engine.gate.principal import PRINCIPAL_HEADER, Principal
+from engine.gate.route import Place
+from engine.released import module_getattr
 from engine.requests import backend_of
 from engine.routes.containers import found_container
 from engine.serverlog import SERVER_LOGGER
 from proto.errors import DeniedError, NotFoundError
-
-RELAYED = frozenset(
-    {
-        ("GET", "/containers/{name}/json"),
-        ("GET", "/containers/{name}/logs"),
-        ("GET", "/containers/{name}/top"),
-        ("GET", "/containers/{name}/stats"),
-        ("GET", "/containers/{name}/archive"),
-        ("HEAD", "/containers/{name}/archive"),
-        ("PUT", "/containers/{name}/archive"),
-        ("POST", "/containers/{name}/attach"),
-        ("GET", "/containers/{name}/attach/ws"),
-        ("POST", "/containers/{name}/connect"),
-        ("POST", "/containers/{name}/wait"),
-        ("POST", "/containers/{name}/exec"),
-        ("POST", "/exec/{id}/start"),
-        ("POST", "/exec/{id}/resize"),
-        ("GET", "/exec/{id}/json"),
-    }
-)
-"""The requests that managers relay, by method and route."""
 
 SHUTDOWN_SECONDS_MAX = 1.0
 
 
 def is_relayed(request: web.Request) -> bool:
     """Tell whether this is a request that managers relay."""
-    resource = request.match_info.route.resource
-    if resource is None:
-        return False
-    return (request.method, resource.canonical.removeprefix("/v{version}")) in RELAYED
+    route = request[CALL].route
+    return route is not None and route.place is Place.TASK_NODE
 
 
 class RelayListener:
@@ -61,6 +46,7 @@ class RelayListener:
         self._make = make
         self._runner: web.AppRunner | None = None
         self._begun = asyncio.Lock()
+        self._used: weakref.WeakSet[asyncio.Transport] = weakref.WeakSet()
         self._answering: dict[RequestHandler, asyncio.Task[object]] = {}
 
     async def accept(self, connected: socket.socket) -> Callable[[], None]:
@@ -87,7 +73,7 @@ class RelayListener:
 
     async def _started(self) -> web.AppRunner:
         app = self._make()
-        app.middlewares.insert(app.middlewares.index(errors_as_json) + 1, self._only_tasks())
+        app[ENTRANCE].admit = self._only_tasks()
         app.on_response_prepare.append(_close_afterwards)
         runner = web.AppRunner(
             app,
@@ -104,6 +90,14 @@ class RelayListener:
         @web.middleware
         async def only_tasks(request: web.Request, handler: Handler) -> web.StreamResponse:
             """Refuse what managers do not relay, and containers that belong to no task."""
+            if request.transport is None or request.transport in self._used:
+                raise DeniedError("a relayed connection serves only one request")
+            self._used.add(request.transport)
+            call = request[CALL]
+            # Managers of earlier versions name no caller.
+            call.principal = Principal("node", name="manager")
+            if PRINCIPAL_HEADER in request.headers:
+                call.accept_voucher(request.headers[PRINCIPAL_HEADER])
             if not is_relayed(request):
                 raise DeniedError("other nodes may only access task containers on this port")
             name = request.match_info.get("name")
@@ -130,3 +124,7 @@ async def _close_afterwards(_request: web.Request, response: web.StreamResponse)
     response.force_close()
     if response.status != HTTPStatus.SWITCHING_PROTOCOLS:
         response.headers["Connection"] = "close"
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from engine.convert.common import Json
 from engine.frames import JSON_LINES_TYPE, json_line
+from engine.gate.call import note_failure
 from engine.requests import STREAMS, api_version_of, flag, json_response
 from engine.streams import with_progress
 from worker.images.api import ProgressMessage
@@ -37,6 +38,9 @@ async def with_report(
     response = web.StreamResponse()
     response.content_type = JSON_LINES_TYPE
     lines = with_progress(
-        streamed, finish=lambda report: json_line({"aux": report}), is_status_fixed=True
+        streamed,
+        finish=lambda report: json_line({"aux": report}),
+        is_status_fixed=True,
+        on_error=lambda: note_failure(request),
     )
     return await request.app[STREAMS].send(request, response, lines)

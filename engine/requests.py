@@ -6,8 +6,8 @@ import asyncio
 import base64
 import random
 import re
-from collections.abc import Coroutine, Mapping
-from functools import cache
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from functools import cache, wraps
 from typing import Any, TypeVar
 
 import msgspec
@@ -115,7 +115,34 @@ def json_response(value: Any, status: int = 200) -> web.Response:
 
 def flag(request: web.Request, name: str) -> bool:
     """Read a boolean parameter. As in the Engine, all values but 0, false, no and "" are true."""
-    return request.query.get(name, "").strip().lower() not in _FALSE_WORDS
+    return flag_in(request.query, name)
+
+
+def flag_in(query: Mapping[str, str], name: str) -> bool:
+    """Read a boolean parameter from a query, as `flag` does."""
+    return query.get(name, "").strip().lower() not in _FALSE_WORDS
+
+
+def once_per_request(
+    decode: Callable[[web.Request], Awaitable[T]],
+) -> Callable[[web.Request], Coroutine[Any, Any, T]]:
+    """Keep a decoder's result or error, so that the gate and the handler get the same."""
+    key: web.RequestKey[tuple[T] | SwarmError] = web.RequestKey(decode.__qualname__)
+
+    @wraps(decode)
+    async def kept(request: web.Request) -> T:
+        result = request.get(key)
+        if result is None:
+            try:
+                result = (await decode(request),)
+            except SwarmError as error:
+                result = error
+            request[key] = result
+        if isinstance(result, SwarmError):
+            raise result
+        return result[0]
+
+    return kept
 
 
 def api_version_of(request: web.Request) -> Version:
@@ -159,6 +186,7 @@ NO_NULL = "contains a null character, which is not allowed in names, paths or ar
 _NULL = re.compile(rb"(?<!\\)(?:\\\\)*\\u0000")
 
 
+@once_per_request
 async def json_body(request: web.Request) -> Any:
     """Read a JSON body. As in the Engine, a missing body means an empty object.
 

@@ -154,6 +154,7 @@ async def with_progress(
     finish: Callable[[T], bytes] = _nothing,
     held_count: int = 0,
     is_status_fixed: bool = False,
+    on_error: Callable[[], None] = lambda: None,
 ) -> AsyncGenerator[bytes]:
     """Run an operation, and yield its progress and then its result, as lines.
 
@@ -166,6 +167,7 @@ async def with_progress(
         finish: converts the result to lines.
         held_count: how many of the first messages are held back until another one arrives.
         is_status_fixed: whether errors always become a line and are never raised.
+        on_error: is called if an error becomes a line.
     """
     steps: asyncio.Queue[ProgressMessage | None] = asyncio.Queue(PROGRESS_QUEUED_MAX)
     loop = asyncio.get_running_loop()
@@ -199,6 +201,7 @@ async def with_progress(
         except SwarmError as error:
             if not has_begun and not is_status_fixed:
                 raise
+            on_error()
             last = error_line(error.message)
         yield b"".join([*held, last])
     finally:

@@ -24,9 +24,9 @@ from aiohttp.web_protocol import RequestHandler
 from typing_extensions import override
 
 from engine.access import CALLERS, Callers, only_certified
+from engine.gate.entrances import ENTRANCE
 from engine.idle import IdleGuard
 from engine.listening import listen_on
-from engine.middleware import errors_as_json
 from engine.requests import BACKEND, CALLER, CLIENT, CLOCK, PEERS
 from engine.serverlog import SERVER_LOGGER
 from engine.servernames import ServerNames
@@ -330,8 +330,10 @@ async def serve_tls(
     # For a caller without a certificate, the time limit includes sending the body and
     # reading a refusal.
     callers = app[CALLERS] = Callers(app[BACKEND], app[CLOCK])
-    inside = app.middlewares.index(errors_as_json) + 1
-    app.middlewares[inside:inside] = [only_certified, guard.middleware()]
+    guarded = guard.middleware()
+    app[ENTRANCE].admit = lambda request, handler: only_certified(
+        request, lambda admitted: guarded(admitted, handler)
+    )
     app.on_cleanup.append(lambda _app: callers.close())
     runner = web.AppRunner(
         app,

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import re
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 
 from aiohttp import web
@@ -22,6 +22,7 @@ from typing_extensions import override
 
 from engine.chunks import ChunkedBody
 from engine.directsocket import DirectSocket
+from engine.gate.route import Route
 from proto.errors import InvalidError
 from proto.waiting import closing
 from worker.images.work import Reader, StreamReader
@@ -31,11 +32,19 @@ UPLOAD_PAUSE_SECONDS_MAX = 300.0
 UPLOAD_PIECE_BYTES = 256 * 1024
 
 _HEAD_END = b"\r\n\r\n"
-_UPLOAD = re.compile(
-    rb"PUT (?:/v[0-9.]+)?/containers/[^ ?]+/archive\?[^ ]* HTTP/1\.1\r\n"
-    rb"(?:.*\r\n)?transfer-encoding: *chunked(?:\r\n|$)",
-    re.IGNORECASE | re.DOTALL,
-)
+_CHUNKED = rb"\?[^ ]* HTTP/1\.1\r\n(?:.*\r\n)?transfer-encoding: *chunked(?:\r\n|$)"
+
+
+def _head_pattern(routes: Iterable[Route]) -> re.Pattern[bytes]:
+    """Return what matches the head of a chunked request for a route with a direct body."""
+    starts = [
+        f"{route.method} (?:/v[0-9.]+)?"
+        + "[^ ?]+".join(map(re.escape, re.split(r"\{\w+\}", route.pattern)))
+        for route in routes
+        if route.body.is_direct
+    ]
+    either = "|".join(starts) or "(?!)"
+    return re.compile(f"(?:{either})".encode() + _CHUNKED, re.IGNORECASE | re.DOTALL)
 
 
 async def upload_of(request: web.Request) -> AsyncIterator[bytes]:
@@ -140,13 +149,14 @@ class DirectReader:
 class DirectUploads:
     """The uploads to one listener whose bodies aiohttp has not got."""
 
-    def __init__(self) -> None:
-        """Begin without uploads."""
+    def __init__(self, routes: Iterable[Route] = ()) -> None:
+        """Begin without uploads; `routes` say which requests have a direct body."""
+        self._head = _head_pattern(routes)
         self._kept: dict[RequestHandler, DirectBody] = {}
 
     def watched(self, protocol: RequestHandler) -> asyncio.Protocol:
         """Return the protocol that a new connection begins with, in place of aiohttp's own."""
-        return _FirstData(protocol, self._kept)
+        return _FirstData(protocol, self._kept, self._head)
 
     def body_of(self, request: web.Request) -> DirectBody | None:
         """Return a request's body if it can be read directly."""
@@ -177,7 +187,13 @@ UPLOADS: web.AppKey[DirectUploads] = web.AppKey("uploads", DirectUploads)
 class _FirstData(asyncio.Protocol):
     """Looks at the first data of a connection, and is replaced by aiohttp's protocol then."""
 
-    def __init__(self, protocol: RequestHandler, kept: dict[RequestHandler, DirectBody]) -> None:
+    def __init__(
+        self,
+        protocol: RequestHandler,
+        kept: dict[RequestHandler, DirectBody],
+        head: re.Pattern[bytes],
+    ) -> None:
+        self._head = head
         self._protocol = protocol
         self._kept = kept
         self._transport: asyncio.Transport | None = None
@@ -194,7 +210,7 @@ class _FirstData(asyncio.Protocol):
         assert transport is not None
         transport.set_protocol(self._protocol)
         head, end, rest = data.partition(_HEAD_END)
-        if end and _UPLOAD.match(head):
+        if end and self._head.match(head):
             transport.pause_reading()
             self._kept[self._protocol] = DirectBody(self._protocol, transport, rest)
             data = head + end

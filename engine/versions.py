@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 from proto.errors import InvalidError
 from proto.text import quoted, whole_number
 
@@ -16,6 +18,7 @@ def text_of(version: Version) -> str:
     return f"{version[0]}.{version[1]}"
 
 
+@cache  # Only supported versions are kept, since the others raise an error.
 def negotiated(prefix: str) -> Version:
     """Read the version in a request's path (`1.43` in `/v1.43/info`); "" means the newest.
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from engine.audit.settings import AuditSettings
 from overlay.instance import Instance
 from overlay.ipam import AddressPools
 from proto.objects import GenericResource
@@ -72,6 +73,7 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
     has_lease_reads: bool = False
     metrics_addr: str = ""
     is_debug: bool = False
+    audit: AuditSettings = AuditSettings()
 
     @property
     def identity_file(self) -> Path:
@@ -82,6 +84,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
     def founding_file(self) -> Path:
         """The empty file that exists while an init or a restore has not written the identity."""
         return self.state_dir / "founding"
+
+    @property
+    def audit_dir(self) -> Path:
+        """The audit log, which stays when the node leaves its cluster."""
+        return self.state_dir / "audit"
 
     @property
     def raft_dir(self) -> Path:

@@ -20,12 +20,14 @@ from aiohttp import web
 
 from disk.files import Lock, RealFiles
 from engine.app import make_app
+from engine.audit.trail import Trail
 from engine.figures import ApiFigures
 from engine.journal import Journal, keep_journal
 from engine.metrics import serve_metrics
 from engine.relaylistener import RelayListener
 from engine.server import ApiSocket, serve_tls, serve_unix
 from engine.tls import TlsListener
+from node.auditing import audit_trail
 from node.config import DaemonConfig
 from node.configtext import default_text
 from node.formernames import claim_former_names
@@ -152,20 +154,29 @@ async def serve(
     shutdown: asyncio.Event,
 ) -> None:
     """Compose and start the node, and serve its API until `ended` or `shutdown` is set."""
-    loop = asyncio.get_running_loop()
     node = await compose(config, SystemClock())
+    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload, node, read_again)
+    async with audit_trail(config.audit_dir, config.audit, node, SystemClock()) as trail:
+        await _serve_node(node, trail, api, ended, shutdown)
+
+
+async def _serve_node(
+    node: SwarmNode, trail: Trail, api: ApiSocket, ended: asyncio.Event, shutdown: asyncio.Event
+) -> None:
+    config = node.config
     firewall = HostFirewall(config.instance)
     journal, figures = Journal(node, SystemClock()), ApiFigures()
-    make_node_app = partial(make_app, node, journal=journal, figures=figures)
+    make_node_app = partial(make_app, node, journal=journal, figures=figures, trail=trail)
     make_manager_app = partial(make_node_app, peers=node.peers)
     node.serve_by(partial(serve_others, make_manager_app, firewall))
     relayed = RelayListener(make_node_app)
     node.relay_by(relayed.accept)
     node.protection.use(firewall, is_open_to_containers=config.opens_ports_to_containers)
-    loop.add_signal_handler(signal.SIGHUP, reload, node, read_again)
     # An address that is in use must be known before the containers are touched.
     metrics = (
-        await serve_metrics(node, figures, config.metrics_addr) if config.metrics_addr else None
+        await serve_metrics(node, figures, config.metrics_addr, trail=trail)
+        if config.metrics_addr
+        else None
     )
     await node.start()
     try:

@@ -18,6 +18,7 @@ from typing import NoReturn
 import msgspec
 from typing_extensions import override
 
+from node.auditing import add_audit_options, audit_settings_of
 from node.config import DaemonConfig
 from node.containeroptions import (
     add_container_options,
@@ -44,6 +45,7 @@ RELOADABLE = ("is_debug", "default_advertise_addr", "opens_ports_to_containers",
 # Options that are called otherwise than the fields they become.
 _OPTION_OF = {
     "socket": "host",
+    "audit": "audit-level, audit-max-size or audit-syslog",
     "pool": "bip",
     "instance": "instance or host-firewall",
     "pids_default": "default-pids-limit",
@@ -137,6 +139,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     _add_options(parser)
     add_container_options(parser)
+    add_audit_options(parser)
     return parser
 
 
@@ -197,6 +200,7 @@ def parse_options(arguments: Sequence[str]) -> DaemonConfig:
         has_lease_reads=options.lease_reads,
         metrics_addr=options.metrics_addr,
         is_debug=options.debug,
+        audit=audit_settings_of(options),
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import json
 import re
 from collections.abc import Iterator
 from importlib import import_module
@@ -12,9 +13,15 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 
 from cli.main import TABLES
+from engine.app import ROUTES
+from engine.attempts import Kind
+from engine.gate.openapi import openapi_document
+from engine.gate.route import Audience, Route
+from gotext.units import binary_size
 from node.configtext import default_text
 from node.options import make_parser
 from proto import choices
+from proto.version import swarm_version
 
 ROOT = Path(__file__).parents[1]
 _SOURCE_LINK = re.compile(r"\]\(\.\./([\w./-]+)")
@@ -55,6 +62,27 @@ These labels have a syntax of their own:
 
 [Devices and privileges](services.md#devices-and-privileges) are container labels.
 """
+_ENDPOINTS_INTRO = """\
+# Endpoint reference
+
+Every request of the [API](api.md). Each path also works below a version, such as `/v1.47`.
+
+| Column | Meaning |
+|---|---|
+| Action | The name of the permission, and of the request in the [audit log](audit.md). |
+| Runs on | Managers forward requests to the leader, and relay them to the node of a task. \
+Requests for a node's own networks, and reads with `consistency=stale`, are not forwarded. |
+| Retried | Whether a manager sends the request again if its outcome is unknown after a failover. |
+| Consistency | `local`: no quorum is needed. `fresh`: linearizable, or stale with a warning if \
+there is no quorum. `quorum`: clients with a certificate need a quorum. `strict`: both. |
+| Audited | Whether the audit log records it by default. Denials are always recorded. |
+
+| Request | Action | Runs on | Retried | Consistency | Body limit | Audited |
+|---|---|---|---|---|---|---|"""
+_OWN_ENDPOINTS_INTRO = """
+## Endpoints that Docker's API does not have
+
+The [OpenAPI document](openapi.json) has the schemas of their requests and responses."""
 
 
 def _cell(text: str) -> str:
@@ -95,12 +123,48 @@ def _labels() -> Iterator[str]:
     yield _OTHER_LABELS
 
 
+def _retried(route: Route) -> str:
+    if route.retry is None:
+        return ""
+    if route.retry is Kind.ONCE:
+        return "no"
+    return "yes" if route.is_once is None else "depends on the query"
+
+
+def _endpoints() -> Iterator[str]:
+    routes = sorted(ROUTES, key=lambda route: (route.pattern, route.method))
+    yield _ENDPOINTS_INTRO
+    for route in routes:
+        limit = route.body.bytes_max
+        cells = (
+            f"`{route.method} {route.pattern}`",
+            f"`{route.action}`",
+            route.place.value,
+            _retried(route),
+            route.consistency.value,
+            "none" if limit is None else binary_size(limit),
+            "yes" if route.is_recorded else "no",
+        )
+        yield f"| {' | '.join(cells)} |"
+    yield _OWN_ENDPOINTS_INTRO
+    for route in routes:
+        if route.doc is None:
+            continue
+        yield f"\n### `{route.method} {route.pattern}`\n\n{route.doc.summary}\n"
+        if route.audience is not Audience.AUTHORIZED:
+            yield f"Allowed callers on port 2377: {route.audience.value}.\n"
+        yield from (f"- `{name}`: {text}" for name, text in route.doc.query.items())
+        yield from (f"- Header `{name}`: {text}" for name, text in route.doc.headers.items())
+
+
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Add the reference, and as plain text each file outside of `docs` that a page links to."""
     pages = "".join(page.content_string for page in files.documentation_pages())
     made = {
         "commands.md": "\n".join((_COMMANDS_INTRO, *_commands("swarm", "swarm", 2))),
         "options.md": f"{_OPTIONS_INTRO}\n```toml\n{default_text(make_parser())}```\n",
+        "endpoints.md": "\n".join(_endpoints()),
+        "openapi.json": json.dumps(openapi_document(ROUTES, swarm_version()), indent=1),
         "labels.md": "\n".join(_labels()),
         **{f"source/{path}.txt": (ROOT / path).read_text() for path in _SOURCE_LINK.findall(pages)},
     }

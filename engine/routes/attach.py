@@ -8,8 +8,9 @@ from aiohttp import web
 from engine.consoles import ConsoleStreams, while_connected
 from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
+from engine.gate.route import Place, Route
 from engine.requests import STREAMS, backend_of, body_bytes, flag
-from engine.routes.containers import found_container
+from engine.routes.containers import CONTAINER, found_container
 from engine.takeover import Answered, Conversation, taken_over
 from engine.websocket import opened
 from proto.errors import ConflictError, SwarmError
@@ -96,6 +97,21 @@ async def _replay(
 
 
 ROUTES = (
-    ("POST", "/containers/{name:.+}/attach", attach),
-    ("GET", "/containers/{name:.+}/attach/ws", attach_by_websocket),
+    Route(
+        "POST",
+        "/containers/{name:.+}/attach",
+        attach,
+        "container.attach",
+        CONTAINER,
+        place=Place.TASK_NODE,
+    ),
+    Route(
+        "GET",
+        "/containers/{name:.+}/attach/ws",
+        attach_by_websocket,
+        "container.attach",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        is_audited=True,
+    ),
 )

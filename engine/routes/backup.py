@@ -7,16 +7,46 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
 from aiohttp import web
 
 from engine.backend import InitRequest, RestoreRequest
 from engine.convert.wire import WireInit, decoded
-from engine.requests import CLOCK, FRESHNESS, PEERS, RNG, backend_of, json_response, to_the_end
+from engine.gate.route import Body, Doc, Route
+from engine.gate.targets import (
+    SWARM,
+)
+from engine.requests import (
+    CLOCK,
+    FRESHNESS,
+    PEERS,
+    RNG,
+    backend_of,
+    json_response,
+    to_the_end,
+)
 from engine.uploads import UPLOAD_PAUSE_SECONDS_MAX
 from proto.backups import BACKUP_BYTES_MAX, BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
 from proto.errors import InvalidError, UnavailableError
 
 _OF_THE_NODE = ("AdvertiseAddr", "Availability", "DataPathAddr", "ListenAddr")
+_KEY_HEADER = {BACKUP_KEY_HEADER: f"The encryption key: {BACKUP_KEY_BYTES} bytes in hexadecimal."}
+_ENCRYPTED = "application/octet-stream"
+
+
+class Restored(msgspec.Struct, frozen=True, rename="pascal"):
+    """The response to a restore."""
+
+    node_i_d: str
+    cluster_i_d: str
+    taken_at: float
+    services: int
+    networks: int
+    secrets: int
+    configs: int
+    former_nodes: list[str]
+    revoked_clients: list[str]
+    auto_lock_managers: bool
 
 
 def _key_of(request: web.Request) -> bytes:
@@ -66,18 +96,18 @@ async def restore(request: web.Request) -> web.StreamResponse:
     )
     node_id = await to_the_end(request, backend_of(request).swarm_init(init))
     return json_response(
-        {
-            "NodeID": node_id,
-            "ClusterID": view.require_cluster().id,
-            "TakenAt": backup.taken_at,
-            "Services": len(view.services),
-            "Networks": sum(not network.removed_at for network in view.networks),
-            "Secrets": len(view.secrets),
-            "Configs": len(view.configs),
-            "FormerNodes": sorted(node.name or node.id for node in view.nodes),
-            "RevokedClients": sorted(client.name for client in view.clients),
-            "AutoLockManagers": bool(view.require_cluster().unlock_key),
-        }
+        Restored(
+            node_i_d=node_id,
+            cluster_i_d=view.require_cluster().id,
+            taken_at=backup.taken_at,
+            services=len(view.services),
+            networks=sum(not network.removed_at for network in view.networks),
+            secrets=len(view.secrets),
+            configs=len(view.configs),
+            former_nodes=sorted(node.name or node.id for node in view.nodes),
+            revoked_clients=sorted(client.name for client in view.clients),
+            auto_lock_managers=bool(view.require_cluster().unlock_key),
+        )
     )
 
 
@@ -102,7 +132,47 @@ async def rejoin(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    ("POST", "/backup/v1/create", create),
-    ("POST", "/backup/v1/restore", restore),
-    ("POST", "/backup/v1/rejoin", rejoin),
+    Route(
+        "POST",
+        "/backup/v1/create",
+        create,
+        "swarm.backup",
+        SWARM,
+        doc=Doc(
+            "Return the encrypted cluster state.",
+            query={"consistency": "With `stale`, no quorum is needed on the socket."},
+            headers=_KEY_HEADER,
+            response=_ENCRYPTED,
+        ),
+    ),
+    Route(
+        "POST",
+        "/backup/v1/restore",
+        restore,
+        "swarm.restore",
+        SWARM,
+        body=Body(bytes_max=BACKUP_BYTES_MAX, is_streamed=True),
+        doc=Doc(
+            "Restore a cluster from a backup, with this node as its only manager.",
+            query={
+                **dict.fromkeys(_OF_THE_NODE, "As in `POST /swarm/init`."),
+                "Ignore": "Comma-separated addresses at which no old manager responds.",
+            },
+            headers=_KEY_HEADER,
+            request=_ENCRYPTED,
+            response=Restored,
+        ),
+    ),
+    Route(
+        "POST",
+        "/backup/v1/rejoin",
+        rejoin,
+        "swarm.rejoin",
+        SWARM,
+        audited_query=("address",),
+        doc=Doc(
+            "Reconnect this node to a restored cluster.",
+            query={"address": "The manager's HOST:PORT."},
+        ),
+    ),
 )

@@ -9,7 +9,16 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
+from engine.gate.policy import Resource
+from engine.gate.route import Consistency, Doc, Place, Route
+from engine.gate.targets import (
+    listed,
+    resource_of,
+)
+from engine.gate.visibility import visibility_of
 from engine.requests import backend_of, json_response
+from engine.routes.services import SERVICE_IN_QUERY
 from proto.errors import InvalidError
 from proto.objects import Node
 from proto.text import quoted, whole_number
@@ -29,8 +38,16 @@ class _WireMove(msgspec.Struct, frozen=True, rename="pascal"):
     to: str
 
 
-def _to_wire(moves: Iterable[PlannedMove], nodes: Iterable[Node]) -> list[_WireMove]:
+def _to_wire(
+    request: web.Request, moves: Iterable[PlannedMove], nodes: Iterable[Node]
+) -> list[_WireMove]:
     names = {node.id: node.name for node in nodes}
+
+    def mentioned(planned_move: PlannedMove) -> Iterable[Resource]:
+        yield resource_of("service", planned_move.service)
+        for node_id in (planned_move.move.task.node_id, planned_move.move.node_id):
+            yield Resource("node", node_id, names.get(node_id, ""))
+
     return [
         _WireMove(
             service_i_d=one.service.id,
@@ -38,7 +55,7 @@ def _to_wire(moves: Iterable[PlannedMove], nodes: Iterable[Node]) -> list[_WireM
             from_=names.get(one.move.task.node_id, one.move.task.node_id),
             to=names.get(one.move.node_id, one.move.node_id),
         )
-        for one in moves
+        for one in visibility_of(request).reports(moves, mentioned)
     ]
 
 
@@ -57,17 +74,48 @@ async def planned(request: web.Request) -> web.StreamResponse:
     control = backend_of(request).control()
     service, moves_max = request.query.get("service", ""), _moves_max(request)
     moves = await asyncio.to_thread(control.services.balance, service, moves_max)
-    return json_response(_to_wire(moves, control.nodes.all()))
+    return json_response(_to_wire(request, moves, control.nodes.all()))
 
 
 async def rebalance(request: web.Request) -> web.StreamResponse:
     """Move tasks of `service`, or of all services, to emptier nodes; say which."""
     control = backend_of(request).control()
     moves = await control.services.rebalance(request.query.get("service", ""), _moves_max(request))
-    return json_response(_to_wire(moves, control.nodes.all()))
+    return json_response(_to_wire(request, moves, control.nodes.all()))
+
+
+_QUERY = {
+    "service": "The service; all services by default.",
+    "moves": f"The maximum number of moves, up to {MOVES_MAX}.",
+}
 
 
 ROUTES = (
-    ("GET", "/doctor/v1/balance", planned),
-    ("POST", "/services/rebalance", rebalance),
+    Route(
+        "GET",
+        "/doctor/v1/balance",
+        planned,
+        "service.explain",
+        listed("service"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        related=(SERVICE_IN_QUERY,),
+        doc=Doc(
+            "List the tasks that rebalancing would move.", query=_QUERY, response=list[_WireMove]
+        ),
+    ),
+    Route(
+        "POST",
+        "/services/rebalance",
+        rebalance,
+        "service.rebalance",
+        SERVICE_IN_QUERY,
+        place=Place.LEADER,
+        retry=Kind.ONCE,
+        audited_query=("moves",),
+        doc=Doc(
+            "Move tasks to emptier nodes, and list them.", query=_QUERY, response=list[_WireMove]
+        ),
+    ),
 )

@@ -11,9 +11,24 @@ import structlog
 from aiohttp import web
 
 from engine.access import CLIENTS_PATH
-from engine.convert.common import Json
+from engine.attempts import Kind
+from engine.gate.call import principal_of
+from engine.gate.policy import Resource
+from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.targets import (
+    created,
+    in_path,
+    listed,
+)
+from engine.gate.visibility import visibility_of
 from engine.repeats import is_gone, settle_removal
-from engine.requests import CALLER, CLIENT, asked_of, attempt_of, backend_of, json_response
+from engine.requests import (
+    asked_of,
+    attempt_of,
+    backend_of,
+    json_response,
+    once_per_request,
+)
 from engine.timestamps import rfc3339
 from manager.control.clients import EXPIRY_SECONDS_DEFAULT, is_trusted
 from proto.errors import NotFoundError
@@ -31,33 +46,59 @@ class _WireRequest(msgspec.Struct, frozen=True, rename="pascal"):
     renew: bool = False
 
 
-def _to_json(row: ClientCertificate, cluster: Cluster) -> Json:
-    return {
-        "ID": row.id,
-        "Name": row.name,
-        "CreatedAt": rfc3339(row.created_at),
-        "ExpiresAt": rfc3339(row.valid_until),
-        # False after a rotation of the root certificate that issued this one.
-        "IsTrusted": is_trusted(row, cluster),
-    }
+class _WireClient(msgspec.Struct, frozen=True, rename="pascal"):
+    """A client; it is not trusted after a rotation of the CA that issued its certificate."""
+
+    i_d: str
+    name: str
+    created_at: str
+    expires_at: str
+    is_trusted: bool
+
+
+class _WireIssued(msgspec.Struct, frozen=True, rename="pascal"):
+    """A new certificate and the root certificates, in PEM."""
+
+    i_d: str
+    certificate: str
+    roots: str
+
+
+def _to_json(row: ClientCertificate, cluster: Cluster) -> _WireClient:
+    dates = rfc3339(row.created_at), rfc3339(row.valid_until)
+    return _WireClient(row.id, row.name, *dates, is_trusted(row, cluster))
+
+
+def _resource(row: ClientCertificate) -> Resource:
+    return Resource("client", row.id, row.name)
+
+
+async def _lookup(request: web.Request, reference: str) -> Resource:
+    return _resource(backend_of(request).control().clients.get(reference))
+
+
+@once_per_request
+async def _request_in(request: web.Request) -> _WireRequest:
+    return await asked_of(request, _WireRequest)
 
 
 def _asker(request: web.Request) -> str:
-    """Return the ID of the client or manager that sent a request; "" for one on the socket."""
-    caller = request.get(CLIENT) or request.get(CALLER)
-    return "" if caller is None else caller.node_id
+    """Return the ID of the client or manager that made a request; "" for a user of a socket."""
+    principal = principal_of(request)
+    return "" if principal.kind == "local" else principal.id
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List the clients whose certificates were not revoked."""
     control = backend_of(request).control()
     cluster = control.cluster.get()
-    return json_response([_to_json(row, cluster) for row in control.clients.all()])
+    rows = visibility_of(request).rows(control.clients.all(), _resource)
+    return json_response([_to_json(row, cluster) for row in rows])
 
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Issue a certificate."""
-    asked = await asked_of(request, _WireRequest)
+    asked = await _request_in(request)
     issued = (
         await backend_of(request)
         .control()
@@ -70,12 +111,8 @@ async def create(request: web.Request) -> web.StreamResponse:
         )
     )
     log.info("client_certified", client_id=issued.id, name=asked.name, by=_asker(request))
-    answer = {
-        "ID": issued.id,
-        "Certificate": issued.certificate_pem.decode("ascii"),
-        "Roots": issued.roots_pem.decode("ascii"),
-    }
-    return json_response(answer, 201)
+    pems = issued.certificate_pem.decode("ascii"), issued.roots_pem.decode("ascii")
+    return json_response(_WireIssued(issued.id, *pems), 201)
 
 
 async def revoke(request: web.Request) -> web.StreamResponse:
@@ -92,7 +129,41 @@ async def revoke(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    ("GET", CLIENTS_PATH, list_all),
-    ("POST", CLIENTS_PATH, create),
-    ("DELETE", f"{CLIENTS_PATH}/{{id}}", revoke),
+    Route(
+        "GET",
+        CLIENTS_PATH,
+        list_all,
+        "client.list",
+        listed("client"),
+        consistency=Consistency.FRESH,
+        doc=Doc("List the client certificates.", response=list[_WireClient]),
+    ),
+    Route(
+        "POST",
+        CLIENTS_PATH,
+        create,
+        "client.create",
+        created("client"),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(_request_in),
+        audit_details=lambda asked: {"renew": "true"} if asked.renew else {},
+        outlives_revocation=True,
+        doc=Doc(
+            "Issue or renew a client certificate.",
+            request=_WireRequest,
+            response=_WireIssued,
+            status=201,
+        ),
+    ),
+    Route(
+        "DELETE",
+        f"{CLIENTS_PATH}/{{id}}",
+        revoke,
+        "client.revoke",
+        in_path("client", "id", _lookup),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        doc=Doc("Revoke a client certificate.", status=204),
+    ),
 )

@@ -13,6 +13,12 @@ from engine.commands import COMMANDS, CommandRecord, CommandUser, new_command_id
 from engine.convert.common import Json
 from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
+from engine.gate.call import note_failure
+from engine.gate.policy import Resource
+from engine.gate.route import JSON, Body, Place, Route
+from engine.gate.targets import (
+    in_path,
+)
 from engine.journal import JOURNAL
 from engine.requests import (
     LASTING,
@@ -22,9 +28,10 @@ from engine.requests import (
     asked_of,
     backend_of,
     json_response,
+    once_per_request,
     to_the_end,
 )
-from engine.routes.containers import found_container
+from engine.routes.containers import CONTAINER, found_container, lookup_container
 from engine.takeover import Answered, taken_over
 from proto.errors import ConflictError, InvalidError, SwarmError
 from proto.text import printable, whole_number
@@ -62,10 +69,31 @@ class _StartRequest(msgspec.Struct, frozen=True, rename="pascal"):
     console_size: tuple[int, int] | None = None
 
 
+@once_per_request
+async def _command_in(request: web.Request) -> _CommandRequest:
+    return await asked_of(request, _CommandRequest)
+
+
+def _audit_details(asked: _CommandRequest) -> dict[str, str]:
+    """Name the program, but not its arguments or environment, which may hold secrets."""
+    words = asked.cmd[0].split() if asked.cmd else []
+    details = {
+        "step": "create",
+        "program": words[0] if words and "=" not in words[0] else "",
+        "user": asked.user,
+        "privileged": "true" if asked.privileged else "",
+    }
+    return {name: value for name, value in details.items() if value}
+
+
+async def _container_of(request: web.Request, command_id: str) -> Resource:
+    return await lookup_container(request, request.app[COMMANDS].get(command_id).container_id)
+
+
 async def create(request: web.Request) -> web.StreamResponse:
     """Prepare a command; it begins with `start`."""
     container = found_container(backend_of(request), request.match_info["name"])
-    asked = await asked_of(request, _CommandRequest)
+    asked = await _command_in(request)
     if not asked.cmd:
         raise InvalidError("No exec command specified")
     if container.state == "paused":
@@ -131,6 +159,7 @@ async def start(request: web.Request) -> web.StreamResponse:
                     running.cancel()
                     raise
             except SwarmError as error:
+                note_failure(request)
                 text = f"{error.message}\r\n".encode()
                 await user.begun()
                 user.output.write(text if asked.tty else frame("stderr", text))
@@ -207,9 +236,38 @@ def _checked_size(rows: int, columns: int) -> tuple[int, int]:
     return rows, columns
 
 
+_COMMAND = in_path("container", "id", _container_of, pins=False)
+
+
 ROUTES = (
-    ("POST", "/containers/{name:.+}/exec", create),
-    ("POST", "/exec/{id}/start", start),
-    ("POST", "/exec/{id}/resize", resize),
-    ("GET", "/exec/{id}/json", inspect),
+    Route(
+        "POST",
+        "/containers/{name:.+}/exec",
+        create,
+        "container.exec",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        body=Body(_command_in),
+        audit_details=_audit_details,
+    ),
+    Route(
+        "POST",
+        "/exec/{id}/start",
+        start,
+        "container.exec",
+        _COMMAND,
+        place=Place.TASK_NODE,
+        body=JSON,
+        audit_details=lambda _body: {"step": "start"},
+    ),
+    Route(
+        "POST",
+        "/exec/{id}/resize",
+        resize,
+        "container.exec",
+        _COMMAND,
+        place=Place.TASK_NODE,
+        is_audited=False,
+    ),
+    Route("GET", "/exec/{id}/json", inspect, "container.exec", _COMMAND, place=Place.TASK_NODE),
 )

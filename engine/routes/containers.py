@@ -19,7 +19,20 @@ from engine.convert.common import Json
 from engine.convert.container import container_to_json
 from engine.convert.container_summary import endpoint_to_json, membership_to_json, summary_to_json
 from engine.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
-from engine.requests import CLOCK, api_version_of, backend_of, flag, json_response
+from engine.gate.policy import Resource
+from engine.gate.route import Consistency, Place, Route
+from engine.gate.targets import (
+    in_path,
+    listed,
+)
+from engine.gate.visibility import visibility_of
+from engine.requests import (
+    CLOCK,
+    api_version_of,
+    backend_of,
+    flag,
+    json_response,
+)
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, UnavailableError
 from proto.ids import ContainerID, ImageID
 from worker.standalone.addressing import main_mac
@@ -32,7 +45,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     known = older.container_filters(CONTAINER_FILTERS, api_version_of(request))
     filters = parse_filters(request.query.get("filters", ""), known)
     limit = _limit_of(request)
-    found = containers_of(backend)
+    found = visible_containers(request)
     if not (flag(request, "all") or limit or "status" in filters):
         found = [one for one in found if one.is_up]
     if "network" in filters:
@@ -130,6 +143,21 @@ def containers_of(backend: Backend) -> list[ContainerSummary]:
     return sorted(backend.containers(), key=lambda one: (-one.created_at, one.id))
 
 
+def container_resource(container: ContainerSummary) -> Resource:
+    """Describe a container for the policy."""
+    return Resource("container", container.id, container.name, container.labels)
+
+
+def visible_containers(request: web.Request) -> list[ContainerSummary]:
+    """Return this node's containers that the caller may see, the newest first."""
+    return list(visibility_of(request).rows(containers_of(backend_of(request)), container_resource))
+
+
+async def lookup_container(request: web.Request, reference: str) -> Resource:
+    """Find a container of this node for the gate."""
+    return container_resource(found_container(backend_of(request), reference))
+
+
 def users_of_images(backend: Backend) -> Counter[ImageID]:
     """Count the containers of each image that is in use."""
     users = Counter(one.image_id for one in backend.containers())
@@ -190,7 +218,25 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     return json_response(older.container(answer, api_version_of(request), mac))
 
 
+CONTAINER = in_path("container", "name", lookup_container)
+
+
 ROUTES = (
-    ("GET", "/containers/json", list_all),
-    ("GET", "/containers/{name:.+}/json", inspect),
+    Route(
+        "GET",
+        "/containers/json",
+        list_all,
+        "container.list",
+        listed("container"),
+        consistency=Consistency.LOCAL,
+    ),
+    Route(
+        "GET",
+        "/containers/{name:.+}/json",
+        inspect,
+        "container.inspect",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        consistency=Consistency.LOCAL,
+    ),
 )

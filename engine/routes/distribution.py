@@ -16,6 +16,10 @@ from typing import Any
 from aiohttp import web
 
 from engine.convert.common import Json, compact
+from engine.gate.route import Route
+from engine.gate.targets import (
+    DAEMON,
+)
 from engine.requests import backend_of, json_response, registry_auth
 from proto.errors import NotFoundError, UnavailableError
 from proto.json_text import JsonError, decode_json
@@ -109,4 +113,4 @@ def distribution_to_json(manifest: bytes, platforms: list[Json]) -> Json:
     }
 
 
-ROUTES = (("GET", "/distribution/{name:.+}/json", inspect),)
+ROUTES = (Route("GET", "/distribution/{name:.+}/json", inspect, "registry.inspect", DAEMON),)

@@ -3,13 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
+from engine.gate.policy import Resource
+from engine.gate.route import Consistency, Doc, Place, Route
+from engine.gate.targets import (
+    in_query,
+    listed,
+    resource_of,
+)
+from engine.gate.visibility import visibility_of
 from engine.requests import CLOCK, backend_of, json_response
+from engine.routes.networks import lookup_cluster_network
+from engine.routes.nodes import lookup_node, node_resource
+from engine.routes.services import SERVICE_IN_QUERY
 from proto.address import PORT_MAX
+from proto.checks import Check
 from proto.errors import InvalidError
 from proto.objects import OVERLAY
 from proto.text import quoted, whole_number
@@ -20,6 +35,7 @@ if TYPE_CHECKING:
     from scheduler import NodeAnswer
 
 _HOST_LETTERS_MAX = 253
+_NAMED_IN_FINDINGS = ("client", "container", "network", "node", "service", "volume")
 
 
 class _WireFinding(msgspec.Struct, frozen=True, rename="pascal"):
@@ -79,6 +95,30 @@ class _WireDiagnosis(msgspec.Struct, frozen=True, rename="pascal"):
     findings: tuple[_WireFinding, ...]
 
 
+class _WireScaling(msgspec.Struct, frozen=True, rename="pascal"):
+    """Why a service has as many tasks as it has."""
+
+    verdict: str
+
+
+def _mentioned(finding: Finding) -> list[Resource]:
+    return [
+        *(Resource("network", name=name) for name in finding.networks),
+        *(Resource("node", name=name) for name in finding.nodes),
+    ]
+
+
+def _checks_response(request: web.Request, checks: Iterable[Check]) -> web.Response:
+    """Answer with the visible checks. The text of a finding may name any object."""
+
+    def mentioned(check: Check) -> list[Resource]:
+        nodes = (Resource("node", name=name) for name in check.nodes)
+        anything = () if check.grade == "ok" else map(Resource, _NAMED_IN_FINDINGS)
+        return [Resource("check", name=check.topic), *nodes, *anything]
+
+    return json_response(visibility_of(request).reports(checks, mentioned))
+
+
 def _to_wire(one: Finding) -> _WireFinding:
     return _WireFinding(one.kind, one.networks, one.nodes, one.problem, one.remedy)
 
@@ -88,7 +128,12 @@ async def networks(request: web.Request) -> web.StreamResponse:
     backend = backend_of(request)
     control = backend.control().networks
     name = request.query.get("name", "")
-    chosen = [control.get(name)] if name else control.all()
+    visibility = visibility_of(request)
+    chosen = (
+        [control.get(name)]
+        if name
+        else list(visibility.rows(control.all(), partial(resource_of, "network")))
+    )
     tested = [one for one in chosen if one.spec.driver == OVERLAY]
     if name and not tested:
         raise InvalidError(
@@ -98,7 +143,7 @@ async def networks(request: web.Request) -> web.StreamResponse:
     diagnosis = await backend.doctor().diagnose(tested)
     answer = _WireDiagnosis(
         networks=tuple(_WireNetwork(*one) for one in sorted(diagnosis.nodes.items())),
-        findings=tuple(map(_to_wire, diagnosis.findings)),
+        findings=tuple(map(_to_wire, visibility.reports(diagnosis.findings, _mentioned))),
     )
     return json_response(answer)
 
@@ -115,7 +160,8 @@ async def trace(request: web.Request) -> web.StreamResponse:
     if len(host) > _HOST_LETTERS_MAX:
         raise InvalidError(f"the host has {len(host)} characters: the limit is 253")
     walks = await backend.doctor().tracer.trace(service, host, port)
-    return json_response([_walk_to_wire(one) for one in walks])
+    shown = visibility_of(request).rows(walks, lambda walk: Resource("node", name=walk.node))
+    return json_response([_walk_to_wire(one) for one in shown])
 
 
 def _parameter(request: web.Request, name: str) -> str:
@@ -133,18 +179,21 @@ def _walk_to_wire(one: Walk) -> _WireWalk:
 async def placement(request: web.Request) -> web.StreamResponse:
     """Say where the next task of `service` would go, or which ones would come to `node`."""
     control, now = backend_of(request).control(), request.app[CLOCK].wall()
+    visibility = visibility_of(request)
     if "node" in request.query:
         of_services = await asyncio.to_thread(
             control.nodes.explain, _parameter(request, "node"), now
         )
+        services = visibility.rows(of_services, lambda pair: resource_of("service", pair[0]))
         return json_response(
-            [_answer_to_wire(one.id, one.spec.name, answer) for one, answer in of_services]
+            [_answer_to_wire(one.id, one.spec.name, answer) for one, answer in services]
         )
     of_nodes = await asyncio.to_thread(
         control.services.explain, _parameter(request, "service"), now
     )
+    nodes = visibility.rows(of_nodes, lambda pair: node_resource(pair[0]))
     return json_response(
-        [_answer_to_wire(one.id, one.description.hostname, answer) for one, answer in of_nodes]
+        [_answer_to_wire(one.id, one.description.hostname, answer) for one, answer in nodes]
     )
 
 
@@ -165,24 +214,108 @@ async def scaling(request: web.Request) -> web.StreamResponse:
     """Say why `service`, which is scaled by itself, has as many tasks as it has."""
     control = backend_of(request).control()
     service = control.services.get(_parameter(request, "service"))
-    return json_response({"Verdict": control.scaling.get(service.id, "")})
+    return json_response(_WireScaling(control.scaling.get(service.id, "")))
 
 
 async def node_checks(request: web.Request) -> web.StreamResponse:
     """Check this node. The path is not below /doctor, since that is the leader's to answer."""
-    return json_response(await backend_of(request).check_node())
+    return _checks_response(request, await backend_of(request).check_node())
 
 
 async def cluster_checks(request: web.Request) -> web.StreamResponse:
     """Check the cluster and all its nodes."""
-    return json_response(await backend_of(request).check_cluster())
+    return _checks_response(request, await backend_of(request).check_cluster())
 
 
 ROUTES = (
-    ("GET", "/checks/v1", node_checks),
-    ("GET", "/doctor/v1/cluster", cluster_checks),
-    ("GET", "/doctor/v1/networks", networks),
-    ("GET", "/doctor/v1/placement", placement),
-    ("GET", "/doctor/v1/scaling", scaling),
-    ("GET", "/doctor/v1/trace", trace),
+    Route(
+        "GET",
+        "/checks/v1",
+        node_checks,
+        "doctor.check",
+        listed("check"),
+        doc=Doc("Check this node.", response=list[Check]),
+    ),
+    Route(
+        "GET",
+        "/doctor/v1/cluster",
+        cluster_checks,
+        "doctor.check",
+        listed("check"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        doc=Doc("Check the cluster and all its nodes.", response=list[Check]),
+    ),
+    Route(
+        "GET",
+        "/doctor/v1/networks",
+        networks,
+        "network.diagnose",
+        listed("network"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        related=(in_query("network", "name", lookup_cluster_network),),
+        doc=Doc(
+            "Test overlay networks between their nodes.",
+            query={"name": "The network; all by default."},
+            response=_WireDiagnosis,
+        ),
+    ),
+    Route(
+        "GET",
+        "/doctor/v1/placement",
+        placement,
+        "service.explain",
+        listed("service"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        related=(SERVICE_IN_QUERY, in_query("node", "node", lookup_node)),
+        doc=Doc(
+            "Explain where a task would be placed.",
+            query={
+                "service": "List the nodes for this service.",
+                "node": "List the services for this node instead.",
+            },
+            response=list[_WireAnswer],
+        ),
+    ),
+    Route(
+        "GET",
+        "/doctor/v1/scaling",
+        scaling,
+        "service.explain",
+        SERVICE_IN_QUERY,
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        doc=Doc(
+            "Explain the autoscaler's decision.",
+            query={"service": "The service."},
+            response=_WireScaling,
+        ),
+    ),
+    Route(
+        "GET",
+        "/doctor/v1/trace",
+        trace,
+        "service.trace",
+        SERVICE_IN_QUERY,
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        is_audited=True,
+        audited_query=("host", "port"),
+        doc=Doc(
+            "Trace a TCP connection from a service's tasks.",
+            query={
+                "service": "The service that connects.",
+                "host": "The name or address to connect to.",
+                "port": "The port to connect to.",
+            },
+            response=list[_WireWalk],
+        ),
+    ),
 )

@@ -18,6 +18,12 @@ from engine.frames import (
     accepted_type,
     json_line,
 )
+from engine.gate.policy import Resource
+from engine.gate.route import Route
+from engine.gate.targets import (
+    listed,
+)
+from engine.gate.visibility import Visibility, visibility_of
 from engine.journal import JOURNAL
 from engine.requests import CLOCK, STREAMS, api_version_of
 from engine.timestamps import parse_moment
@@ -53,12 +59,23 @@ async def stream(request: web.Request) -> web.StreamResponse:
         return start + json_line(older.event(event, version))
 
     events = request.app[JOURNAL].read(since_ns, end)
-    lines = _lines(events, filters, until_ns, line_of)
+    lines = _lines(events, visibility_of(request), filters, until_ns, line_of)
     return await request.app[STREAMS].send(request, response, lines)
+
+
+def _mentioned(event: Json) -> list[Resource]:
+    actor = event["Actor"]
+    attributes = actor["Attributes"]
+    name = actor["ID"] if event["Type"] == "volume" else attributes.get("name", "")
+    found = [Resource(event["Type"], actor["ID"], name)]
+    if event["Type"] == "network" and "container" in attributes:
+        found.append(Resource("container", attributes["container"]))
+    return found
 
 
 async def _lines(
     source: AsyncGenerator[Json],
+    visibility: Visibility,
     filters: Filters,
     until_ns: int,
     line_of: Callable[[Json], bytes],
@@ -66,8 +83,9 @@ async def _lines(
     async with closing(source) as events:
         async for event in events:
             is_early_enough = not until_ns or event["timeNano"] <= until_ns
-            if is_early_enough and matches_event(event, filters):
+            is_shown = visibility.is_complete or visibility.shows(*_mentioned(event))
+            if is_early_enough and is_shown and matches_event(event, filters):
                 yield line_of(event)
 
 
-ROUTES = (("GET", "/events", stream),)
+ROUTES = (Route("GET", "/events", stream, "event.list", listed("event")),)

@@ -3,16 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
 from engine.convert.common import Json, meta
 from engine.convert.wire import decoded
 from engine.filters import FILE_FILTERS, parse_filters, select_files
+from engine.gate.policy import Resource
+from engine.gate.route import Body, Consistency, Place, Route
+from engine.gate.targets import (
+    created,
+    in_path,
+    listed,
+    resource_of,
+)
+from engine.gate.visibility import visibility_of
 from engine.repeats import is_gone, settle_removal, settle_update
-from engine.requests import attempt_of, backend_of, flag, json_body, json_response, version_of
+from engine.requests import (
+    attempt_of,
+    backend_of,
+    flag,
+    json_body,
+    json_response,
+    once_per_request,
+    version_of,
+)
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
 from proto.errors import NotFoundError, SequenceConflictError
@@ -48,12 +67,18 @@ def _configs(request: web.Request) -> FileControl[Config]:
 Part = Callable[[web.Request], "FileControl[Secret] | FileControl[Config]"]
 
 
-def _list(part: Part) -> Handler:
+@once_per_request
+async def _spec_in(request: web.Request) -> FileSpec:
+    return decoded(await json_body(request), FileSpec)
+
+
+def _list(part: Part, noun: str) -> Handler:
     async def list_all(request: web.Request) -> web.StreamResponse:
         """List secrets or configs."""
         filters = parse_filters(request.query.get("filters", ""), FILE_FILTERS)
-        files = part(request)
-        return json_response([_to_json(files, row) for row in select_files(files.all(), filters)])
+        files: FileControl[Any] = part(request)
+        rows = visibility_of(request).rows(files.all(), partial(resource_of, noun))
+        return json_response([_to_json(files, row) for row in select_files(rows, filters)])
 
     return list_all
 
@@ -61,7 +86,7 @@ def _list(part: Part) -> Handler:
 def _create(part: Part) -> Handler:
     async def create(request: web.Request) -> web.StreamResponse:
         """Create a secret or config."""
-        spec = decoded(await json_body(request), FileSpec)
+        spec = await _spec_in(request)
         file_id = await part(request).create(spec, file_id=attempt_of(request).object_id)
         return json_response({"ID": file_id}, 201)
 
@@ -92,10 +117,10 @@ def _update(part: Part, noun: str) -> Handler:
             return web.Response()
         if flag(request, "compare"):
             # This changes nothing: clients cannot read a secret, but have to know if it differs.
-            spec = decoded(await json_body(request), FileSpec)
+            spec = await _spec_in(request)
             return json_response({"IsSame": files.has_content(reference, spec.data)})
         version = version_of(request, noun)
-        spec = decoded(await json_body(request), FileSpec)
+        spec = await _spec_in(request)
         try:
             await files.update(reference, version, spec)
         except SequenceConflictError as error:
@@ -125,14 +150,59 @@ def _remove(part: Part) -> Handler:
     return remove
 
 
-def _routes(part: Part, noun: str) -> tuple[tuple[str, str, Handler], ...]:
-    place = f"/{noun}s"
+def _routes(part: Part, noun: str) -> tuple[Route, ...]:
+    async def lookup(request: web.Request, reference: str) -> Resource:
+        return resource_of(noun, part(request).get(reference))
+
+    path, target = f"/{noun}s", in_path(noun, "id", lookup)
     return (
-        ("GET", place, _list(part)),
-        ("POST", f"{place}/create", _create(part)),
-        ("GET", f"{place}/{{id}}", _inspect(part)),
-        ("POST", f"{place}/{{id}}/update", _update(part, noun)),
-        ("DELETE", f"{place}/{{id}}", _remove(part)),
+        Route(
+            "GET",
+            path,
+            _list(part, noun),
+            f"{noun}.list",
+            listed(noun),
+            consistency=Consistency.FRESH,
+        ),
+        Route(
+            "POST",
+            f"{path}/create",
+            _create(part),
+            f"{noun}.create",
+            created(noun),
+            place=Place.LEADER,
+            retry=Kind.REPEATABLE,
+            body=Body(_spec_in),
+        ),
+        Route(
+            "GET",
+            f"{path}/{{id}}",
+            _inspect(part),
+            f"{noun}.inspect",
+            target,
+            consistency=Consistency.FRESH,
+        ),
+        Route(
+            "POST",
+            f"{path}/{{id}}/update",
+            _update(part, noun),
+            f"{noun}.update",
+            target,
+            place=Place.LEADER,
+            retry=Kind.REPEATABLE,
+            is_once=lambda query: bool(query.get("rollback")),
+            body=Body(_spec_in),
+            audited_query=("rollback", "compare"),
+        ),
+        Route(
+            "DELETE",
+            f"{path}/{{id}}",
+            _remove(part),
+            f"{noun}.remove",
+            target,
+            place=Place.LEADER,
+            retry=Kind.REPEATABLE,
+        ),
     )
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
+from functools import partial
 
 from aiohttp import web
 
@@ -26,6 +27,20 @@ from engine.filters import (
     until_of,
 )
 from engine.frames import json_line, stream_line
+from engine.gate.authorize import check_filter
+from engine.gate.call import note_failure
+from engine.gate.policy import Resource
+from engine.gate.route import UPLOAD, Consistency, Route
+from engine.gate.targets import (
+    DAEMON,
+    Scope,
+    Target,
+    created,
+    in_path,
+    listed,
+    whole,
+)
+from engine.gate.visibility import visibility_of
 from engine.journal import JOURNAL
 from engine.reports import Removed, with_report
 from engine.requests import (
@@ -41,11 +56,53 @@ from engine.requests import (
 from engine.routes.containers import users_of_images
 from engine.streams import with_progress
 from engine.uploads import upload_of
-from proto.errors import InvalidError, NotImplementedYetError
-from proto.references import parse_reference, parse_tagged
+from proto.errors import InvalidError, NotImplementedYetError, SwarmError
+from proto.references import Reference, parse_reference, parse_tagged
 from proto.waiting import closing
 from worker.images.api import Deletion, Image, PushedManifest
 from worker.images.content import ProgressSink
+
+
+def image_resource(image: Image) -> Resource:
+    """Describe an image for the policy, by its first tag."""
+    return Resource("image", image.id, next(iter(image.repo_tags), ""), image.config.labels)
+
+
+async def _lookup(request: web.Request, reference: str) -> Resource:
+    image = backend_of(request).images.resolve(reference)
+    return Resource("image", image.id, reference, image.config.labels)
+
+
+_IMAGE = in_path("image", "name", _lookup, pins=False)  # Removing a tag is not removing the ID.
+
+
+def _new_name(request: web.Request, _body: object) -> str:
+    """Return the name that a pull, import or tag creates; "" for text that is no image name."""
+    name = request.query.get("fromImage") if request.path.endswith("/create") else ""
+    name, tag_ = name or request.query.get("repo", ""), request.query.get("tag", "")
+    separator = "@" if ":" in tag_ else ":"
+    try:
+        reference = parse_reference(name)
+        return (
+            parse_reference(f"{reference.familiar_name}{separator}{tag_}").familiar
+            if tag_
+            else reference.familiar
+        )
+    except InvalidError:
+        return ""  # It may be a URL with a password. The handler reports the error.
+
+
+def _names_in(request: web.Request, _body: object = None) -> list[str]:
+    given = request.query.getall("names", [])
+    return [name for names in given for name in names.split(",") if name]
+
+
+def _pushed(request: web.Request, _body: object) -> list[str]:
+    """Return the tags that a push sends."""
+    try:
+        return [reference.familiar for reference in _tags_to_push(request)[1]]
+    except SwarmError:
+        return []  # The handler reports the error.
 
 
 def _bounds(request: web.Request, filters: Filters) -> ImageBounds:
@@ -64,7 +121,9 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     filters = parse_filters(request.query.get("filters", ""), IMAGE_FILTERS)
     if version >= (1, 54) and flag(request, "identity") and not flag(request, "manifests"):
         raise InvalidError("conflicting options: identity requires manifests=1")
-    images = select_images(backend.images.images(), filters, _bounds(request, filters))
+    await check_filter(request, _IMAGE, (*filters.get("before", ()), *filters.get("since", ())))
+    visible = visibility_of(request).rows(backend.images.images(), image_resource)
+    images = select_images(visible, filters, _bounds(request, filters))
     # Older versions never said how many containers use an image.
     users = users_of_images(backend) if version >= (1, 51) else None
     listed = [
@@ -101,7 +160,7 @@ async def history(request: web.Request) -> web.StreamResponse:
     """Return the history of an image."""
     images = backend_of(request).images
     image = images.resolve(request.match_info["name"])
-    known = {one.id: one for one in images.images()}
+    known = {one.id: one for one in visibility_of(request).rows(images.images(), image_resource)}
     ancestors: list[Image] = []
     parent = known.get(image.parent)
     while parent is not None:
@@ -229,7 +288,9 @@ async def _pull(request: web.Request) -> web.StreamResponse:
 
     # The first step is held back until the second: by then it is known whether the image exists,
     # and if not, the response can still have the status 404.
-    return await _json_stream(request, with_progress(run, held_count=1))
+    return await _json_stream(
+        request, with_progress(run, held_count=1, on_error=partial(note_failure, request))
+    )
 
 
 async def _import(request: web.Request) -> web.StreamResponse:
@@ -260,7 +321,7 @@ async def _import(request: web.Request) -> web.StreamResponse:
         _tell(request, "import", image.id, ref)
         return image
 
-    return await _json_stream(request, with_progress(run))
+    return await _json_stream(request, with_progress(run, on_error=partial(note_failure, request)))
 
 
 async def load(request: web.Request) -> web.StreamResponse:
@@ -290,7 +351,12 @@ async def load(request: web.Request) -> web.StreamResponse:
             for ref in refs
         )
 
-    return await _json_stream(request, with_progress(run, finish=finish, is_status_fixed=True))
+    return await _json_stream(
+        request,
+        with_progress(
+            run, finish=finish, is_status_fixed=True, on_error=partial(note_failure, request)
+        ),
+    )
 
 
 def _is_id(ref: str) -> bool:
@@ -312,10 +378,10 @@ async def save_one(request: web.Request) -> web.StreamResponse:
 
 async def save_many(request: web.Request) -> web.StreamResponse:
     """Send several images as one tar archive."""
-    names = [name for given in request.query.getall("names", []) for name in given.split(",")]
-    if not any(names):
+    names = _names_in(request)
+    if not names:
         raise InvalidError("no image specified: set ?names=")
-    return await _save(request, [name for name in names if name])
+    return await _save(request, names)
 
 
 async def _save(request: web.Request, names: list[str]) -> web.StreamResponse:
@@ -333,15 +399,22 @@ async def _pieces(source: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
             yield piece
 
 
-async def push(request: web.Request) -> web.StreamResponse:
-    """Send an image to its registry, or all images of a repository if no tag is given."""
+def _tags_to_push(request: web.Request) -> tuple[str, Sequence[Reference]]:
+    """Return the name in a request to push, and the tags that it stands for."""
     reference = parse_reference(request.match_info["name"])
     name = request.query.get("tag", "")
     if name and reference.is_name_only:
         reference = parse_reference(f"{reference.familiar}:{name}")
-    ref = reference.familiar
     store = backend_of(request).images
-    tagged = store.local_tags(reference) if reference.is_name_only else [reference]
+    return reference.familiar, store.local_tags(reference) if reference.is_name_only else [
+        reference
+    ]
+
+
+async def push(request: web.Request) -> web.StreamResponse:
+    """Send an image to its registry, or all images of a repository if no tag is given."""
+    ref, tagged = _tags_to_push(request)
+    store = backend_of(request).images
     auth = registry_auth(request)
 
     async def run(show: ProgressSink) -> list[PushedManifest]:
@@ -359,21 +432,67 @@ async def push(request: web.Request) -> web.StreamResponse:
             lines.append(json_line({"aux": {"Tag": name, "Digest": sent.digest, "Size": size}}))
         return b"".join(lines)
 
-    return await _json_stream(request, with_progress(run, finish=finish))
+    return await _json_stream(
+        request, with_progress(run, finish=finish, on_error=partial(note_failure, request))
+    )
 
 
 ROUTES = (
-    ("GET", "/images/json", list_all),
-    ("GET", "/images/search", search),
-    ("GET", "/images/get", save_many),
-    ("POST", "/images/create", create),
-    ("POST", "/images/load", load),
-    ("POST", "/images/prune", prune),
-    ("GET", "/images/{name:.+}/json", inspect),
-    ("GET", "/images/{name:.+}/history", history),
-    ("GET", "/images/{name:.+}/attestations", attestations),
-    ("GET", "/images/{name:.+}/get", save_one),
-    ("POST", "/images/{name:.+}/tag", tag),
-    ("POST", "/images/{name:.+}/push", push),
-    ("DELETE", "/images/{name:.+}", remove),
+    Route(
+        "GET",
+        "/images/json",
+        list_all,
+        "image.list",
+        listed("image"),
+        consistency=Consistency.LOCAL,
+    ),
+    Route("GET", "/images/search", search, "registry.inspect", DAEMON),
+    Route(
+        "GET",
+        "/images/get",
+        save_many,
+        "image.save",
+        Target("image", Scope.EXISTING, _names_in, _lookup),
+        is_audited=True,
+    ),
+    Route(
+        "POST", "/images/create", create, "image.create", created("image", _new_name), body=UPLOAD
+    ),
+    Route("POST", "/images/load", load, "image.load", whole("image"), body=UPLOAD),
+    Route("POST", "/images/prune", prune, "image.prune", whole("image")),
+    Route(
+        "GET",
+        "/images/{name:.+}/json",
+        inspect,
+        "image.inspect",
+        _IMAGE,
+        consistency=Consistency.LOCAL,
+    ),
+    Route(
+        "GET",
+        "/images/{name:.+}/history",
+        history,
+        "image.inspect",
+        _IMAGE,
+        consistency=Consistency.LOCAL,
+    ),
+    Route("GET", "/images/{name:.+}/attestations", attestations, "image.inspect", _IMAGE),
+    Route("GET", "/images/{name:.+}/get", save_one, "image.save", _IMAGE, is_audited=True),
+    Route(
+        "POST",
+        "/images/{name:.+}/tag",
+        tag,
+        "image.tag",
+        _IMAGE,
+        related=(created("image", _new_name),),
+        audited_query=("repo", "tag"),
+    ),
+    Route(
+        "POST",
+        "/images/{name:.+}/push",
+        push,
+        "image.push",
+        Target("image", Scope.EXISTING, _pushed, _lookup),
+    ),
+    Route("DELETE", "/images/{name:.+}", remove, "image.remove", _IMAGE, audited_query=("force",)),
 )

@@ -12,8 +12,9 @@ from aiohttp import web
 
 from engine.consoles import while_connected
 from engine.frames import RAW_TYPE
+from engine.gate.route import Doc, Place, Route
 from engine.requests import PACE, STREAMS, backend_of, body_bytes
-from engine.routes.containers import found_container
+from engine.routes.containers import CONTAINER, found_container
 from engine.takeover import Answered, taken_over
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
@@ -56,4 +57,19 @@ async def _copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter, pace: 
     sink.write_eof()
 
 
-ROUTES = (("POST", "/containers/{name:.+}/connect", connect),)
+ROUTES = (
+    Route(
+        "POST",
+        "/containers/{name:.+}/connect",
+        connect,
+        "container.port-forward",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        audited_query=("port",),
+        doc=Doc(
+            "Turn the connection into a tunnel to a TCP port of a container.",
+            query={"port": "The port in the container."},
+            response=RAW_TYPE,
+        ),
+    ),
+)

@@ -13,6 +13,10 @@ from engine.convert.pathstatus import header_of
 from engine.convert.stats import stats_to_json
 from engine.convert.wire import decoded
 from engine.directsocket import direct_answer
+from engine.gate.route import JSON, Body, Place, Route
+from engine.gate.targets import (
+    in_query,
+)
 from engine.journal import JOURNAL
 from engine.requests import (
     CLOCK,
@@ -23,7 +27,7 @@ from engine.requests import (
     json_response,
     to_the_end,
 )
-from engine.routes.containers import found_container
+from engine.routes.containers import CONTAINER, found_container, lookup_container
 from engine.uploads import upload_reader
 from proto.errors import ConflictError, InvalidError
 from proto.objects import StandaloneSpec
@@ -209,12 +213,61 @@ async def commit(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    ("GET", "/containers/{name:.+}/changes", changes),
-    ("POST", "/commit", commit),
-    ("GET", "/containers/{name:.+}/top", top),
-    ("GET", "/containers/{name:.+}/stats", stats),
-    ("HEAD", "/containers/{name:.+}/archive", path_status),
-    ("GET", "/containers/{name:.+}/archive", get_archive),
-    ("PUT", "/containers/{name:.+}/archive", put_archive),
-    ("GET", "/containers/{name:.+}/export", export),
+    Route("GET", "/containers/{name:.+}/changes", changes, "container.diff", CONTAINER),
+    Route(
+        "POST",
+        "/commit",
+        commit,
+        "container.commit",
+        in_query("container", "container", lookup_container),
+        body=JSON,
+        audited_query=("repo", "tag"),
+    ),
+    Route(
+        "GET", "/containers/{name:.+}/top", top, "container.top", CONTAINER, place=Place.TASK_NODE
+    ),
+    Route(
+        "GET",
+        "/containers/{name:.+}/stats",
+        stats,
+        "container.stats",
+        CONTAINER,
+        place=Place.TASK_NODE,
+    ),
+    Route(
+        "HEAD",
+        "/containers/{name:.+}/archive",
+        path_status,
+        "container.copy-from",
+        CONTAINER,
+        place=Place.TASK_NODE,
+    ),
+    Route(
+        "GET",
+        "/containers/{name:.+}/archive",
+        get_archive,
+        "container.copy-from",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        is_audited=True,
+        audited_query=("path",),
+    ),
+    Route(
+        "PUT",
+        "/containers/{name:.+}/archive",
+        put_archive,
+        "container.copy-to",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        body=Body(bytes_max=None, is_streamed=True, is_direct=True),
+        audited_query=("path",),
+    ),
+    Route(
+        "GET",
+        "/containers/{name:.+}/export",
+        export,
+        "container.export",
+        CONTAINER,
+        is_audited=True,
+    ),
 )

@@ -13,9 +13,18 @@ import msgspec
 from aiohttp import web
 from typing_extensions import override
 
+from engine.access import JOIN_BYTES_MAX, STAND_IN_PATH, WITHDRAW_PATH
+from engine.attempts import Kind
 from engine.convert.wire import decoded
+from engine.gate.route import Audience, Body, Doc, Place, Route
+from engine.gate.targets import (
+    SWARM,
+    created,
+    in_query,
+)
 from engine.peers import Joined
-from engine.requests import PEERS, backend_of, json_body, json_response
+from engine.requests import PEERS, backend_of, json_body, json_response, once_per_request
+from engine.routes.nodes import lookup_node
 from nodeport.claims import node_address
 from proto.errors import UnavailableError
 from proto.ids import NodeID, TaskID
@@ -65,9 +74,14 @@ async def root(request: web.Request) -> web.StreamResponse:
     return web.Response(text=cluster.root_ca_certificate_pem, content_type="application/x-pem-file")
 
 
+@once_per_request
+async def _request_in(request: web.Request) -> WireCertificateRequest:
+    return decoded(await json_body(request), WireCertificateRequest)
+
+
 async def certificate(request: web.Request) -> web.StreamResponse:
     """Admit a machine to the cluster, and issue its certificate."""
-    wire = decoded(await json_body(request), WireCertificateRequest)
+    wire = await _request_in(request)
     peers = request.app[PEERS]
     if peers is None:
         raise UnavailableError("this daemon does not accept joining nodes")
@@ -96,6 +110,12 @@ class _WireStandIn(msgspec.Struct, frozen=True, rename="pascal"):
     ended: tuple[str, ...] = ()
 
 
+class _WireNeeded(msgspec.Struct, frozen=True, rename="pascal"):
+    """Whether the stand-in has to go on."""
+
+    is_needed: bool
+
+
 async def stand_in(request: web.Request) -> web.StreamResponse:
     """Take a heartbeat for the calling node while its daemon restarts."""
     wire = decoded(await json_body(request), _WireStandIn)
@@ -103,7 +123,7 @@ async def stand_in(request: web.Request) -> web.StreamResponse:
     if peers is None:
         raise UnavailableError("this daemon has no other nodes")
     node_id, ended = NodeID(request.query.get("id", "")), frozenset(map(TaskID, wire.ended))
-    return json_response({"IsNeeded": await peers.stand_in(node_id, ended)})
+    return json_response(_WireNeeded(await peers.stand_in(node_id, ended)))
 
 
 def _to_wire(joined: Joined) -> WireJoined:
@@ -122,9 +142,70 @@ def _peers(managers: Iterable[ManagerPeer]) -> tuple[WirePeer, ...]:
     return tuple(WirePeer(manager.node_id, manager.address) for manager in managers)
 
 
+_SMALL = Body(bytes_max=JOIN_BYTES_MAX)
+_OWN_NODE = in_query("node", "id", lookup_node)
+_OWN_ID = {"id": "The ID in the caller's certificate."}
+
+
 ROUTES = (
-    ("GET", "/join/v1/root", root),
-    ("POST", "/join/v1/certificate", certificate),
-    ("DELETE", "/join/v1/node", withdraw),
-    ("POST", "/join/v1/stand-in", stand_in),
+    Route(
+        "GET",
+        "/join/v1/root",
+        root,
+        "swarm.read-ca",
+        SWARM,
+        audience=Audience.ANYONE,
+        body=_SMALL,
+        doc=Doc(
+            "Return the root certificate, for a daemon that joins.",
+            response="application/x-pem-file",
+        ),
+    ),
+    Route(
+        "POST",
+        "/join/v1/certificate",
+        certificate,
+        "node.join",
+        created("node", lambda _request, wire: wire.hostname if wire else ""),
+        place=Place.LEADER,
+        retry=Kind.ONCE,
+        audience=Audience.ANYONE,
+        body=Body(_request_in, JOIN_BYTES_MAX),
+        doc=Doc(
+            "Admit a node that has a join token, and issue its certificate.",
+            request=WireCertificateRequest,
+            response=WireJoined,
+            status=201,
+        ),
+    ),
+    Route(
+        "DELETE",
+        WITHDRAW_PATH,
+        withdraw,
+        "node.withdraw",
+        _OWN_NODE,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audience=Audience.OWN_NODE,
+        body=_SMALL,
+        doc=Doc("Remove the calling node after a failed join.", query=_OWN_ID),
+    ),
+    Route(
+        "POST",
+        STAND_IN_PATH,
+        stand_in,
+        "node.heartbeat",
+        _OWN_NODE,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audience=Audience.OWN_NODE,
+        body=_SMALL,
+        is_audited=False,
+        doc=Doc(
+            "Send a heartbeat for a node whose daemon is restarting.",
+            query=_OWN_ID,
+            request=_WireStandIn,
+            response=_WireNeeded,
+        ),
+    ),
 )

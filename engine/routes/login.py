@@ -9,6 +9,10 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
+from engine.gate.route import JSON, Route
+from engine.gate.targets import (
+    DAEMON,
+)
 from engine.requests import json_body, json_response
 from engine.routes.distribution import REGISTRY_SECONDS_MAX
 from proto.errors import InvalidError, UnavailableError
@@ -68,4 +72,4 @@ def registry_domain(address: str) -> str:
     return reference.domain
 
 
-ROUTES = (("POST", "/auth", log_in),)
+ROUTES = (Route("POST", "/auth", log_in, "registry.login", DAEMON, body=JSON),)

@@ -16,8 +16,11 @@ from aiohttp import web
 
 from engine.backend import Backend
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, details_of, frame, log_line
+from engine.gate.route import Consistency, Place, Route
 from engine.requests import STREAMS, backend_of, flag
-from engine.routes.containers import found_container
+from engine.routes.containers import CONTAINER, found_container
+from engine.routes.services import SERVICE
+from engine.routes.tasks import TASK
 from engine.timestamps import parse_moment
 from manager.store.watch import Created, Deleted, Resync
 from proto.errors import InvalidError, NotImplementedYetError, SwarmError
@@ -186,7 +189,31 @@ def _encoded_details(
 
 
 ROUTES = (
-    ("GET", "/services/{id}/logs", of_service),
-    ("GET", "/tasks/{id}/logs", of_task),
-    ("GET", "/containers/{name:.+}/logs", of_container),
+    Route(
+        "GET",
+        "/services/{id}/logs",
+        of_service,
+        "service.logs",
+        SERVICE,
+        consistency=Consistency.STRICT,
+        is_audited=True,
+    ),
+    Route(
+        "GET",
+        "/tasks/{id}/logs",
+        of_task,
+        "task.logs",
+        TASK,
+        consistency=Consistency.STRICT,
+        is_audited=True,
+    ),
+    Route(
+        "GET",
+        "/containers/{name:.+}/logs",
+        of_container,
+        "container.logs",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        is_audited=True,
+    ),
 )

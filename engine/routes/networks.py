@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.network import (
     SWARM_SCOPE,
     TaskPlace,
     bridge_to_json,
-    network_spec_of,
     network_to_json,
     node_network_to_json,
     own_network_to_json,
@@ -30,8 +30,29 @@ from engine.filters import (
     select_networks,
     until_of,
 )
+from engine.gate.policy import Resource
+from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.targets import (
+    Scope,
+    Target,
+    created,
+    in_path,
+    listed,
+    resource_of,
+    whole,
+)
+from engine.gate.visibility import visibility_of
 from engine.journal import JOURNAL
-from engine.ownnetworks import has_own, is_alone, is_own, standalone_of
+from engine.ownnetworks import (
+    creates_own,
+    has_own,
+    is_alone,
+    is_own,
+    network_spec_in,
+    prunes_own,
+    removes_own,
+    standalone_of,
+)
 from engine.repeats import is_gone, settle_removal
 from engine.reports import Removed, with_report
 from engine.requests import (
@@ -44,10 +65,11 @@ from engine.requests import (
     flag,
     json_body,
     json_response,
+    once_per_request,
     struct_of,
     to_the_end,
 )
-from engine.routes.containers import found_container
+from engine.routes.containers import found_container, lookup_container
 from engine.schema.exceptions import LOCAL_SCOPE
 from manager.control.networks import check_network_spec, note_on
 from overlay.parents import MODES
@@ -113,42 +135,92 @@ def _in_use(request: web.Request) -> set[str]:
     return own | ({one.id for one in networks.all()} - {one.id for one in networks.unused()})
 
 
+def _resource_in(network: Json) -> Resource:
+    return Resource("network", network["Id"], network["Name"], network.get("Labels") or {})
+
+
+def _cluster_network(request: web.Request, name: str) -> Network:
+    """Find a network of the cluster; a worker knows only those with a container here."""
+    backend = backend_of(request)
+    try:
+        return backend.control().networks.get(name)
+    except UnavailableError:
+        named = [one for one in backend.node_networks.here() if name in {one.id, one.spec.name}]
+        if not named:
+            raise NotFoundError("network", name, f"network {name} not found") from None
+        return named[0]
+
+
+def _local_network(request: web.Request, name: str) -> Json | None:
+    """Find the network of this node that a request to inspect one names."""
+    if request.query.get("scope", "") not in {"", LOCAL_SCOPE}:
+        return None
+    networks = _local_networks(request)
+    return next((n for n in networks if name == n["Name"] or n["Id"].startswith(name)), None)
+
+
+async def lookup_cluster_network(request: web.Request, name: str) -> Resource:
+    """Find a network of the cluster for the gate."""
+    return resource_of("network", NODE_NETWORKS.get(name) or _cluster_network(request, name))
+
+
+async def _lookup_inspected(request: web.Request, name: str) -> Resource:
+    local = _local_network(request, name)
+    return await lookup_cluster_network(request, name) if local is None else _resource_in(local)
+
+
+async def _lookup_changed(request: web.Request, name: str) -> Resource:
+    if has_own(request, name):
+        return resource_of("network", backend_of(request).standalone.networks.find(name))
+    return await lookup_cluster_network(request, name)
+
+
+def _without_hidden(request: web.Request, network: Json) -> Json:
+    """Leave out the containers and services of a network that the caller may not see."""
+    visibility = visibility_of(request)
+    if not visibility.is_complete:
+        network["Containers"] = {
+            container_id: place
+            for container_id, place in (network.get("Containers") or {}).items()
+            if visibility.shows(Resource("container", container_id, place.get("Name", "")))
+        }
+        for name in list(network.get("Services", ())):
+            if not visibility.shows(Resource("service", name=name)):
+                del network["Services"][name]
+    return network
+
+
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List networks."""
     filters = parse_filters(request.query.get("filters", ""), NETWORK_FILTERS)
     found = [*_local_networks(request), *_cluster_networks(request)]
-    listed = select_networks(found, filters, _in_use(request))
+    visible = visibility_of(request).rows(found, _resource_in)
+    selected = select_networks(list(visible), filters, _in_use(request))
     version = api_version_of(request)
-    return json_response([older.network_summary(network, version) for network in listed])
+    return json_response(
+        [older.network_summary(_without_hidden(request, network), version) for network in selected]
+    )
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a network, with this node's containers on it."""
     name = request.match_info["name"]
     scope = request.query.get("scope", "")
-    for network in _local_networks(request):
-        is_named = name == network["Name"] or network["Id"].startswith(name)
-        if is_named and scope in {"", LOCAL_SCOPE}:
-            return json_response(network | _own_status(request, network["Id"]))
+    local = _local_network(request, name)
+    if local is not None:
+        return json_response(_without_hidden(request, local | _own_status(request, local["Id"])))
     if scope == SWARM_SCOPE and name in NODE_NETWORKS:
         return json_response(node_network_to_json(NODE_NETWORKS[name], SWARM_SCOPE))
     if scope not in {"", SWARM_SCOPE}:
         raise NotFoundError("network", name, f"network {name} not found")
-    backend = backend_of(request)
-    try:
-        found = backend.control().networks.get(name)
-    except UnavailableError:
-        named = [one for one in backend.node_networks.here() if name in {one.id, one.spec.name}]
-        if not named:
-            raise NotFoundError("network", name, f"network {name} not found") from None
-        found = named[0]
+    backend, found = backend_of(request), _cluster_network(request, name)
     members = network_to_json(found, backend.node_networks.containers_on(found.id))
     if flag(request, "verbose") and backend.is_manager:
         members["Services"] = _services_on(backend.control(), found)
     if _has_status(request) and backend.is_manager:
         addresses = backend.control().networks.addresses_on(found)
         members["Status"] = status_to_json(found.subnets, addresses)
-    return json_response(members)
+    return json_response(_without_hidden(request, members))
 
 
 def _has_status(request: web.Request) -> bool:
@@ -197,13 +269,13 @@ def _services_on(control: Control, network: Network) -> Json:
 
 async def check(request: web.Request) -> web.StreamResponse:
     """Refuse a spec that no network of a cluster could have. Docker has no such route."""
-    check_network_spec(network_spec_of(await json_body(request)))
+    check_network_spec(await network_spec_in(request))
     return web.Response()
 
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a network: of the cluster with the driver overlay, of this node with `bridge`."""
-    spec = network_spec_of(await json_body(request))
+    spec = await network_spec_in(request)
     standalone = standalone_of(request)
     if is_own(spec) and standalone is not None:
         if spec.name in _PREDEFINED:
@@ -255,11 +327,16 @@ class _ConnectRequest(msgspec.Struct, frozen=True, rename="pascal"):
     endpoint_config: object = None
 
 
+@once_per_request
+async def _connection_in(request: web.Request) -> _ConnectRequest:
+    body = older.body_of("connect", await json_body(request), api_version_of(request))
+    return struct_of(body, _ConnectRequest)
+
+
 async def connect(request: web.Request) -> web.StreamResponse:
     """Let a single container join or leave a network."""
     backend, name = backend_of(request), request.match_info["name"]
-    body = older.body_of("connect", await json_body(request), api_version_of(request))
-    asked = struct_of(body, _ConnectRequest)
+    asked = await _connection_in(request)
     container = found_container(backend, asked.container)
     if container.task_id:
         raise ConflictError(
@@ -314,12 +391,93 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
     return {"NetworksDeleted": removed or None}
 
 
+_JOINED = in_path("network", "name", _lookup_changed, pins=False)
+_JOINING = Target(
+    "container",
+    Scope.EXISTING,
+    lambda _request, asked: (asked.container,) if asked else (),
+    lookup_container,
+)
+
+
 ROUTES = (
-    ("GET", "/networks", list_all),
-    ("POST", "/networks/create", create),
-    ("POST", "/checks/v1/network", check),
-    ("POST", "/networks/prune", prune),
-    ("POST", "/networks/{name}/{verb:connect|disconnect}", connect),
-    ("GET", "/networks/{name}", inspect),
-    ("DELETE", "/networks/{name}", remove),
+    Route(
+        "GET",
+        "/networks",
+        list_all,
+        "network.list",
+        listed("network"),
+        consistency=Consistency.FRESH,
+    ),
+    Route(
+        "POST",
+        "/networks/create",
+        create,
+        "network.create",
+        created("network"),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        is_local=creates_own,
+        body=Body(network_spec_in),
+    ),
+    Route(
+        "POST",
+        "/checks/v1/network",
+        check,
+        "network.validate",
+        created("network"),
+        body=Body(network_spec_in),
+        is_audited=False,
+        doc=Doc(
+            "Validate the body of `POST /networks/create`; create nothing.", request=dict[str, Any]
+        ),
+    ),
+    Route(
+        "POST",
+        "/networks/prune",
+        prune,
+        "network.prune",
+        whole("network"),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        is_local=prunes_own,
+    ),
+    Route(
+        "POST",
+        "/networks/{name}/{verb:connect}",
+        connect,
+        "network.connect",
+        _JOINED,
+        related=(_JOINING,),
+        body=Body(_connection_in),
+        audit_details=lambda asked: {"container": asked.container},
+    ),
+    Route(
+        "POST",
+        "/networks/{name}/{verb:disconnect}",
+        connect,
+        "network.disconnect",
+        _JOINED,
+        related=(_JOINING,),
+        body=Body(_connection_in),
+        audit_details=lambda asked: {"container": asked.container},
+    ),
+    Route(
+        "GET",
+        "/networks/{name}",
+        inspect,
+        "network.inspect",
+        in_path("network", "name", _lookup_inspected, pins=False),
+        consistency=Consistency.FRESH,
+    ),
+    Route(
+        "DELETE",
+        "/networks/{name}",
+        remove,
+        "network.remove",
+        _JOINED,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        is_local=removes_own,
+    ),
 )

@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from engine.attempts import Kind
 from engine.convert.node import node_spec_of, node_to_json
 from engine.filters import NODE_FILTERS, parse_filters, select_nodes
+from engine.gate.policy import Resource
+from engine.gate.route import Body, Consistency, Place, Route
+from engine.gate.targets import (
+    in_path,
+    listed,
+)
+from engine.gate.visibility import visibility_of
 from engine.lists import list_response
 from engine.repeats import is_gone, settle_removal, settle_update
 from engine.requests import (
@@ -14,10 +22,12 @@ from engine.requests import (
     flag,
     json_body,
     json_response,
+    once_per_request,
     version_of,
 )
 from manager.allocator.collisions import with_collisions
 from proto.errors import NotFoundError, SequenceConflictError
+from proto.objects import Node, NodeSpec
 
 SELF = "self"
 
@@ -27,12 +37,32 @@ def node_ref(request: web.Request, ref: str) -> str:
     return backend_of(request).node_id if ref == SELF else ref
 
 
+def node_resource(node: Node) -> Resource:
+    """Describe a node for the policy."""
+    return Resource("node", node.id, node.name, node.spec.labels)
+
+
+async def lookup_node(request: web.Request, reference: str) -> Resource:
+    """Find a node for the gate."""
+    return node_resource(backend_of(request).control().nodes.get(node_ref(request, reference)))
+
+
+async def _may_be_stale(request: web.Request) -> bool:
+    """Tell whether a client does without the leader, which alone knows who is reachable."""
+    return request.query.get("consistency") == "stale"
+
+
+@once_per_request
+async def _spec_in(request: web.Request) -> NodeSpec:
+    return node_spec_of(await json_body(request))
+
+
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List nodes."""
     control = backend_of(request).control()
     filters = parse_filters(request.query.get("filters", ""), NODE_FILTERS)
     cluster = control.cluster.get()
-    nodes = select_nodes(control.nodes.all(), filters)
+    nodes = select_nodes(visibility_of(request).rows(control.nodes.all(), node_resource), filters)
     return await list_response(
         request, nodes, lambda part: [node_to_json(node, cluster) for node in part]
     )
@@ -50,7 +80,7 @@ async def update(request: web.Request) -> web.StreamResponse:
     """Change a node's spec."""
     control = backend_of(request).control()
     version = version_of(request, "node")
-    spec = node_spec_of(await json_body(request))
+    spec = await _spec_in(request)
     reference = node_ref(request, request.match_info["id"])
     try:
         await control.nodes.update(reference, version, spec)
@@ -80,9 +110,54 @@ async def remove(request: web.Request) -> web.StreamResponse:
     return web.Response()
 
 
+NODE = in_path("node", "id", lookup_node)
+
+
 ROUTES = (
-    ("GET", "/nodes", list_all),
-    ("GET", "/nodes/{id}", inspect),
-    ("POST", "/nodes/{id}/update", update),
-    ("DELETE", "/nodes/{id}", remove),
+    Route(
+        "GET",
+        "/nodes",
+        list_all,
+        "node.list",
+        listed("node"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.FRESH,
+        is_local=_may_be_stale,
+    ),
+    Route(
+        "GET",
+        "/nodes/{id}",
+        inspect,
+        "node.inspect",
+        NODE,
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.FRESH,
+        is_local=_may_be_stale,
+    ),
+    Route(
+        "POST",
+        "/nodes/{id}/update",
+        update,
+        "node.update",
+        NODE,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(_spec_in),
+        audit_details=lambda spec: {
+            "role": spec.role.name.lower(),
+            "availability": spec.availability.name.lower(),
+        },
+    ),
+    Route(
+        "DELETE",
+        "/nodes/{id}",
+        remove,
+        "node.remove",
+        NODE,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audited_query=("force",),
+    ),
 )

@@ -10,6 +10,10 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from engine.gate.route import Route
+from engine.gate.targets import (
+    whole,
+)
 from engine.requests import json_response
 from proto.errors import NotFoundError
 
@@ -32,7 +36,7 @@ async def prune_build_cache(_request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    ("GET", "/plugins", no_plugins),
-    ("POST", "/build/prune", prune_build_cache),
-    ("GET", "/{kind:plugins}/{name:.+}/json", no_object),
+    Route("GET", "/plugins", no_plugins, "plugin.list", whole("plugin")),
+    Route("POST", "/build/prune", prune_build_cache, "build.prune", whole("build")),
+    Route("GET", "/{kind:plugins}/{name:.+}/json", no_object, "plugin.inspect", whole("plugin")),
 )

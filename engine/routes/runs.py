@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from typing import get_args
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 from aiohttp import web
@@ -24,6 +25,11 @@ from engine.filters import (
     parse_filters,
     until_of,
 )
+from engine.gate.route import Body, Place, Route
+from engine.gate.targets import (
+    created,
+    whole,
+)
 from engine.journal import JOURNAL
 from engine.names import new_name
 from engine.reports import Removed, with_report
@@ -36,9 +42,10 @@ from engine.requests import (
     flag,
     json_body,
     json_response,
+    once_per_request,
     to_the_end,
 )
-from engine.routes.containers import containers_of, found_container
+from engine.routes.containers import CONTAINER, containers_of, found_container
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ContainerID
 from proto.objects import HostSettings, StandaloneSpec
@@ -49,12 +56,25 @@ from worker.standalone.sharing import joined_by, warnings_of
 from worker.summary import ContainerSummary
 
 
-async def create(request: web.Request) -> web.StreamResponse:
-    """Create a container; a name is chosen for it unless the client gives one."""
-    containers, version = backend_of(request).standalone, api_version_of(request)
+class Creation(NamedTuple):
+    """The body of a request to create a container, with warnings about its obsolete members."""
+
+    spec: StandaloneSpec
+    warnings: Sequence[str]
+
+
+@once_per_request
+async def _creation_in(request: web.Request) -> Creation:
+    version = api_version_of(request)
     body = older.body_of("container", await json_body(request), version)
     warnings = older.check_new_container(body, version)
-    spec = decoded(body, StandaloneSpec)
+    return Creation(decoded(body, StandaloneSpec), warnings)
+
+
+async def create(request: web.Request) -> web.StreamResponse:
+    """Create a container; a name is chosen for it unless the client gives one."""
+    containers = backend_of(request).standalone
+    spec, warnings = await _creation_in(request)
     if not spec.image:
         raise InvalidError("no image specified: a container requires an image")
     if request.query.get("platform"):
@@ -257,12 +277,17 @@ _CHANGEABLE = frozenset(
 )
 
 
+@once_per_request
+async def _settings_in(request: web.Request) -> Mapping[str, Any]:
+    body = older.body_of("update", await json_body(request), api_version_of(request))
+    return decoded_fields(body, HostSettings)
+
+
 async def update(request: web.Request) -> web.StreamResponse:
     """Change a container's restart policy and its limits."""
     container = _found(request)
     _refuse_task(container, "updated")
-    body = older.body_of("update", await json_body(request), api_version_of(request))
-    given = decoded_fields(body, HostSettings)
+    given = await _settings_in(request)
     # Clients send 0 for all that stays.
     changes = {name: value for name, value in given.items() if name in _CHANGEABLE and value}
     if "restart" in changes:
@@ -301,16 +326,69 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
 
 
 ROUTES = (
-    ("POST", "/containers/create", create),
-    ("POST", "/containers/prune", prune),
-    ("POST", "/containers/{name:.+}/start", start),
-    ("POST", "/containers/{name:.+}/stop", stop),
-    ("POST", "/containers/{name:.+}/restart", restart),
-    ("POST", "/containers/{name:.+}/kill", kill),
-    ("POST", "/containers/{name:.+}/{verb:pause|unpause}", pause),
-    ("POST", "/containers/{name:.+}/rename", rename),
-    ("POST", "/containers/{name:.+}/update", update),
-    ("POST", "/containers/{name:.+}/wait", wait),
-    ("POST", "/containers/{name:.+}/resize", resize),
-    ("DELETE", "/containers/{name:.+}", remove),
+    Route(
+        "POST",
+        "/containers/create",
+        create,
+        "container.create",
+        created(
+            "container", lambda request, _body: request.query.get("name", "").removeprefix("/")
+        ),
+        body=Body(_creation_in),
+    ),
+    Route("POST", "/containers/prune", prune, "container.prune", whole("container")),
+    Route("POST", "/containers/{name:.+}/start", start, "container.start", CONTAINER),
+    Route("POST", "/containers/{name:.+}/stop", stop, "container.stop", CONTAINER),
+    Route("POST", "/containers/{name:.+}/restart", restart, "container.restart", CONTAINER),
+    Route(
+        "POST",
+        "/containers/{name:.+}/kill",
+        kill,
+        "container.kill",
+        CONTAINER,
+        audited_query=("signal",),
+    ),
+    Route("POST", "/containers/{name:.+}/{verb:pause}", pause, "container.pause", CONTAINER),
+    Route("POST", "/containers/{name:.+}/{verb:unpause}", pause, "container.unpause", CONTAINER),
+    Route(
+        "POST",
+        "/containers/{name:.+}/rename",
+        rename,
+        "container.rename",
+        CONTAINER,
+        audited_query=("name",),
+    ),
+    Route(
+        "POST",
+        "/containers/{name:.+}/update",
+        update,
+        "container.update",
+        CONTAINER,
+        body=Body(_settings_in),
+    ),
+    Route(
+        "POST",
+        "/containers/{name:.+}/wait",
+        wait,
+        "container.wait",
+        CONTAINER,
+        place=Place.TASK_NODE,
+        is_audited=False,
+    ),
+    Route(
+        "POST",
+        "/containers/{name:.+}/resize",
+        resize,
+        "container.attach",
+        CONTAINER,
+        is_audited=False,
+    ),
+    Route(
+        "DELETE",
+        "/containers/{name:.+}",
+        remove,
+        "container.remove",
+        CONTAINER,
+        audited_query=("force", "v", "link"),
+    ),
 )

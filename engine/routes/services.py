@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
 from engine.convert import older
 from engine.convert.common import compact
 from engine.convert.service import (
@@ -20,6 +21,16 @@ from engine.convert.service import (
     service_to_json,
 )
 from engine.filters import SERVICE_FILTERS, parse_filters, select_services
+from engine.gate.policy import Resource
+from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.targets import (
+    created,
+    in_path,
+    in_query,
+    listed,
+    resource_of,
+)
+from engine.gate.visibility import visibility_of
 from engine.lists import WRITTEN, list_response
 from engine.names import new_name
 from engine.repeats import is_gone, settle_removal, settle_update
@@ -31,6 +42,7 @@ from engine.requests import (
     flag,
     json_body,
     json_response,
+    once_per_request,
     registry_auth,
     version_of,
 )
@@ -47,11 +59,30 @@ NAME_ATTEMPTS_MAX = 10
 COUNTED_MAX = 50
 
 
+class _WireRevision(msgspec.Struct, frozen=True, rename="pascal"):
+    """A stored version of a service, with the number of its tasks."""
+
+    version: int
+    created_at: str
+    tasks: int
+    is_present: bool
+    spec: dict[str, Any]
+
+
+async def _lookup(request: web.Request, reference: str) -> Resource:
+    return resource_of("service", backend_of(request).control().services.get(reference))
+
+
+SERVICE = in_path("service", "id", _lookup)
+SERVICE_IN_QUERY = in_query("service", "service", _lookup)
+
+
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List services, with the counts of their tasks on request."""
     control = backend_of(request).control()
     filters = parse_filters(request.query.get("filters", ""), SERVICE_FILTERS)
-    services = select_services(control.services.all(), filters)
+    visible = visibility_of(request).rows(control.services.all(), partial(resource_of, "service"))
+    services = select_services(visible, filters)
     if flag(request, "status"):
         status = control.services.status
         return await list_response(
@@ -81,13 +112,13 @@ async def history(request: web.Request) -> web.StreamResponse:
     kept = await asyncio.to_thread(services.history, request.match_info["id"])
     return json_response(
         [
-            {
-                "Version": one.row.spec_version,
-                "CreatedAt": rfc3339(one.row.created_at),
-                "Tasks": one.tasks,
-                "IsPresent": one.is_present,
-                "Spec": service_spec_to_json(one.row.spec),
-            }
+            _WireRevision(
+                version=one.row.spec_version,
+                created_at=rfc3339(one.row.created_at),
+                tasks=one.tasks,
+                is_present=one.is_present,
+                spec=service_spec_to_json(one.row.spec),
+            )
             for one in kept
         ]
     )
@@ -95,14 +126,14 @@ async def history(request: web.Request) -> web.StreamResponse:
 
 async def check(request: web.Request) -> web.StreamResponse:
     """Refuse a spec that no service could have, and create nothing. Docker has no such route."""
-    backend_of(request).control().services.check(_spec_of(request, await json_body(request)))
+    backend_of(request).control().services.check(await _spec_of(request))
     return web.Response()
 
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a service."""
     control = backend_of(request).control()
-    spec = _spec_of(request, await json_body(request))
+    spec = await _spec_of(request)
     create_named = partial(
         control.services.create,
         service_id=attempt_of(request).object_id,
@@ -157,7 +188,7 @@ async def update(request: web.Request) -> web.StreamResponse:
     if "progress" in request.query:
         await control.services.order(reference, version, _order_of(request.query["progress"]))
         return json_response({"Warnings": None})
-    spec = _spec_of(request, await json_body(request))
+    spec = await _spec_of(request)
     auth = _new_registry_auth(request)
     try:
         await control.services.update(reference, version, spec, registry_auth=auth)
@@ -184,12 +215,25 @@ def _order_of(text: str) -> UpdateOrder:
         ) from None
 
 
-def _spec_of(request: web.Request, body: Any) -> ServiceSpec:
+@once_per_request
+async def _spec_in(request: web.Request) -> ServiceSpec:
+    return service_spec_of(await _body_in(request))
+
+
+@once_per_request
+async def _body_in(request: web.Request) -> Any:
+    return older.body_of("service", await json_body(request), api_version_of(request))
+
+
+async def _spec_of(request: web.Request) -> ServiceSpec:
     """Read a spec. A service that scales itself keeps its replicas unless the client names some."""
-    body = older.body_of("service", body, api_version_of(request))
-    spec = service_spec_of(body)
+    spec = await _spec_in(request)
     rule = scaling_rule(spec.labels)
-    if rule is None or not isinstance(spec.mode, ReplicatedMode) or has_replicas(body):
+    if (
+        rule is None
+        or not isinstance(spec.mode, ReplicatedMode)
+        or has_replicas(await _body_in(request))
+    ):
         return spec
     reference = request.match_info.get("id")
     mode = backend_of(request).control().services.get(reference).spec.mode if reference else None
@@ -228,11 +272,70 @@ async def remove(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    ("GET", "/services", list_all),
-    ("POST", "/services/create", create),
-    ("POST", "/checks/v1/service", check),
-    ("GET", "/services/{id}", inspect),
-    ("GET", "/services/{id}/history", history),
-    ("POST", "/services/{id}/update", update),
-    ("DELETE", "/services/{id}", remove),
+    Route(
+        "GET",
+        "/services",
+        list_all,
+        "service.list",
+        listed("service"),
+        consistency=Consistency.FRESH,
+    ),
+    Route(
+        "POST",
+        "/services/create",
+        create,
+        "service.create",
+        created("service"),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(_spec_in),
+    ),
+    Route(
+        "POST",
+        "/checks/v1/service",
+        check,
+        "service.validate",
+        created("service"),
+        body=Body(_spec_in),
+        is_audited=False,
+        doc=Doc(
+            "Validate the body of `POST /services/create`; create nothing.", request=dict[str, Any]
+        ),
+    ),
+    Route(
+        "GET", "/services/{id}", inspect, "service.inspect", SERVICE, consistency=Consistency.FRESH
+    ),
+    Route(
+        "GET",
+        "/services/{id}/history",
+        history,
+        "service.inspect",
+        SERVICE,
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            "List the stored revisions of a service, the newest first.",
+            response=list[_WireRevision],
+        ),
+    ),
+    Route(
+        "POST",
+        "/services/{id}/update",
+        update,
+        "service.update",
+        SERVICE,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        is_once=lambda query: bool(query.get("rollback") or query.get("progress")),
+        body=Body(_spec_in),
+        audited_query=("rollback", "progress"),
+    ),
+    Route(
+        "DELETE",
+        "/services/{id}",
+        remove,
+        "service.remove",
+        SERVICE,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+    ),
 )

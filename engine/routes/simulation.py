@@ -11,10 +11,21 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
+from engine.gate.policy import Resource
+from engine.gate.route import Consistency, Doc, Place, Route
+from engine.gate.targets import (
+    Scope,
+    Target,
+    listed,
+)
+from engine.gate.visibility import Visibility, visibility_of
 from engine.requests import CLOCK, backend_of, json_response
+from engine.routes.nodes import lookup_node
+from engine.routes.services import SERVICE_IN_QUERY
 from manager.store import View
 from proto.errors import InvalidError, ResourceExhaustedError
-from proto.ids import NodeID
+from proto.ids import NodeID, ServiceID
 from proto.pacing import Breaks
 from proto.text import quoted, whole_number
 
@@ -70,6 +81,7 @@ async def simulate(request: web.Request) -> web.StreamResponse:
     now, until = clock.wall(), clock.monotonic() + WORK_SECONDS_MAX
     rng = random.Random(0)  # noqa: S311 -- a question that is asked again gets the same answer
     take_break = Breaks()
+    visibility = visibility_of(request)
 
     def checkpoint() -> None:
         take_break()
@@ -79,7 +91,7 @@ async def simulate(request: web.Request) -> web.StreamResponse:
                 "change, such as fewer replicas"
             )
 
-    def foretell() -> _WireForecast:
+    def foretell() -> tuple[Forecast, View]:
         if not _only_one.acquire(blocking=False):
             raise ResourceExhaustedError(
                 "this manager is busy with another simulation: try again in a moment"
@@ -89,11 +101,11 @@ async def simulate(request: web.Request) -> web.StreamResponse:
             from manager.orchestrator.simulation import Simulation  # noqa: PLC0415 -- rarely used
 
             simulation = Simulation(view, now=now, rng=rng)
-            return _to_wire(simulation.run(killed, checkpoint=checkpoint), view)
+            return simulation.run(killed, checkpoint=checkpoint), view
         finally:
             _only_one.release()
 
-    return json_response(await asyncio.to_thread(foretell))
+    return json_response(_to_wire(*await asyncio.to_thread(foretell), visibility))
 
 
 def _pairs(request: web.Request, name: str) -> dict[str, str]:
@@ -113,9 +125,20 @@ def _count(service: str, text: str) -> int:
     return count
 
 
-def _to_wire(forecast: Forecast, view: View) -> _WireForecast:
+def _to_wire(forecast: Forecast, view: View, visibility: Visibility) -> _WireForecast:
     services = {service.id: service.spec.name for service in view.services}
     nodes: Mapping[NodeID, str] = {node.id: node.name for node in view.nodes}
+
+    def mentioned(service_id: ServiceID, *node_ids: NodeID) -> list[Resource]:
+        named = (
+            Resource("node", node_id, nodes.get(node_id, "")) for node_id in node_ids if node_id
+        )
+        return [Resource("service", service_id, services[service_id]), *named]
+
+    arrivals = visibility.reports(
+        forecast.arrivals, lambda task: mentioned(task.service_id, task.node_id, task.came_from)
+    )
+    shortages = visibility.reports(forecast.shortages, lambda short: mentioned(short.service_id))
     return _WireForecast(
         tasks=tuple(
             _WireArrival(
@@ -124,15 +147,51 @@ def _to_wire(forecast: Forecast, view: View) -> _WireForecast:
                 to=nodes[one.node_id],
                 seconds=one.seconds,
             )
-            for one in forecast.arrivals
+            for one in arrivals
         ),
         waiting=tuple(
-            _WireShortage(services[one.service_id], one.tasks, one.reason)
-            for one in forecast.shortages
+            _WireShortage(services[one.service_id], one.tasks, one.reason) for one in shortages
         ),
         seconds=forecast.seconds,
         is_settled=forecast.is_settled,
     )
 
 
-ROUTES = (("GET", "/doctor/v1/simulation", simulate),)
+def _values(request: web.Request, *names: str) -> list[str]:
+    return [value for name in names for value in request.query.getall(name, ())]
+
+
+_NODES = Target(
+    "node", Scope.EXISTING, lambda request, _body: _values(request, "kill", "drain"), lookup_node
+)
+_SERVICES = msgspec.structs.replace(
+    SERVICE_IN_QUERY,
+    references=lambda request, _body: [
+        pair.partition("=")[0] for pair in _values(request, "scale", "image")
+    ],
+)
+
+
+ROUTES = (
+    Route(
+        "GET",
+        "/doctor/v1/simulation",
+        simulate,
+        "swarm.simulate",
+        listed("service"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        related=(_NODES, _SERVICES),
+        doc=Doc(
+            "Predict the outcome of hypothetical changes. Each parameter may be repeated.",
+            query={
+                "kill": "A node that fails.",
+                "drain": "A node that is drained.",
+                "scale": "SERVICE=REPLICAS.",
+                "image": "SERVICE=IMAGE.",
+            },
+            response=_WireForecast,
+        ),
+    ),
+)

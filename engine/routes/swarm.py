@@ -2,24 +2,36 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
 from engine.backend import InitRequest, JoinRequest
 from engine.convert.swarm import (
     cluster_spec_from,
+    cluster_to_json,
     new_root_from,
     refuse_new_root,
     swarm_to_json,
 )
 from engine.convert.wire import WireInit, WireJoin, WireUnlock, decoded, decoded_fields
+from engine.gate.policy import Resource
+from engine.gate.route import JSON, Body, Consistency, Place, Route
+from engine.gate.targets import (
+    SWARM,
+)
+from engine.gate.visibility import visibility_of
 from engine.repeats import settle_update
 from engine.requests import (
     attempt_of,
     backend_of,
     flag,
+    flag_in,
     json_body,
     json_response,
+    once_per_request,
     to_the_end,
     version_of,
 )
@@ -31,7 +43,9 @@ from proto.objects import SUBNET_SIZE, ClusterSpec
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe the cluster, including its join tokens."""
-    return json_response(swarm_to_json(backend_of(request).control().cluster.get()))
+    cluster = backend_of(request).control().cluster.get()
+    has_tokens = visibility_of(request).shows(Resource("join-token"))
+    return json_response(swarm_to_json(cluster) if has_tokens else cluster_to_json(cluster))
 
 
 async def init(request: web.Request) -> web.StreamResponse:
@@ -89,11 +103,16 @@ async def leave(request: web.Request) -> web.StreamResponse:
     return web.Response()
 
 
+@once_per_request
+async def _fields_in(request: web.Request) -> dict[str, Any]:
+    return decoded_fields(await json_body(request), ClusterSpec)
+
+
 async def update(request: web.Request) -> web.StreamResponse:
     """Change the cluster's spec; on request also replace its root, join tokens and unlock key."""
     control = backend_of(request).control()
     version = version_of(request, "swarm")
-    given = decoded_fields(await json_body(request), ClusterSpec)
+    given = await _fields_in(request)
     spec = cluster_spec_from(given, control.cluster.get().spec)
     new_root = new_root_from(given)
     try:
@@ -134,12 +153,42 @@ async def unlock(request: web.Request) -> web.StreamResponse:
     return web.Response()
 
 
+_ROTATIONS = ("rotateWorkerToken", "rotateManagerToken", "rotateManagerUnlockKey")
+
+
 ROUTES = (
-    ("GET", "/swarm", inspect),
-    ("POST", "/swarm/init", init),
-    ("POST", "/swarm/join", join),
-    ("POST", "/swarm/leave", leave),
-    ("POST", "/swarm/update", update),
-    ("GET", "/swarm/unlockkey", unlock_key),
-    ("POST", "/swarm/unlock", unlock),
+    Route(
+        "GET",
+        "/swarm",
+        inspect,
+        "swarm.inspect",
+        SWARM,
+        consistency=Consistency.STRICT,
+        is_audited=True,
+    ),
+    Route("POST", "/swarm/init", init, "swarm.init", SWARM, body=JSON),
+    Route("POST", "/swarm/join", join, "swarm.join", SWARM, body=JSON),
+    Route("POST", "/swarm/leave", leave, "swarm.leave", SWARM, audited_query=("force",)),
+    Route(
+        "POST",
+        "/swarm/update",
+        update,
+        "swarm.update",
+        SWARM,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        is_once=lambda query: any(flag_in(query, name) for name in _ROTATIONS),
+        body=Body(_fields_in),
+        audited_query=_ROTATIONS,
+    ),
+    Route(
+        "GET",
+        "/swarm/unlockkey",
+        unlock_key,
+        "swarm.unlock-key",
+        SWARM,
+        consistency=Consistency.STRICT,
+        is_audited=True,
+    ),
+    Route("POST", "/swarm/unlock", unlock, "swarm.unlock", SWARM, body=JSON),
 )

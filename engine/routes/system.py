@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import get_args
 
 from aiohttp import web
@@ -23,13 +23,30 @@ from engine.convert.diskusage import (
 from engine.convert.image import image_summary_to_json
 from engine.convert.info import info_to_json, ping_swarm_header, version_to_json
 from engine.convert.volume import volume_usage_to_json
-from engine.requests import CLOCK, STREAMS, api_version_of, backend_of, flag, json_response
-from engine.routes.containers import containers_of, described, users_of_images
+from engine.gate.route import Consistency, Route
+from engine.gate.targets import (
+    DAEMON,
+    listed,
+)
+from engine.gate.visibility import visibility_of
+from engine.requests import (
+    CLOCK,
+    STREAMS,
+    api_version_of,
+    backend_of,
+    flag,
+    json_response,
+)
+from engine.routes.containers import described, users_of_images, visible_containers
+from engine.routes.images import image_resource
+from engine.routes.volumes import volume_resource
 from engine.timestamps import nanoseconds
 from engine.versions import Version
 from proto.errors import InvalidError
 from proto.ids import ContainerID
 from worker.files import tree
+from worker.images.api import Image
+from worker.volumerecord import Volume
 
 
 async def ping(request: web.Request) -> web.StreamResponse:
@@ -66,19 +83,24 @@ async def disk_usage(request: web.Request) -> web.StreamResponse:
     backend, version = backend_of(request), api_version_of(request)
     kinds = _kinds_of(request, version)
     found: dict[Kind, DiskUse] = {}
+    visibility = visibility_of(request)
     if "image" in kinds:
         layers = backend.images.layer_bytes()
-        images = [older.image_summary(one, version) for one in _images_of(backend, layers)]
+        shown = list(visibility.rows(backend.images.images(), image_resource))
+        if not visibility.is_complete:
+            layers = {i: layers.get(i, 0) for image in shown for i in image.diff_ids}
+        images = [older.image_summary(one, version) for one in _images_of(backend, shown, layers)]
         found["image"] = images_usage(images, sum(layers.values()))
     if "container" in kinds:
         now = request.app[CLOCK].wall()
-        listed = await described(backend, containers_of(backend), now=now, has_sizes=True)
+        containers = await described(backend, visible_containers(request), now=now, has_sizes=True)
         found["container"] = containers_usage(
-            [older.container_summary(one, version) for one in listed]
+            [older.container_summary(one, version) for one in containers]
         )
     if "volume" in kinds:
         in_use = backend.volumes_in_use()
-        found["volume"] = volumes_usage(await asyncio.to_thread(_volumes_of, backend, in_use))
+        volumes = visibility.rows(await asyncio.to_thread(backend.volumes.all), volume_resource)
+        found["volume"] = volumes_usage(await asyncio.to_thread(_volumes_of, volumes, in_use))
     if "build-cache" in kinds:
         found["build-cache"] = DiskUse()
     is_verbose = flag(request, "verbose")
@@ -97,9 +119,8 @@ def _kinds_of(request: web.Request, version: Version) -> tuple[Kind, ...]:
     return tuple(kind for kind in every if kind in given)
 
 
-def _images_of(backend: Backend, layers: Mapping[str, int]) -> list[Json]:
+def _images_of(backend: Backend, images: Sequence[Image], layers: Mapping[str, int]) -> list[Json]:
     users = users_of_images(backend)
-    images = list(backend.images.images())
     owners = Counter(diff_id for image in images for diff_id in set(image.diff_ids))
     return [
         image_summary_to_json(
@@ -111,21 +132,30 @@ def _images_of(backend: Backend, layers: Mapping[str, int]) -> list[Json]:
     ]
 
 
-def _volumes_of(backend: Backend, in_use: Mapping[str, Sequence[ContainerID]]) -> list[Json]:
+def _volumes_of(
+    volumes: Iterable[Volume], in_use: Mapping[str, Sequence[ContainerID]]
+) -> list[Json]:
     return [
         volume_usage_to_json(
             volume,
             size_bytes=tree.size_bytes(volume.mountpoint),
             users=len(in_use.get(volume.name, ())),
         )
-        for volume in backend.volumes.all()
+        for volume in volumes
     ]
 
 
 ROUTES = (
-    ("HEAD", "/_ping", ping),
-    ("GET", "/_ping", ping),
-    ("GET", "/version", version),
-    ("GET", "/info", info),
-    ("GET", "/system/df", disk_usage),
+    Route("HEAD", "/_ping", ping, "system.ping", DAEMON, consistency=Consistency.LOCAL),
+    Route("GET", "/_ping", ping, "system.ping", DAEMON, consistency=Consistency.LOCAL),
+    Route("GET", "/version", version, "system.version", DAEMON, consistency=Consistency.LOCAL),
+    Route("GET", "/info", info, "system.info", DAEMON, consistency=Consistency.LOCAL),
+    Route(
+        "GET",
+        "/system/df",
+        disk_usage,
+        "system.df",
+        listed("daemon"),
+        consistency=Consistency.LOCAL,
+    ),
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -16,8 +17,18 @@ from engine.filters import (
     parse_filters,
     select_tasks,
 )
+from engine.gate.authorize import check_filter
+from engine.gate.policy import Resource
+from engine.gate.route import Consistency, Route
+from engine.gate.targets import (
+    in_path,
+    listed,
+)
+from engine.gate.visibility import visibility_of
 from engine.lists import list_response
 from engine.requests import backend_of, json_response
+from engine.routes.nodes import NODE
+from engine.routes.services import SERVICE
 from manager.allocator.collisions import TaskCollisions
 from proto.ids import ServiceID
 from proto.objects import ReplicatedJobMode, ServiceSpec, Task, is_job
@@ -55,10 +66,25 @@ def task_facts(control: Control, filters: Filters) -> TaskFacts:
     )
 
 
+def _resource(control: Control, task: Task) -> Resource:
+    """Describe a task for the policy, with the labels of its service."""
+    return Resource("task", task.id, control.tasks.name(task), control.tasks.spec_of(task).labels)
+
+
+async def _lookup(request: web.Request, reference: str) -> Resource:
+    control = backend_of(request).control()
+    return _resource(control, control.tasks.get(reference))
+
+
+TASK = in_path("task", "id", _lookup)
+
+
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List tasks."""
     control = backend_of(request).control()
     filters = parse_filters(request.query.get("filters", ""), TASK_FILTERS)
+    await check_filter(request, SERVICE, tuple(filters.get("service", ())))
+    await check_filter(request, NODE, tuple(filters.get("node", ())))
     facts = task_facts(control, filters)
     candidates: Iterable[Task]
     if "service" in filters:
@@ -68,7 +94,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         candidates = (task for one in sorted(facts.node_ids) for task in control.tasks.on(one))
     else:
         candidates = control.tasks.all()
-    tasks = select_tasks(candidates, filters, facts)
+    visible = visibility_of(request).rows(candidates, partial(_resource, control))
+    tasks = select_tasks(visible, filters, facts)
     if "_up-to-date" in filters:
         tasks = [_as_awaited(task, control.tasks.spec_of(task)) for task in tasks]
     networks = control.networks.all()
@@ -106,6 +133,6 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 
 
 ROUTES = (
-    ("GET", "/tasks", list_all),
-    ("GET", "/tasks/{id}", inspect),
+    Route("GET", "/tasks", list_all, "task.list", listed("task"), consistency=Consistency.FRESH),
+    Route("GET", "/tasks/{id}", inspect, "task.inspect", TASK, consistency=Consistency.FRESH),
 )

@@ -26,9 +26,26 @@ from engine.filters import (
     parse_filters,
     select_volumes,
 )
+from engine.gate.policy import Resource
+from engine.gate.route import Body, Consistency, Route
+from engine.gate.targets import (
+    created,
+    in_path,
+    listed,
+    whole,
+)
+from engine.gate.visibility import visibility_of
 from engine.journal import JOURNAL
 from engine.reports import Removed, with_report
-from engine.requests import CLOCK, api_version_of, asked_of, backend_of, flag, json_response
+from engine.requests import (
+    CLOCK,
+    api_version_of,
+    asked_of,
+    backend_of,
+    flag,
+    json_response,
+    once_per_request,
+)
 from proto.errors import (
     InUseError,
     NotFoundError,
@@ -56,19 +73,35 @@ class _Wanted(msgspec.Struct, frozen=True):
     ClusterVolumeSpec: dict[str, msgspec.Raw] | None = None
 
 
+@once_per_request
+async def _wanted_in(request: web.Request) -> _Wanted:
+    return await asked_of(request, _Wanted)
+
+
+def volume_resource(volume: Volume) -> Resource:
+    """Describe a volume for the policy; its name is its ID."""
+    return Resource("volume", volume.name, volume.name, volume.labels)
+
+
+async def _lookup(request: web.Request, _name: str) -> Resource:
+    return volume_resource(await _found(request))
+
+
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List volumes."""
     backend = backend_of(request)
     filters = parse_filters(request.query.get("filters", ""), VOLUME_FILTERS)
     in_use = backend.volumes_in_use()
 
-    def listed() -> Json:
-        found, warnings = backend.volumes.listed()
-        shown = [volume_to_json(one) for one in select_volumes(found, filters, in_use)]
+    # A plugin may not answer, or have thousands of volumes: nobody else waits for this thread.
+    found, warnings = await jobthread.begin(backend.volumes.listed)
+    visible = visibility_of(request).rows(found, volume_resource)
+
+    def converted() -> Json:
+        shown = [volume_to_json(one) for one in select_volumes(visible, filters, in_use)]
         return {"Volumes": shown, "Warnings": list(warnings) or None}
 
-    # A plugin may not answer, or have thousands of volumes: nobody else waits for this thread.
-    return json_response(await jobthread.begin(listed))
+    return json_response(await asyncio.to_thread(converted))
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:
@@ -90,7 +123,7 @@ async def _found(request: web.Request) -> Volume:
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a volume; if one with this name exists, return that one."""
-    wanted = await asked_of(request, _Wanted)
+    wanted = await _wanted_in(request)
     if wanted.ClusterVolumeSpec is not None:
         raise NotImplementedYetError("cluster volumes: not supported by this version of Swarm")
     labels = wanted.Labels or {}
@@ -184,10 +217,24 @@ def _delete(volumes: VolumeStore, removed: Iterable[Path]) -> int:
     return freed_bytes
 
 
+_VOLUME = in_path("volume", "name", _lookup, is_exact=True)
+
+
 ROUTES = (
-    ("GET", "/volumes", list_all),
-    ("POST", "/volumes/create", create),
-    ("POST", "/volumes/prune", prune),
-    ("GET", "/volumes/{name}", inspect),
-    ("DELETE", "/volumes/{name}", remove),
+    Route(
+        "GET", "/volumes", list_all, "volume.list", listed("volume"), consistency=Consistency.LOCAL
+    ),
+    Route(
+        "POST",
+        "/volumes/create",
+        create,
+        "volume.create",
+        created("volume", lambda _request, wanted: wanted.Name if wanted else ""),
+        body=Body(_wanted_in),
+    ),
+    Route("POST", "/volumes/prune", prune, "volume.prune", whole("volume")),
+    Route(
+        "GET", "/volumes/{name}", inspect, "volume.inspect", _VOLUME, consistency=Consistency.LOCAL
+    ),
+    Route("DELETE", "/volumes/{name}", remove, "volume.remove", _VOLUME, audited_query=("force",)),
 )

@@ -19,10 +19,13 @@ answered, with everything that it has begun."""
 class NodeConnection(Protocol):
     """A connection with the Engine API of another node, for one client."""
 
-    async def relay(self, client: socket.socket, first: bytes) -> None:
+    async def relay(
+        self, client: socket.socket, first: bytes, on_answer: Callable[[bytes], None] | None = None
+    ) -> None:
         """Connect a client until it or the node closes the connection.
 
         `client` is its connected socket, which does not block, and `first` what it has sent before.
+        `on_answer` is called with the first data from the node.
 
         Raises:
             UnavailableError: the node did not answer.

@@ -48,6 +48,7 @@ class OfferedConnection:
         self._context = context
         self._needs_another = needs_another
         self._has_answered = False
+        self._on_answer: Callable[[bytes], None] | None = None
         self.is_used = asyncio.Event()
         self.is_free = asyncio.Event()
         self.is_broken = asyncio.Event()
@@ -57,25 +58,31 @@ class OfferedConnection:
         piece = await self._context.read()
         if isinstance(piece, pb.RelayPiece) and piece.data:
             self._has_answered = True
+            on_answer, self._on_answer = self._on_answer, None
+            if on_answer is not None:
+                on_answer(piece.data)
         return piece
 
     async def write(self, message: pb.RelayPiece, /) -> None:
         """Send a piece to the node."""
         await self._context.write(message)
 
-    async def relay(self, client: socket.socket, first: bytes) -> None:
+    async def relay(
+        self, client: socket.socket, first: bytes, on_answer: Callable[[bytes], None] | None = None
+    ) -> None:
         """Connect a client with the node's API until one of them closes the connection.
 
         Args:
             client: the client's connected socket, which does not block.
             first: what the client has sent already.
+            on_answer: is called with the first data from the node.
 
         Raises:
             UnavailableError: the node has sent nothing.
         """
         self.is_free.clear()
         self.is_used.set()
-        self._has_answered = False
+        self._has_answered, self._on_answer = False, on_answer
         reason = "it closed the connection"
         try:
             await self.write(

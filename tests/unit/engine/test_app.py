@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
-from engine.middleware import CLUSTER_READS
+from engine import middleware
 from engine.server import make_app
 from manager.control import AuthSource
 from proto.errors import (
@@ -532,7 +532,7 @@ def test_every_read_is_known_as_the_clusters_or_the_nodes_own() -> None:
     """A new kind of object has to be named in either list: the default would be stale reads."""
     own = {
         *("_ping", "containers", "distribution", "events", "exec", "images", "info", "join"),
-        *("checks", "metrics", "plugins", "system", "version", "volumes"),
+        *("audit", "checks", "metrics", "openapi", "plugins", "system", "version", "volumes"),
     }
     routes = make_app(FakeBackend()).router.routes()
     paths = [
@@ -542,7 +542,7 @@ def test_every_read_is_known_as_the_clusters_or_the_nodes_own() -> None:
     ]
     served = {path.split("/")[1] for path in paths if not path.startswith(("/v{", "/{"))}
 
-    assert served - own == CLUSTER_READS
+    assert served - own == middleware.CLUSTER_READS
 
 
 async def test_without_a_quorum_a_read_says_that_it_may_be_stale(served: Served) -> None:

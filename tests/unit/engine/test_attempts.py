@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from engine import attempts
 from engine.attempts import (
     LOST_SECONDS_MAX,
     AttemptHistory,
@@ -12,7 +13,6 @@ from engine.attempts import (
     Kind,
     NextStep,
     in_doubt,
-    kind_of,
     next_attempt,
     no_leader,
     place_of,
@@ -55,7 +55,7 @@ def test_only_what_the_leader_has_to_do_goes_to_it(
     method: str, path: str, query: dict[str, str], kind: Kind | None
 ) -> None:
     """Writes of the cluster's objects, and reads of what only the leader sees."""
-    assert kind is kind_of(method, path, query)
+    assert kind is attempts.kind_of(method, path, query)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,140 @@
+"""Reads the audit logs of all managers as one.
+
+Stored records are merged by time, and new ones are passed on as they arrive. A forwarded request
+has a record on the manager that the caller asked, and a copy on the leader; the copy is shown only
+if that first manager cannot be read. Such a manager causes a warning, not an error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator, Callable, Mapping
+
+from engine.audit.log import Records
+from engine.audit.record import AuditRecord, Notice, Selection
+from proto.errors import SwarmError
+from proto.managers import ManagerPeer
+from proto.text import printable
+
+RETRY_SECONDS = 2.0
+"""How often a reader that follows tries a failed manager again, and looks for new managers."""
+_AHEAD_MAX = 256
+_REASON_CHARACTERS_MAX = 300
+
+Line = AuditRecord | Notice
+Opener = Callable[[ManagerPeer, Selection], Records]
+Managers = Callable[[], Mapping[ManagerPeer, str]]
+"""Returns the current managers with their names."""
+
+
+class _Feed:
+    """Reads one manager's log. Its stored records end with a `Notice`; new ones go to `news`."""
+
+    def __init__(
+        self, name: str, open_: Callable[[Selection], Records], news: asyncio.Queue[Line] | None
+    ) -> None:
+        self._name = name
+        self._open = open_
+        self._news = news
+        self.stored: asyncio.Queue[Line] = asyncio.Queue(_AHEAD_MAX)
+        self.is_failing = False
+
+    async def run(self, selection: Selection, sink: asyncio.Queue[Line]) -> None:
+        while True:
+            reason = "its stream has ended"
+            try:
+                async with contextlib.aclosing(self._open(selection)) as records:
+                    async for record in records:
+                        self.is_failing = False
+                        if record is not None:
+                            await sink.put(record)
+                            # After a failure, the feed resumes here.
+                            selection = Selection(record.time, selection.user)
+                        elif sink is self.stored:
+                            await sink.put(Notice(is_current=True))
+                            if self._news is None:
+                                return
+                            sink = self._news
+            except SwarmError as error:
+                reason = printable(error.message, _REASON_CHARACTERS_MAX)
+            if not self.is_failing:
+                self.is_failing = True
+                warning = f"cannot read the audit log of manager {self._name}: {reason}"
+                await sink.put(Notice(warning))
+            if self._news is None:
+                return
+            sink = self._news
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+class MergedLog:
+    """The logs of all managers, for one reader."""
+
+    def __init__(
+        self, managers: Managers, open_: Opener, selection: Selection, *, follows: bool
+    ) -> None:
+        """Prepare to read; `lines` does it."""
+        self._managers = managers
+        self._open = open_
+        self._selection = selection
+        self._news: asyncio.Queue[Line] | None = asyncio.Queue(_AHEAD_MAX) if follows else None
+        self._feeds: dict[str, _Feed] = {}
+        self._tasks: dict[ManagerPeer, asyncio.Task[None]] = {}
+
+    def _start(self, manager: ManagerPeer, name: str, sink: asyncio.Queue[Line] | None) -> _Feed:
+        feed = _Feed(name, lambda selection: self._open(manager, selection), self._news)
+        self._feeds[manager.node_id] = feed
+        self._tasks[manager] = asyncio.create_task(feed.run(self._selection, sink or feed.stored))
+        return feed
+
+    def _is_copy(self, line: Line) -> bool:
+        origin = self._feeds.get(line.via) if isinstance(line, AuditRecord) else None
+        return origin is not None and not origin.is_failing
+
+    async def lines(self) -> AsyncGenerator[Line]:
+        """Yield the stored records and warnings, a notice of their end, and then any new ones."""
+        try:
+            feeds = [self._start(peer, name, None) for peer, name in self._managers().items()]
+            heads = {feed: await self._next(feed.stored) for feed in feeds}
+            while heads:
+                feed = min(heads, key=lambda feed: _order_of(heads[feed]))
+                line = heads.pop(feed)
+                if isinstance(line, AuditRecord):
+                    heads[feed] = await self._next(feed.stored)
+                if line != Notice(is_current=True) and not self._is_copy(line):
+                    yield line
+            yield Notice(is_current=True)
+            while self._news is not None:
+                line = await self._next(self._news)
+                if not self._is_copy(line):
+                    yield line
+        finally:
+            for task in self._tasks.values():
+                task.cancel()
+            await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+
+    async def _next(self, source: asyncio.Queue[Line]) -> Line:
+        """Wait for a line; meanwhile, notice feeds that have crashed and changes of managers."""
+        while source.empty():
+            for task in self._tasks.values():
+                if task.done():
+                    task.result()
+            if source is self._news:
+                self._follow_managers(source)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_SECONDS):
+                    return await source.get()
+        return source.get_nowait()
+
+    def _follow_managers(self, news: asyncio.Queue[Line]) -> None:
+        managers = self._managers()
+        for gone in self._tasks.keys() - managers.keys():
+            self._tasks.pop(gone).cancel()
+            del self._feeds[gone.node_id]
+        for added in managers.keys() - self._tasks.keys():
+            self._start(added, managers[added], news)
+
+
+def _order_of(line: Line) -> float:
+    return line.time.timestamp() if isinstance(line, AuditRecord) else 0.0

@@ -1,0 +1,165 @@
+"""Turns the requests that pass the gate into audit records.
+
+A record holds only what is chosen here: the names and IDs of objects, and the details that a route
+declares. It never holds a body, a header, an undeclared query parameter or a handler's error text,
+any of which may contain a secret.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import random
+from collections import defaultdict
+from http import HTTPStatus
+
+import msgspec
+from aiohttp import web
+
+from engine.audit.budget import Budget
+from engine.audit.log import AuditLog
+from engine.audit.record import AuditRecord, Result, moment_of
+from engine.backend import Backend
+from engine.gate.authorize import decoded_body
+from engine.gate.call import Call
+from engine.gate.policy import Resource
+from engine.gate.route import Route
+from engine.gate.targets import Scope
+from proto.clock import Clock
+from proto.errors import SwarmError
+from proto.text import printable
+
+TEXT_CHARACTERS_MAX = 256
+"""The longest name or detail in a record; a longer one is cut."""
+_STARTED: web.RequestKey[float] = web.RequestKey("audit_started", float)
+_UNKNOWN_ACTION = "api.unknown"
+
+
+class _Created(msgspec.Struct):
+    """The members by which responses name a new object."""
+
+    ID: str = ""
+    Id: str = ""
+    Name: str = ""
+
+
+_CREATED = msgspec.json.Decoder(_Created)
+
+
+class Trail:
+    """Records the requests to all listeners of one daemon."""
+
+    def __init__(self, log: AuditLog, backend: Backend, clock: Clock, rng: random.Random) -> None:
+        """Write to `log`; `rng` makes request IDs differ between daemons."""
+        self.log = log
+        self._level = log.settings.level
+        self._backend = backend
+        self._clock = clock
+        self._hostname = backend.facts().name
+        self._id_prefix = f"{rng.getrandbits(48):012x}"
+        self._numbers = itertools.count(1)
+        # By kind of caller, so that a flood without a certificate cannot hide a revoked one.
+        self._budgets: defaultdict[str, Budget] = defaultdict(Budget)
+
+    def records(self, route: Route) -> bool:
+        """Tell whether the requests of a route are recorded even if they are not denied."""
+        return self._level == "all" or (self._level == "changes" and route.is_recorded)
+
+    async def begin(self, request: web.Request, call: Call, route: Route) -> None:
+        """Record that a request is about to be carried out."""
+        body = await decoded_body(request, route)
+        target, references = route.resource, route.resource.references(request, body)
+        call.resource = Resource(target.kind, name=",".join(references))
+        if target.lookup is not None and not target.is_exact and len(references) == 1:
+            # If there is no such object, the record has the reference, and the handler the error.
+            with contextlib.suppress(SwarmError):
+                call.resource = await target.lookup(request, references[0])
+        if route.audited_query or route.audit_details:
+            query = request.query
+            details = {name: query[name] for name in route.audited_query if query.get(name)}
+            if route.audit_details is not None and body is not None:
+                details.update(route.audit_details(body))
+            call.details = {name: _text(value) for name, value in details.items()}
+        call.request_id = call.request_id or self._new_id()
+        if call.principal.kind != "anonymous":
+            now = request[_STARTED] = self._clock.wall()
+            self.log.add(self._record(call, "running", now))
+
+    def end(self, request: web.Request, call: Call, response: web.StreamResponse | None) -> None:
+        """Record the result of a request; `response` is None if the request was cancelled."""
+        route = call.route
+        is_wanted = self._level != "off" if call.denial else route and self.records(route)
+        if not is_wanted:
+            return
+        if response is not None and (isinstance(response, web.Response) or not call.status):
+            call.status = response.status
+        result = _result_of(call)
+        is_stranger = not call.is_admitted or call.principal.kind == "anonymous"
+        is_welcome = result == "ok" and route is not None and route.is_recorded
+        if is_stranger and not is_welcome:
+            omitted = self._budgets[call.principal.kind].take(self._clock.monotonic())
+            if omitted is None:
+                return
+            if omitted:
+                call.details = {**call.details, "omitted": str(omitted)}
+        if route is not None:
+            call.resource = _final_resource(request, call, route, response)
+        call.request_id = call.request_id or self._new_id()
+        now = self._clock.wall()
+        self.log.add(self._record(call, result, now, now - request.get(_STARTED, now)))
+
+    def _new_id(self) -> str:
+        return f"{self._id_prefix}-{next(self._numbers)}"
+
+    def _record(self, call: Call, result: Result, now: float, seconds: float = 0.0) -> AuditRecord:
+        principal, resource = call.principal, call.resource or Resource("")
+        return AuditRecord(
+            time=moment_of(now),
+            i_d=call.request_id,
+            result=result,
+            action=_UNKNOWN_ACTION if call.route is None else call.route.action,
+            user=principal.name,
+            user_kind=principal.kind,
+            user_i_d=principal.id,
+            source=principal.source,
+            node=self._hostname,
+            node_i_d=self._backend.node_id,
+            via=call.via,
+            kind=resource.kind,
+            object=_text(resource.name),
+            object_i_d=resource.id,
+            details=call.details,
+            status=call.status,
+            reason=_text(call.denial),
+            seconds=round(seconds, 3),
+        )
+
+
+AUDIT: web.AppKey[Trail | None] = web.AppKey("audit")
+
+
+def _text(text: str) -> str:
+    is_plain = len(text) <= TEXT_CHARACTERS_MAX and text.isprintable()
+    return text if is_plain else printable(text, TEXT_CHARACTERS_MAX)
+
+
+def _result_of(call: Call) -> Result:
+    if call.denial or call.status == HTTPStatus.FORBIDDEN:
+        return "denied"
+    if not call.status:
+        return "interrupted"
+    return "failed" if call.has_failed or call.status >= HTTPStatus.BAD_REQUEST else "ok"
+
+
+def _final_resource(
+    request: web.Request, call: Call, route: Route, response: web.StreamResponse | None
+) -> Resource:
+    """Return the object of a request, with the ID that a new one has been given."""
+    target, known = route.resource, call.resource
+    if known is None:
+        return Resource(target.kind, name=",".join(target.references(request, None)))
+    is_created = target.scope is Scope.NEW and call.status == HTTPStatus.CREATED
+    if is_created and isinstance(response, web.Response) and isinstance(response.body, bytes):
+        new = _CREATED.decode(response.body)
+        return Resource(known.kind, new.ID or new.Id, known.name or new.Name)
+    return known

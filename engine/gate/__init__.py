@@ -1,0 +1,1 @@
+"""The gate that every API request passes; `README.md` describes its steps."""

@@ -1,0 +1,108 @@
+"""Puts the policy's questions for a request: first about its action, then about its objects."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from engine.gate.call import CALL, POLICY, Call
+from engine.gate.policy import Access, Resource
+from engine.gate.route import Route
+from engine.gate.targets import Scope, Target
+from engine.gate.visibility import visibility_of
+from proto.errors import DeniedError, NotFoundError, SwarmError
+from proto.text import printable, quoted
+
+_REFERENCE_CHARACTERS_MAX = 256
+
+
+def check_action(request: web.Request, call: Call, route: Route) -> None:
+    """Deny a caller that has the route's action nowhere. This reads neither body nor objects."""
+    policy = request.app[POLICY]
+    call.is_restricted = not call.is_joining and not policy.is_unrestricted(call.principal)
+    if call.is_restricted and not policy.grants(call.principal, route.action):
+        raise _denied(call, route.action, "")
+
+
+async def decoded_body(request: web.Request, route: Route) -> object:
+    """Return the body as the handler gets it; None if it has none or is invalid."""
+    if route.body.decode is None:
+        return None
+    try:
+        return await route.body.decode(request)
+    except SwarmError:
+        return None  # The decoder keeps the error, and raises it again in the handler.
+
+
+async def check_objects(request: web.Request, route: Route, found: Resource | None = None) -> None:
+    """Deny a restricted caller's request unless it is allowed on each object that it names.
+
+    Args:
+        request: the request.
+        route: its declaration.
+        found: its main resource if that is on another node.
+
+    Raises:
+        NotFoundError: an object does not exist, or the caller may not see it.
+        DeniedError: the caller may see an object, but not do this with it.
+    """
+    call, policy = request[CALL], request.app[POLICY]
+    body = await decoded_body(request, route)
+    for target in (route.resource, *route.related):
+        given = found if target is route.resource else None
+        for resource in await _resources(request, target, body, given):
+            access = Access(call.principal, route.action, resource, body, request.query)
+            if not policy.allows(access):
+                name = resource.name or resource.id
+                raise _denied(call, route.action, f"{resource.kind} {quoted(name)}" if name else "")
+            if target.pinned and resource.id:
+                request.match_info[target.pinned] = resource.id
+
+
+async def _resources(
+    request: web.Request, target: Target, body: object, given: Resource | None
+) -> list[Resource]:
+    references = target.references(request, body)
+    if not references:
+        return [Resource(target.kind)]
+    if target.scope is Scope.NEW:
+        return [Resource(target.kind, name=name) for name in references]
+    return [await find_visible(request, target, reference, given) for reference in references]
+
+
+async def find_visible(
+    request: web.Request, target: Target, reference: str, given: Resource | None = None
+) -> Resource:
+    """Find an object for a restricted caller, with the same error for a hidden and a missing one.
+
+    Raises:
+        NotFoundError: the object does not exist, or the caller may not see it.
+    """
+    assert target.lookup is not None
+    call = request[CALL]
+    missing = NotFoundError(
+        target.kind,
+        reference,
+        f"No such {target.kind}: {printable(reference, _REFERENCE_CHARACTERS_MAX)}",
+    )
+    try:
+        resource = given or await target.lookup(request, reference)
+    except NotFoundError:
+        raise missing from None
+    if not request.app[POLICY].shows(call.principal, resource):
+        call.denial = "the caller may not see this object"
+        raise missing
+    return resource
+
+
+async def check_filter(request: web.Request, target: Target, references: tuple[str, ...]) -> None:
+    """Reject a list filter that names an object that the caller may not see, as if it were gone."""
+    if not visibility_of(request).is_complete:
+        for reference in references:
+            await find_visible(request, target, reference)
+
+
+def _denied(call: Call, action: str, on: str) -> DeniedError:
+    who = printable(call.principal.name or call.principal.kind)
+    where = f" on {on}" if on else ""
+    call.denial = f"access denied: {who} lacks the permission {action}{where}"
+    return DeniedError(call.denial)

@@ -1,0 +1,81 @@
+"""What the gate knows about a request, for its own steps and for handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from aiohttp import web
+
+from engine.gate.policy import Policy, Resource
+from engine.gate.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
+from engine.gate.route import Route
+
+_NOBODY = Principal("anonymous")
+
+
+class Call:
+    """One request on its way through the gate.
+
+    Attributes:
+        route: its declaration; None for a path or method that the API does not have.
+        principal: the caller. Until `is_admitted`, this is only what the connection claims.
+        via: the manager that has vouched for the caller; "" if the caller is connected here.
+        request_id: the ID of its audit record, which is the same on all nodes that it passes.
+        is_joining: whether the API port has admitted it as part of a node's joining or restart.
+        is_restricted: whether the policy has to be asked about each object.
+        is_filtered: whether the handler has taken the visibility filter.
+        resource: the object that it acts on, as far as that is known.
+        details: further values for the audit log.
+        status: the status of the response, once that has begun.
+        denial: why the gate has denied it; "" if it has not.
+        has_failed: whether the operation has failed after the response had begun.
+    """
+
+    principal: Principal = _NOBODY
+    is_admitted = False
+    via = ""
+    request_id = ""
+    is_joining = False
+    is_restricted = True
+    is_filtered = False
+    resource: Resource | None = None
+    details: Mapping[str, str] = {}
+    status = 0
+    denial = ""
+    has_failed = False
+
+    def __init__(self, route: Route | None) -> None:
+        """Begin with an unknown caller."""
+        self.route = route
+
+    def accept_voucher(self, header: str) -> None:
+        """Take the caller from a `PRINCIPAL_HEADER` that a manager has sent."""
+        voucher = voucher_in(header)
+        self.principal, self.via = voucher.principal, voucher.via
+        self.request_id = voucher.request_id
+
+    def voucher(self, own_id: str) -> dict[str, str]:
+        """Return the header by which this manager passes the caller on."""
+        voucher = Voucher(self.principal, self.via or own_id, self.request_id)
+        return {PRINCIPAL_HEADER: header_of(voucher)}
+
+
+CALL: web.RequestKey[Call] = web.RequestKey("call", Call)
+POLICY: web.AppKey[Policy] = web.AppKey("policy")
+
+
+def principal_of(request: web.Request) -> Principal:
+    """Return the caller, also if another manager has passed the request on."""
+    return request[CALL].principal
+
+
+def declared(request: web.Request) -> Route:
+    """Return the declaration of a request that has one."""
+    route = request[CALL].route
+    assert route is not None
+    return route
+
+
+def note_failure(request: web.Request) -> None:
+    """Tell the audit log that an operation has failed although its response has a good status."""
+    request[CALL].has_failed = True

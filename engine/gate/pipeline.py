@@ -1,0 +1,139 @@
+"""The gate: authenticates, authorizes, audits and routes a request before its handler runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+from http import HTTPStatus
+
+from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
+
+from engine.audit.trail import AUDIT, Trail
+from engine.forward import sent_to_leader
+from engine.gate.authorize import check_action, check_objects
+from engine.gate.call import CALL, POLICY, Call
+from engine.gate.entrances import ENTRANCE, Entrance
+from engine.gate.policy import AllowKnownCallers, Policy
+from engine.gate.route import Place, Route
+from engine.gate.table import DECLARED, add_routes
+from engine.gate.targets import Scope
+from engine.middleware import errors_as_json, linearized
+from engine.relay import sent_to_node
+from engine.requests import api_version_of, body_bytes
+from proto.errors import DeniedError, InvariantViolationError
+
+_UNFILTERED = "the handler of a list has not used the visibility filter"
+
+
+def install_gate(
+    app: web.Application,
+    routes: Iterable[Route],
+    entrance: Middleware,
+    *,
+    policy: Policy | None = None,
+    trail: Trail | None = None,
+    has_versions: bool = True,
+) -> None:
+    """Serve routes behind the gate.
+
+    Args:
+        app: the application of one listener.
+        routes: all that it serves.
+        entrance: authenticates callers; a listener may replace it in `app[ENTRANCE]`.
+        policy: decides what callers may do; by default, every known caller may do everything.
+        trail: writes the audit log; None for no log.
+        has_versions: whether paths may begin with an API version.
+    """
+    app[ENTRANCE] = Entrance(entrance)
+    app[POLICY] = policy or AllowKnownCallers()
+    app[AUDIT] = trail
+    app.middlewares.append(gate)
+    app.on_response_prepare.append(_response_begins)
+    add_routes(app, routes, has_versions=has_versions)
+
+
+@web.middleware
+async def gate(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Take a request through all steps, and record its result whatever that is."""
+    call = request[CALL] = Call(request.app[DECLARED].get(request.match_info.route))
+    trail, response = request.app[AUDIT], None
+    try:
+        response = await errors_as_json(request, partial(_authenticated, handler))
+    finally:
+        if trail is not None:
+            trail.end(request, call, response)
+    return response
+
+
+async def _authenticated(handler: Handler, request: web.Request) -> web.StreamResponse:
+    call = request[CALL]
+    try:
+        return await request.app[ENTRANCE].admit(request, partial(_admitted, handler))
+    except DeniedError as error:
+        if not call.is_admitted:
+            call.denial = error.message
+        raise
+
+
+async def _admitted(handler: Handler, request: web.Request) -> web.StreamResponse:
+    call = request[CALL]
+    call.is_admitted = True
+    api_version_of(request)
+    route = call.route
+    if route is None:
+        return await handler(request)  # This is aiohttp's own, which raises 404 or 405.
+    check_action(request, call, route)
+    if request.body_exists and not route.body.is_streamed:
+        await _read_body(request, route)
+    trail = request.app[AUDIT]
+    if trail is not None and trail.records(route):
+        await trail.begin(request, call, route)
+    here = partial(_run_restricted, route, handler) if call.is_restricted else handler
+    if route.place is Place.TASK_NODE:
+        here = partial(sent_to_node, handler=here)
+    if route.consistency.is_linearized:
+        here = partial(linearized, handler=here)
+    if route.place is Place.LEADER:
+        return await sent_to_leader(request, here)
+    return await here(request)
+
+
+async def _read_body(request: web.Request, route: Route) -> None:
+    """Read the whole body, so that the policy and the handler see the same bytes."""
+    limit = route.body.bytes_max
+    assert limit is not None
+    size = request.content_length
+    # A body that has a length and has arrived, as most have, can wait for its decoder.
+    if size is None or (size <= limit and not request.content.is_eof()):
+        size = len(await body_bytes(request))
+    if size > limit:
+        raise web.HTTPRequestEntityTooLarge(limit, size)
+
+
+async def _run_restricted(
+    route: Route, handler: Handler, request: web.Request
+) -> web.StreamResponse:
+    await check_objects(request, route)
+    response = await handler(request)
+    if _is_unfiltered(request[CALL], response):
+        raise InvariantViolationError(_UNFILTERED)
+    return response
+
+
+async def _response_begins(request: web.Request, response: web.StreamResponse) -> None:
+    call = request.get(CALL)
+    if call is not None:
+        call.status = response.status
+        # A complete response was checked when its handler returned, which may be on the leader.
+        if not isinstance(response, web.Response) and _is_unfiltered(call, response):
+            if request.transport is not None:
+                request.transport.abort()  # It is too late for an error response.
+            raise InvariantViolationError(_UNFILTERED)
+
+
+def _is_unfiltered(call: Call, response: web.StreamResponse) -> bool:
+    """Tell whether a response is a list whose handler has ignored the visibility filter."""
+    if not call.is_restricted or call.is_filtered or call.route is None:
+        return False
+    return call.route.resource.scope is Scope.LISTED and response.status < HTTPStatus.BAD_REQUEST
