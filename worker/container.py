@@ -361,7 +361,7 @@ def container_config(
     templates = Templates(assignment, node)
     places = places_of(assignment.task)
     env = env_of(container, image.config, templates)
-    env = merged_env(env, resource_variables(assignment.task.generic))
+    env = merged_env((), (*env, *resource_variables(assignment.task.generic)))
     labels = labels_of(assignment, image.config, node, prepared)
     hostname = templates.expand(container.hostname)
     check_hostname(hostname)

@@ -24,7 +24,7 @@ def cgroup_limits(host: HostSettings, *, is_swap_explicit: bool = False) -> Cont
         memory_bytes=host.memory,
         memory_reservation_bytes=host.memory_reservation,
         swap_bytes=swap,
-        memory_swappiness=host.memory_swappiness,
+        memory_swappiness=None if host.memory_swappiness == -1 else host.memory_swappiness,
         survives_full_memory=bool(host.oom_kill_disable),
         pids=host.pids_limit or 0,
         cpu_shares=host.cpu_shares,

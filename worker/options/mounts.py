@@ -83,10 +83,14 @@ def with_anonymous_volumes(
     # An image's VOLUME may be written as /data/. An anonymous volume there would hide the
     # container's own at /data, and what the container writes would be deleted with it.
     targets = {clean_target(mount.target) for mount in mounts}
+    # One directory may also be named twice, as /data and /data/.
+    spellings: dict[str, str] = {}
+    for path in paths:
+        spellings.setdefault(clean_target(path), path)
     return mounts + tuple(
         Mount(type="volume", target=path, volume_driver=Driver(name=driver))
-        for path in paths
-        if clean_target(path) not in targets
+        for target, path in spellings.items()
+        if target not in targets
     )
 
 
@@ -98,12 +102,8 @@ def planned_of(
     Raises:
         InvalidError: a path is relative, or a target occurs twice.
     """
-    # An image may name one directory twice, as /data and /data/.
-    volumes: dict[str, str] = {}
-    for path in image.volumes:
-        volumes.setdefault(clean_target(path), path)
     planned: dict[str, PlannedMount] = {}
-    for mount in with_anonymous_volumes(tuple(mounts), volumes.values()):
+    for mount in with_anonymous_volumes(tuple(mounts), image.volumes):
         one = _planned(mount, container_id)
         target = clean_target(one.mount.target)
         if target in planned:

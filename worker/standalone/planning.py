@@ -567,11 +567,8 @@ def limits_of(host: HostSettings) -> ContainerLimits:
 
 def _normalized(host: HostSettings) -> HostSettings:
     """Replace the values that clients send for "not set" and "unlimited" with the runtime's."""
-    return msgspec.structs.replace(
-        host,
-        memory_swappiness=None if host.memory_swappiness == -1 else host.memory_swappiness,
-        pids_limit=max(host.pids_limit or 0, -1),  # Docker takes any negative number.
-    )
+    # Docker takes any negative number.
+    return msgspec.structs.replace(host, pids_limit=max(host.pids_limit or 0, -1))
 
 
 def _host_line(text: str) -> str:

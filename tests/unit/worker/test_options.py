@@ -87,6 +87,7 @@ def standalone_mounts(mounts):
     [
         ({"Command": ["sh"], "Args": ["-x"]}, {"Entrypoint": ["sh"], "Cmd": ["-x"]}),
         ({"Env": ["A=own", "B=1"]}, {"Env": ["A=own", "B=1"]}),
+        ({"Env": ["A"]}, {"Env": ["A"]}),
         ({"Dir": "/srv", "User": "7"}, {"WorkingDir": "/srv", "User": "7"}),
         ({"Hostname": "db"}, {"Hostname": "db"}),
         ({"TTY": True, "OpenStdin": True}, {"Tty": True, "OpenStdin": True}),
@@ -224,3 +225,17 @@ def test_port_conflict_has_the_same_message():
     with pytest.raises(ConflictError) as error:
         planning.numbered([WantedPort(80, "tcp", range(8080, 8081))], (), [used], range(0))
     assert error.value.message == ports.conflict_sentence(used)
+
+
+def test_swappiness_of_minus_one_is_not_set():
+    """The kernel rejects that value."""
+    assert task_config({"Resources": {"MemorySwappiness": -1}}).limits.memory_swappiness is None
+    assert (
+        standalone_config({"HostConfig": {"MemorySwappiness": -1}}).limits.memory_swappiness is None
+    )
+
+
+def test_a_volume_with_two_spellings_is_mounted_once():
+    """The image and the request may each name it."""
+    planned = planning.planned_mounts(record_of({"Volumes": {"/twice": {}, "/twice/": {}}}))
+    assert [mount.mount.target for mount in planned].count("/twice") == 1
