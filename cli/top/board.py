@@ -98,10 +98,13 @@ class Board:
         self._changed: set[str] = set()
         self._has_all_services = False
         self._has_all_nodes = False
+        # Whether something has changed, or may have, since the last questions were asked.
+        self._are_services_outdated = self._are_nodes_outdated = False
 
     def restart(self, now: float) -> None:
         """Ask for everything again: events may have been missed."""
         self._has_all_services = self._has_all_nodes = False
+        self._are_services_outdated = self._are_nodes_outdated = True
         self._changed.clear()
         self.due = now
 
@@ -110,7 +113,7 @@ class Board:
         if event["Type"] == "service":
             self._changed.add(event["Actor"]["ID"])
         elif event["Type"] == "node":
-            self._has_all_nodes = False
+            self._has_all_nodes, self._are_nodes_outdated = False, True
 
     def look(self, shown: Iterable[str], selection: Selection, now: float) -> None:
         """Note which services are on the screen, and whose tasks are wanted."""
@@ -123,6 +126,7 @@ class Board:
         wanted = tuple(sorted({*self._changed, *self._shown}))
         has_many = len(wanted) > SERVICES_AT_ONCE or not self._has_all_services
         self._changed.clear()
+        self._are_services_outdated = self._are_nodes_outdated = False
         return Questions(None if has_many else wanted, not self._has_all_nodes, self.selection)
 
     def answer(self, questions: Questions, answers: Answers, now: float) -> None:
@@ -141,14 +145,14 @@ class Board:
             self._services = {
                 key: service for key, service in self._services.items() if key not in gone
             } | found
-            self._has_all_services |= questions.services is None
+            self._has_all_services |= questions.services is None and not self._are_services_outdated
             names = {key: str(one["Spec"]["Name"]) for key, one in self._services.items()}
             if names != self._names:
                 ordered = sorted(names.items(), key=lambda pair: natural_key(pair[1]))
                 self._names = dict(ordered)
         if answers.nodes is not None:
             self._nodes = {node["ID"]: node for node in answers.nodes}
-            self._has_all_nodes = True
+            self._has_all_nodes = not self._are_nodes_outdated
         if questions.tasks == self.selection:
             self._tasks = answers.tasks
             self.due = now + max(PERIOD_SECONDS, IDLE_SHARE * answers.seconds)

@@ -140,3 +140,14 @@ def test_a_job_that_has_completed_lacks_no_task() -> None:
     """Its counts say 0 of 1, as those of a service whose task is missing."""
     job = service(1, running=0) | {"JobStatus": {}}
     assert board_with(job, service(2, running=0)).summary().endswith("1 with missing tasks")
+
+
+def test_an_answer_from_before_a_restart_of_the_events_is_not_final():
+    """A service that was created between that answer and the restart has no event."""
+    board = Board()
+    asked = board.questions()
+    board.restart(1.0)
+    board.answer(asked, Answers([], [], []), 2.0)
+    assert board.questions() == asked
+    board.answer(asked, Answers([], [], []), 3.0)
+    assert board.questions() != asked
