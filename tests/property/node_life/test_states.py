@@ -27,5 +27,5 @@ def test_a_membership_that_cannot_be_read_is_not_replaced(asked):
     life = Lifecycle()
     life.handle(on.IdentityUnreadable(error="/var/lib/swarm/node.json is corrupt"), 0.0)
     (refused,) = life.handle(asked, 1.0)
-    assert "node.json is damaged; restore it" in refused.error.message
+    assert "node.json is corrupt; restore it" in refused.error.message
     assert life.state is State.INACTIVE
