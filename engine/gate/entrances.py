@@ -17,6 +17,7 @@ from aiohttp.typedefs import Handler, Middleware
 from engine.gate.call import CALL
 from engine.gate.principal import PRINCIPAL_HEADER, Principal
 from proto.errors import DeniedError
+from proto.text import printable
 
 _PEER_CREDENTIALS = struct.Struct("iII")  # struct ucred in unix(7): pid, uid, gid
 _NAMES_KEPT_MAX = 1024
@@ -81,7 +82,7 @@ class SocketPeers:
 
 def _user_name(uid: int) -> str:
     try:
-        return pwd.getpwuid(uid).pw_name
+        return printable(pwd.getpwuid(uid).pw_name)
     except KeyError:
         return str(uid)
 

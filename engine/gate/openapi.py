@@ -12,6 +12,7 @@ from engine.convert.common import Json
 from engine.gate.route import Route
 
 _REFERENCE = "#/components/schemas/{name}"
+_PREFIX = re.compile(rb"\b_?Wire(?=[A-Z])")
 _TEXT = {"type": "string"}
 _ERROR = {"type": "object", "properties": {"message": _TEXT}, "required": ["message"]}
 
@@ -31,7 +32,7 @@ def openapi_document(routes: Iterable[Route], version: str) -> Json:
     paths: dict[str, Json] = {}
     for route in own:
         paths.setdefault(route.pattern, {})[route.method.lower()] = _operation(route, by_type)
-    return {
+    document = {
         "openapi": "3.1.0",
         "info": {
             "title": "Swarm's additions to the Docker Engine API",
@@ -41,6 +42,8 @@ def openapi_document(routes: Iterable[Route], version: str) -> Json:
         "paths": paths,
         "components": {"schemas": components},
     }
+    # Generated clients name their classes after the schemas.
+    return msgspec.json.decode(_PREFIX.sub(b"", msgspec.json.encode(document)), type=Json)
 
 
 def _operation(route: Route, schemas: Mapping[Any, Json]) -> Json:

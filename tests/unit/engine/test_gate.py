@@ -242,4 +242,5 @@ def test_the_openapi_document_has_our_routes_and_resolves():
     assert set(re.findall(r'"#/components/schemas/([^"]+)"', text)) == set(schemas)
     issued = document["paths"]["/clients/v1"]["post"]["responses"]["201"]
     name = issued["content"]["application/json"]["schema"]["$ref"].rpartition("/")[2]
+    assert name == "Issued"
     assert schemas[name]["required"] == ["ID", "Certificate", "Roots"]
