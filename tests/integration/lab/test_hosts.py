@@ -283,6 +283,18 @@ def test_misuse_is_told(hosts):
     assert set(hosts.rows()) == {"m1", "m2", "w1"}
 
 
+def test_daemon_options_reach_every_host(make_command):
+    """Also after a restart."""
+    command = make_command("o")
+    command("up", "--managers", "1", "--workers", "1", "--daemon-option=--label=rack=7")
+    command("kill", "w1")
+    command("start", "w1")
+    for host in ("m1", "w1"):
+        assert (
+            "rack=7" in command.lab.running(host).exec("swarm", "info", "--format", "json").stdout
+        )
+
+
 def test_nothing_is_left(make_command):
     """After `down` the machine has the links, mounts, routes, rules and switches it had."""
     command = make_command("f")
