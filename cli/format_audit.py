@@ -20,6 +20,7 @@ FIELDS: Mapping[str, Any] = {
 # The lines are printed as they arrive, so the columns cannot be fitted to their contents.
 _COLUMNS = {"TIME": 20, "NODE": 10, "USER": 12, "SOURCE": 15, "ACTION": 20, "RESULT": 11}
 _SHORT_ID = 12
+_ERROR_MIN = 400
 
 
 def _line(cells: Sequence[str]) -> str:
@@ -35,7 +36,7 @@ def audit_line(record: Mapping[str, Any]) -> str:
     """Return the table row of a record that has all `FIELDS`."""
     result = record["Result"]
     details = [f"{name}={value}" for name, value in record["Details"].items()]
-    reason = [f"({record['Reason']})"] if record["Reason"] else []
+    reason = [f"({record['Reason'].partition('; ')[0]})"] if record["Reason"] else []
     about = [record["Object"] or record["ObjectID"][:_SHORT_ID], *details, *reason]
     return _line(
         [
@@ -44,7 +45,9 @@ def audit_line(record: Mapping[str, Any]) -> str:
             record["User"] or record["UserKind"] or "-",
             record["Source"] or "-",
             record["Action"],
-            f"{result} {record['Status']}" if result == "failed" and record["Status"] else result,
+            f"{result} {record['Status']}"
+            if result == "failed" and record["Status"] >= _ERROR_MIN
+            else result,
             " ".join(filter(None, about)),
         ]
     )

@@ -114,8 +114,9 @@ def check_client(
             f"cluster {cluster.id}"
         )
     if row is None:
+        hint = client_renewal_hint(identity.name or "NAME")
         raise DeniedError(
-            f"the certificate of client {identity.node_id} was revoked; {client_renewal_hint()}"
+            f"the certificate of client {identity.name or identity.node_id} was revoked; {hint}"
         )
     if now >= identity.valid_until:
         raise DeniedError(
@@ -132,7 +133,7 @@ def check_client(
 async def only_certified(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Refuse all requests of others than managers and clients, except those for joining."""
     route = request[CALL].route
-    request[CALL].principal = Principal("anonymous", source=source_of(request))
+    request[CALL].principal = Principal("anonymous", name="anonymous", source=source_of(request))
     # Joining nodes send no API version; with one, these paths are like any other.
     audience = (
         Audience.AUTHORIZED if route is None or "version" in request.match_info else route.audience
@@ -296,7 +297,9 @@ def _principal_of(request: web.Request, identity: CertificateIdentity) -> Princi
     if identity.role not in CLIENTS:
         return Principal("node", caller_id, caller_id, source)
     row = backend_of(request).control().clients.find(caller_id)
-    return Principal("client", caller_id, caller_id if row is None else row.name, source)
+    return Principal(
+        "client", caller_id, (identity.name or caller_id) if row is None else row.name, source
+    )
 
 
 async def _check_proven(request: web.Request, identity: CertificateIdentity) -> None:

@@ -58,7 +58,6 @@ STALE_WARNING = '110 swarm "Response is Stale"'
 async def errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Turn every error into `{"message": …}`. Unexpected errors are logged and not shown."""
     try:
-        _check_address(request)
         return await handler(request)
     except SwarmError as error:
         answer = _refusal_response(error.message, error.http_status)
@@ -77,7 +76,8 @@ async def errors_as_json(request: web.Request, handler: Handler) -> web.StreamRe
         return json_response({"message": message}, 500)
 
 
-def _check_address(request: web.Request) -> None:
+def check_address(request: web.Request) -> None:
+    """Reject a path or query with a null character."""
     if "%00" in request.raw_path:
         raise InvalidError(f"the request URL {NO_NULL}")
 

@@ -11,11 +11,13 @@ import asyncio
 import contextlib
 import json
 import socket
+from http import HTTPStatus
 
 import structlog
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from engine.audit.trail import AUDIT
 from engine.commands import container_of_command
 from engine.gate.authorize import check_objects
 from engine.gate.call import CALL, declared
@@ -29,6 +31,7 @@ from engine.requests import (
     STREAMS,
     backend_of,
     body_bytes,
+    once_per_request,
 )
 from engine.takeover import Answered, detached
 from engine.uploads import upload_of
@@ -38,7 +41,7 @@ from proto.objects import Task
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-__all__ = ["ANSWER_BYTES_MAX", "put", "sent_to_node"]
+__all__ = ["ANSWER_BYTES_MAX", "put", "sent_to_node", "task_elsewhere"]
 
 _SENT_HEADERS = (
     "Accept", "Connection", "Content-Type", "Upgrade", "Sec-WebSocket-Key", "Sec-WebSocket-Version",
@@ -48,13 +51,10 @@ _SENT_HEADERS = (
 @web.middleware
 async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Relay a request for the container of another node's task; pass all others to the handler."""
-    task = await _task_elsewhere(request) if _may_be_relayed(request) else None
+    task = await task_elsewhere(request)
     if task is None:
         return await handler(request)
     call, route = request[CALL], declared(request)
-    tasks = backend_of(request).control().tasks
-    labels = tasks.spec_of(task).task.container.labels
-    call.resource = Resource("container", container_id_of(task.id), tasks.name(task), labels)
     if call.is_restricted:
         await check_objects(request, route, call.resource)
     if route.body.is_streamed:
@@ -62,15 +62,22 @@ async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResp
     return await _converse(request, task)
 
 
-async def _task_elsewhere(request: web.Request) -> Task | None:
-    """Return the task whose container a request names, unless this node has such a container."""
+@once_per_request
+async def task_elsewhere(request: web.Request) -> Task | None:
+    """Return the task to whose node a request is relayed, and note its container for the gate."""
+    if not _may_be_relayed(request):
+        return None
     target = declared(request).resource
     assert target.lookup is not None
-    try:
+    with contextlib.suppress(NotFoundError):
         await target.lookup(request, *target.references(request, None))
-    except NotFoundError:
-        return await _task_of(request)
-    return None
+        return None  # This node has such a container.
+    task = await _task_of(request)
+    if task is not None:
+        tasks = backend_of(request).control().tasks
+        name, labels = tasks.name(task), tasks.spec_of(task).task.container.labels
+        request[CALL].resource = Resource("container", container_id_of(task.id), name, labels)
+    return task
 
 
 def _may_be_relayed(request: web.Request) -> bool:
@@ -107,7 +114,10 @@ async def _converse(request: web.Request, task: Task) -> web.StreamResponse:
     connection = await backend_of(request).connect_node(task)
 
     def note_status(answer: bytes) -> None:
-        call.status = status_in(answer)
+        call.status, trail = status_in(answer), request.app[AUDIT]
+        # No stream follows these, but the connection may stay open after the client's next request.
+        if trail is not None and call.status > HTTPStatus.OK:
+            trail.end(request, call, None)
 
     with request.app[STREAMS].held():
         async with detached(request) as (client, rest):

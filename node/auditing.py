@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import contextlib
 import random
+import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import get_args
@@ -18,7 +19,7 @@ from gotext.units import parse_bytes
 from proto.clock import Clock
 from proto.errors import InvalidError
 from proto.logtargets import LogTarget, target_of
-from proto.text import quoted
+from proto.text import printable, quoted, system_reason
 
 
 def add_audit_options(parser: argparse.ArgumentParser) -> None:
@@ -66,7 +67,22 @@ def audit_settings_of(options: argparse.Namespace) -> AuditSettings:
             f"--audit-max-size {quoted(options.audit_max_size)}: must be a size of at least "
             f"{SIZE_BYTES_MIN >> 10}k, such as 200m"
         )
-    return AuditSettings(options.audit_level, size, _syslog_of(options))
+    syslog = _syslog_of(options)
+    if options.audit_syslog_ca:
+        _check_ca(options.audit_syslog_ca, syslog)
+    return AuditSettings(options.audit_level, size, syslog)
+
+
+def _check_ca(path: str, syslog: LogTarget | None) -> None:
+    option = f"--audit-syslog-ca {printable(path)}"
+    if syslog is None or syslog.transport != "tcp+tls":
+        raise InvalidError(f"{option}: needs an --audit-syslog address that starts with tcp+tls://")
+    try:
+        ssl.create_default_context(cafile=path)
+    except ssl.SSLError:
+        raise InvalidError(f"{option}: the file has no certificate in PEM format") from None
+    except OSError as error:
+        raise InvalidError(f"{option}: {system_reason(error)}") from None
 
 
 def _syslog_of(options: argparse.Namespace) -> LogTarget | None:

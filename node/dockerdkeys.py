@@ -36,6 +36,8 @@ _PLURALS = {
     "log-opt": "log-opts",
 }
 _RENAMED = {"swarm-default-advertise-addr": "default-advertise-addr"}
+_SWITCHED_ON = {"host-firewall": "auto", "audit-level": "changes"}
+"""What `true` means for the options that `false` turns off."""
 _WITHOUT_EFFECT = frozenset(
     [
         "allow-direct-routing",
@@ -203,8 +205,8 @@ def _options(key: str, raw: msgspec.Raw) -> Iterator[str]:
     else:
         value: bool | float | str = msgspec.json.decode(raw, type=bool | int | float | str)
         name = _RENAMED.get(key, key)
-        if key == "host-firewall" and isinstance(value, bool):
-            value = "auto" if value else "off"
+        if key in _SWITCHED_ON and isinstance(value, bool):
+            value = _SWITCHED_ON[key] if value else "off"
         if value is True:
             yield f"--{name}"
         elif value is not False:

@@ -62,12 +62,14 @@ class CertificateIdentity(msgspec.Struct, frozen=True):
         role: the role as certificates write it: `MANAGER_ROLE` or `WORKER_ROLE`.
         cluster_id: the cluster's ID.
         valid_until: when the certificate ends, in seconds since the epoch.
+        name: a client's name, for messages and the audit log; older certificates have none.
     """
 
     node_id: NodeID
     role: str
     cluster_id: ClusterID
     valid_until: float
+    name: str = ""
 
     @property
     def is_manager(self) -> bool:
@@ -113,11 +115,13 @@ def read_identity(certificate_pem: bytes) -> CertificateIdentity:
             raise DeniedError(f"the certificate does not have exactly one {what}")
         found.append(values[0].value)
     node_id, role, cluster_id = found
+    names = certificate.subject.get_attributes_for_oid(NameOID.PSEUDONYM)
     return CertificateIdentity(
         NodeID(node_id),
         role,
         ClusterID(cluster_id),
         certificate.not_valid_after_utc.timestamp(),
+        str(names[0].value) if names else "",
     )
 
 

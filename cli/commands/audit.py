@@ -16,8 +16,7 @@ from gotext.durations import since_to_instant
 
 
 def _audit(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    form, follows = flags.text("format"), flags.is_on("follow")
-    form = "" if form == "table" else form
+    form, follows = _format_of(flags), flags.is_on("follow")
     needs_header, is_complete, is_current = not form, True, False
     for message in _messages(console, flags):
         if needs_header:
@@ -36,6 +35,14 @@ def _audit(console: Console, flags: Flags, _arguments: list[str]) -> None:
         raise CommandError("the daemon closed the audit stream; resume with --since")
     if not is_complete:
         raise CommandError("the audit log is incomplete; run `swarm doctor` to find the cause")
+
+
+def _format_of(flags: Flags) -> str:
+    """Return "" for the table, "json", or a template. A stream has no table of its own columns."""
+    form = flags.text("format").removeprefix("table").lstrip(" ").replace(r"\t", "\t")
+    if form not in {"", "json"} and "{{" not in form:
+        raise CommandError('invalid --format: use "table", "json" or a template like "{{.User}}"')
+    return form
 
 
 def _messages(console: Console, flags: Flags) -> Iterator[dict[str, Any]]:
@@ -72,7 +79,7 @@ AUDIT = Spec(
         Flag("follow", "", "Keep printing new records", "f"),
         Flag("format", "string", 'Output format: "table", "json" or a Go template'),
         Flag("node", "", "Show only this node's log"),
-        Flag("since", "string", "Show records after a timestamp or a relative time, such as 2h"),
+        Flag("since", "string", "Show records after a timestamp or a relative time, such as 48h"),
         Flag("user", "string", "Show only the records of this user or client", "u"),
     ),
     "[OPTIONS]",

@@ -20,6 +20,7 @@ from proto.text import printable
 RETRY_SECONDS = 2.0
 """How often a reader that follows tries a failed manager again, and looks for new managers."""
 _AHEAD_MAX = 256
+_COPIES_KEPT_MAX = 10_000
 _REASON_CHARACTERS_MAX = 300
 
 Line = AuditRecord | Notice
@@ -46,7 +47,9 @@ class _Feed:
             try:
                 async with contextlib.aclosing(self._open(selection)) as records:
                     async for record in records:
-                        self.is_failing = False
+                        if self.is_failing:
+                            self.is_failing = False
+                            await sink.put(Notice(f"manager {self._name} is readable again"))
                         if record is not None:
                             await sink.put(record)
                             # After a failure, the feed resumes here.
@@ -80,6 +83,8 @@ class MergedLog:
         self._selection = selection
         self._news: asyncio.Queue[Line] | None = asyncio.Queue(_AHEAD_MAX) if follows else None
         self._feeds: dict[str, _Feed] = {}
+        # The copies that were shown in place of a failing manager's records, the oldest first.
+        self._shown_copies: dict[tuple[str, str], None] = {}
         self._tasks: dict[ManagerPeer, asyncio.Task[None]] = {}
 
     def _start(self, manager: ManagerPeer, name: str, sink: asyncio.Queue[Line] | None) -> _Feed:
@@ -88,9 +93,17 @@ class MergedLog:
         self._tasks[manager] = asyncio.create_task(feed.run(self._selection, sink or feed.stored))
         return feed
 
-    def _is_copy(self, line: Line) -> bool:
-        origin = self._feeds.get(line.via) if isinstance(line, AuditRecord) else None
-        return origin is not None and not origin.is_failing
+    def _is_duplicate(self, line: Line) -> bool:
+        if not isinstance(line, AuditRecord):
+            return False
+        key, origin = (line.i_d, line.result), self._feeds.get(line.via)
+        if key in self._shown_copies or (origin is not None and not origin.is_failing):
+            return True
+        if origin is not None and self._news is not None:
+            self._shown_copies[key] = None
+            if len(self._shown_copies) > _COPIES_KEPT_MAX:
+                del self._shown_copies[next(iter(self._shown_copies))]
+        return False
 
     async def lines(self) -> AsyncGenerator[Line]:
         """Yield the stored records and warnings, a notice of their end, and then any new ones."""
@@ -102,12 +115,12 @@ class MergedLog:
                 line = heads.pop(feed)
                 if isinstance(line, AuditRecord):
                     heads[feed] = await self._next(feed.stored)
-                if line != Notice(is_current=True) and not self._is_copy(line):
+                if line != Notice(is_current=True) and not self._is_duplicate(line):
                     yield line
             yield Notice(is_current=True)
             while self._news is not None:
                 line = await self._next(self._news)
-                if not self._is_copy(line):
+                if not self._is_duplicate(line):
                     yield line
         finally:
             for task in self._tasks.values():

@@ -68,8 +68,10 @@ async def remote_records(
                 yield record
     except TimeoutError:
         raise UnavailableError("it does not respond") from None
+    except aiohttp.ClientConnectorError as error:
+        raise UnavailableError(f"cannot connect: {reason_of(error.os_error)}") from error
     except (aiohttp.ClientError, OSError, JsonError) as error:
-        raise UnavailableError(reason_of(error)) from error
+        raise UnavailableError("the connection was lost") from error
 
 
 async def _next_line(content: aiohttp.StreamReader) -> bytes:

@@ -25,6 +25,7 @@ from engine.gate.call import Call
 from engine.gate.policy import Resource
 from engine.gate.route import Route
 from engine.gate.targets import Scope
+from engine.requests import flag_in
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.text import printable
@@ -68,18 +69,16 @@ class Trail:
     async def begin(self, request: web.Request, call: Call, route: Route) -> None:
         """Record that a request is about to be carried out."""
         body = await decoded_body(request, route)
-        target, references = route.resource, route.resource.references(request, body)
-        call.resource = Resource(target.kind, name=",".join(references))
-        if target.lookup is not None and not target.is_exact and len(references) == 1:
-            # If there is no such object, the record has the reference, and the handler the error.
-            with contextlib.suppress(SwarmError):
-                call.resource = await target.lookup(request, references[0])
+        if call.resource is None:
+            call.resource = await _named_resource(request, route, body)
         if route.audited_query or route.audit_details:
             query = request.query
-            details = {name: query[name] for name in route.audited_query if query.get(name)}
+            details = {name: query[name] for name in route.audited_query if flag_in(query, name)}
             if route.audit_details is not None and body is not None:
-                details.update(route.audit_details(body))
-            call.details = {name: _text(value) for name, value in details.items()}
+                # A node without the state to compare with records less; the handler has the error.
+                with contextlib.suppress(SwarmError):
+                    details.update(route.audit_details(request, body))
+            call.details = {name: _text(value) for name, value in details.items() if value}
         call.request_id = call.request_id or self._new_id()
         if call.principal.kind != "anonymous":
             now = request[_STARTED] = self._clock.wall()
@@ -89,8 +88,9 @@ class Trail:
         """Record the result of a request; `response` is None if the request was cancelled."""
         route = call.route
         is_wanted = self._level != "off" if call.denial else route and self.records(route)
-        if not is_wanted:
+        if call.is_recorded or not is_wanted:
             return
+        call.is_recorded = True
         if response is not None and (isinstance(response, web.Response) or not call.status):
             call.status = response.status
         result = _result_of(call)
@@ -141,6 +141,21 @@ AUDIT: web.AppKey[Trail | None] = web.AppKey("audit")
 def _text(text: str) -> str:
     is_plain = len(text) <= TEXT_CHARACTERS_MAX and text.isprintable()
     return text if is_plain else printable(text, TEXT_CHARACTERS_MAX)
+
+
+async def _named_resource(request: web.Request, route: Route, body: object) -> Resource:
+    target, references = route.resource, route.resource.references(request, body)
+    if target.lookup is not None and not target.is_exact and len(references) == 1:
+        # If there is no such object, the record has the reference, and the handler the error.
+        with contextlib.suppress(SwarmError):
+            return await target.lookup(request, references[0])
+    return Resource(target.kind, name=",".join(references))
+
+
+def changed_fields(old: msgspec.Struct, new: msgspec.Struct) -> str:
+    """Name the fields that an update changes, without their values, for `Route.audit_details`."""
+    names = (name for name in new.__struct_fields__ if getattr(old, name) != getattr(new, name))
+    return ",".join(name.replace("_", "-") for name in names)
 
 
 def _result_of(call: Call) -> Result:

@@ -10,7 +10,7 @@ from engine.gate.policy import Policy, Resource
 from engine.gate.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
 from engine.gate.route import Route
 
-_NOBODY = Principal("anonymous")
+_NOBODY = Principal("anonymous", name="anonymous")
 
 
 class Call:
@@ -29,6 +29,7 @@ class Call:
         status: the status of the response, once that has begun.
         denial: why the gate has denied it; "" if it has not.
         has_failed: whether the operation has failed after the response had begun.
+        is_recorded: whether the audit log has its result.
     """
 
     principal: Principal = _NOBODY
@@ -43,6 +44,7 @@ class Call:
     status = 0
     denial = ""
     has_failed = False
+    is_recorded = False
 
     def __init__(self, route: Route | None) -> None:
         """Begin with an unknown caller."""

@@ -77,7 +77,8 @@ class SocketPeers:
             name = await asyncio.to_thread(_user_name, uid)  # It may ask a directory server.
             if len(self._names) < _NAMES_KEPT_MAX:
                 self._names[uid] = name
-        return Principal("local", str(uid), name, f"unix:{pid}")
+        # The kernel reports 0 for a process outside the daemon's PID namespace.
+        return Principal("local", str(uid), name, f"unix:{pid or '-'}")
 
 
 def _user_name(uid: int) -> str:

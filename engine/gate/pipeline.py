@@ -18,8 +18,8 @@ from engine.gate.policy import AllowKnownCallers, Policy
 from engine.gate.route import Place, Route
 from engine.gate.table import DECLARED, add_routes
 from engine.gate.targets import Scope
-from engine.middleware import errors_as_json, linearized
-from engine.relay import sent_to_node
+from engine.middleware import check_address, errors_as_json, linearized
+from engine.relay import sent_to_node, task_elsewhere
 from engine.requests import api_version_of, body_bytes
 from proto.errors import DeniedError, InvariantViolationError
 
@@ -79,6 +79,7 @@ async def _authenticated(handler: Handler, request: web.Request) -> web.StreamRe
 async def _admitted(handler: Handler, request: web.Request) -> web.StreamResponse:
     call = request[CALL]
     call.is_admitted = True
+    check_address(request)
     api_version_of(request)
     route = call.route
     if route is None:
@@ -86,6 +87,8 @@ async def _admitted(handler: Handler, request: web.Request) -> web.StreamRespons
     check_action(request, call, route)
     if request.body_exists and not route.body.is_streamed:
         await _read_body(request, route)
+    if route.place is Place.TASK_NODE:
+        await task_elsewhere(request)  # The audit log needs to know the container.
     trail = request.app[AUDIT]
     if trail is not None and trail.records(route):
         await trail.begin(request, call, route)

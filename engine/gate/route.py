@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from enum import Enum
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -107,7 +108,7 @@ class Route(msgspec.Struct, frozen=True):
         is_once: tells by the query which requests must not be sent again, whatever `retry` says.
         is_audited: whether the audit log records it by default. None means: unless it is a read.
         audited_query: the query parameters that the audit log records. They must hold no secret.
-        audit_details: returns further values for the audit log from the decoded body.
+        audit_details: returns further values for the audit log from the request and its body.
         outlives_revocation: whether a client gets the response although its certificate is revoked
             meanwhile, as by this request.
     """
@@ -127,7 +128,7 @@ class Route(msgspec.Struct, frozen=True):
     is_once: Callable[[Mapping[str, str]], bool] | None = None
     is_audited: bool | None = None
     audited_query: tuple[str, ...] = ()
-    audit_details: Callable[..., Mapping[str, str]] | None = None
+    audit_details: Callable[[web.Request, Any], Mapping[str, str]] | None = None
     outlives_revocation: bool = False
     doc: Doc | None = None
 

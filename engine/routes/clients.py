@@ -147,7 +147,7 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_request_in),
-        audit_details=lambda asked: {"renew": "true"} if asked.renew else {},
+        audit_details=lambda _request, asked: {"renew": "true"} if asked.renew else {},
         outlives_revocation=True,
         doc=Doc(
             "Issue or renew a client certificate.",

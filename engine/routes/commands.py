@@ -13,7 +13,6 @@ from engine.commands import COMMANDS, CommandRecord, CommandUser, new_command_id
 from engine.convert.common import Json
 from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
-from engine.gate.call import note_failure
 from engine.gate.policy import Resource
 from engine.gate.route import JSON, Body, Place, Route
 from engine.gate.targets import (
@@ -74,16 +73,15 @@ async def _command_in(request: web.Request) -> _CommandRequest:
     return await asked_of(request, _CommandRequest)
 
 
-def _audit_details(asked: _CommandRequest) -> dict[str, str]:
+def _audit_details(_request: web.Request, asked: _CommandRequest) -> dict[str, str]:
     """Name the program, but not its arguments or environment, which may hold secrets."""
     words = asked.cmd[0].split() if asked.cmd else []
-    details = {
+    return {
         "step": "create",
         "program": words[0] if words and "=" not in words[0] else "",
         "user": asked.user,
         "privileged": "true" if asked.privileged else "",
     }
-    return {name: value for name, value in details.items() if value}
 
 
 async def _container_of(request: web.Request, command_id: str) -> Resource:
@@ -159,7 +157,6 @@ async def start(request: web.Request) -> web.StreamResponse:
                     running.cancel()
                     raise
             except SwarmError as error:
-                note_failure(request)
                 text = f"{error.message}\r\n".encode()
                 await user.begun()
                 user.output.write(text if asked.tty else frame("stderr", text))
@@ -258,7 +255,7 @@ ROUTES = (
         _COMMAND,
         place=Place.TASK_NODE,
         body=JSON,
-        audit_details=lambda _body: {"step": "start"},
+        audit_details=lambda _request, _body: {"step": "start"},
     ),
     Route(
         "POST",

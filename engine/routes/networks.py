@@ -450,7 +450,7 @@ ROUTES = (
         _JOINED,
         related=(_JOINING,),
         body=Body(_connection_in),
-        audit_details=lambda asked: {"container": asked.container},
+        audit_details=lambda _request, asked: {"container": asked.container},
     ),
     Route(
         "POST",
@@ -460,7 +460,7 @@ ROUTES = (
         _JOINED,
         related=(_JOINING,),
         body=Body(_connection_in),
-        audit_details=lambda asked: {"container": asked.container},
+        audit_details=lambda _request, asked: {"container": asked.container},
     ),
     Route(
         "GET",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from engine.attempts import Kind
+from engine.audit.trail import changed_fields
 from engine.convert.node import node_spec_of, node_to_json
 from engine.filters import NODE_FILTERS, parse_filters, select_nodes
 from engine.gate.policy import Resource
@@ -55,6 +56,17 @@ async def _may_be_stale(request: web.Request) -> bool:
 @once_per_request
 async def _spec_in(request: web.Request) -> NodeSpec:
     return node_spec_of(await json_body(request))
+
+
+def _audit_details(request: web.Request, spec: NodeSpec) -> dict[str, str]:
+    old = backend_of(request).control().nodes.get(node_ref(request, request.match_info["id"])).spec
+    return {
+        "changed": changed_fields(old, spec),
+        "role": spec.role.name.lower() if spec.role != old.role else "",
+        "availability": spec.availability.name.lower()
+        if spec.availability != old.availability
+        else "",
+    }
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:
@@ -145,10 +157,7 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_spec_in),
-        audit_details=lambda spec: {
-            "role": spec.role.name.lower(),
-            "availability": spec.availability.name.lower(),
-        },
+        audit_details=_audit_details,
     ),
     Route(
         "DELETE",

@@ -8,6 +8,7 @@ import msgspec
 from aiohttp import web
 
 from engine.attempts import Kind
+from engine.audit.trail import changed_fields
 from engine.backend import InitRequest, JoinRequest
 from engine.convert.swarm import (
     cluster_spec_from,
@@ -108,6 +109,18 @@ async def _fields_in(request: web.Request) -> dict[str, Any]:
     return decoded_fields(await json_body(request), ClusterSpec)
 
 
+def _audit_details(request: web.Request, given: dict[str, Any]) -> dict[str, str]:
+    old = backend_of(request).control().cluster.get().spec
+    new = cluster_spec_from(given, old)
+    is_rotation = new.ca_force_rotate != old.ca_force_rotate or new_root_from(given) != NewRoot()
+    is_switched = new.auto_lock_managers != old.auto_lock_managers
+    return {
+        "changed": changed_fields(old, new),
+        "rotateCA": "true" if is_rotation else "",
+        "autolock": str(new.auto_lock_managers).lower() if is_switched else "",
+    }
+
+
 async def update(request: web.Request) -> web.StreamResponse:
     """Change the cluster's spec; on request also replace its root, join tokens and unlock key."""
     control = backend_of(request).control()
@@ -180,6 +193,7 @@ ROUTES = (
         is_once=lambda query: any(flag_in(query, name) for name in _ROTATIONS),
         body=Body(_fields_in),
         audited_query=_ROTATIONS,
+        audit_details=_audit_details,
     ),
     Route(
         "GET",

@@ -47,7 +47,13 @@ def client_signer(cluster: Cluster) -> Signer:
 
 
 def issue_client_certificate(
-    cluster: Cluster, csr_pem: bytes, *, client_id: ClientID, until: float, now: float
+    cluster: Cluster,
+    csr_pem: bytes,
+    *,
+    client_id: ClientID,
+    until: float,
+    now: float,
+    name: str = "",
 ) -> bytes:
     """Issue a client's certificate; return it in PEM, with the intermediate ones after it.
 
@@ -57,15 +63,18 @@ def issue_client_certificate(
         client_id: the common name.
         until: when the certificate expires, in seconds since the epoch.
         now: seconds since the epoch.
+        name: the client's name.
 
     Raises:
         InvalidError: the request is malformed, or the root certificate has ended.
         UnavailableError: see `client_signer`.
     """
+    # With its name in the certificate, the audit log can name a client that was revoked.
+    named = [x509.NameAttribute(x509.NameOID.PSEUDONYM, name)] if name else []
     return sign_certificate(
         client_signer(cluster),
         load_csr(csr_pem),
-        subject_of(client_id, CLIENT_ROLE, cluster.id),
+        x509.Name([*subject_of(client_id, CLIENT_ROLE, cluster.id), *named]),
         usages=(ExtendedKeyUsageOID.CLIENT_AUTH,),
         names=(),
         until=until,

@@ -108,7 +108,7 @@ class ClientControl:
         def change(tx: Transaction) -> IssuedClient:
             cluster, until = tx.require_cluster(), float(int(tx.now + expiry_seconds))
             certificate_pem = issue_client_certificate(
-                cluster, csr_pem, client_id=new, until=until, now=tx.now
+                cluster, csr_pem, client_id=new, until=until, now=tx.now, name=name
             )
             for old in list(tx.clients):
                 is_void = old.valid_until <= tx.now or not is_trusted(old, cluster)

@@ -31,6 +31,17 @@ def audit(cluster, host, *options):
     return [json.loads(line) for line in shown.splitlines()]
 
 
+def settled(cluster, eventually, host, *options):
+    """Return the records once each request has its result, which may follow its client's exit."""
+
+    def finished():
+        records = audit(cluster, host, *options)
+        ended = {record["ID"] for record in records if record["Result"] != "running"}
+        return all(record["ID"] in ended for record in records) and records
+
+    return eventually(finished)
+
+
 def results(records, *fields):
     """Return some fields of the records of finished requests."""
     finished = [record for record in records if record["Result"] != "running"]
@@ -38,7 +49,7 @@ def results(records, *fields):
 
 
 @pytest.mark.capability("the audit log")
-def test_a_client_is_followed_through_the_leader_and_the_relay(cluster, tmp_path):
+def test_a_client_is_followed_through_the_leader_and_the_relay(cluster, tmp_path, eventually):
     """Each request is shown once, on any manager, with its result and without any secret."""
     alice = Client(cluster, "alice")
     container = alice.container("w1")
@@ -51,12 +62,14 @@ def test_a_client_is_followed_through_the_leader_and_the_relay(cluster, tmp_path
     alice.run("m2", "swarm", "client", "revoke", "alice")
     alice.run("m3", "swarm", "service", "ls", code=1)
 
-    records = audit(cluster, "m1", "--since", "10m")
+    records = settled(cluster, eventually, "m1", "--since", "10m")
     client_id = next(record["UserID"] for record in records if record["User"] == "alice")
     own = [record for record in records if record["UserID"] == client_id]
     assert own == audit(cluster, "m3", "--user", client_id)
     name = cluster.api("w1", "GET", f"/containers/{container}/json")["Name"][1:]
-    assert results(own, "Node", "Action", "Object", "ObjectID", "Result")[:7] == [
+    denied = [record for record in own if record["Result"] == "denied"]
+    allowed = [record for record in own if record not in denied]
+    expected = [
         ("m2", "secret.create", "db", secret_id, "ok"),
         ("m3", "secret.create", "db", "", "failed"),
         ("m2", "container.exec", name, container, "ok"),
@@ -65,15 +78,19 @@ def test_a_client_is_followed_through_the_leader_and_the_relay(cluster, tmp_path
         ("m2", "secret.remove", "db", secret_id, "ok"),
         ("m2", "client.revoke", "alice", client_id, "ok"),
     ]
+    found = results(allowed, "Node", "Action", "Object", "ObjectID", "Result")
+    assert sorted(found) == sorted(expected)
+    assert found[:2] == expected[:2]
     assert {record["Source"] for record in own} == {cluster.host("w1").address}
     assert {"step": "create", "program": "echo"} in [record["Details"] for record in own]
-    assert (own[-1]["Result"], own[-1]["Status"]) == ("denied", 403)
-    assert "was revoked" in own[-1]["Reason"]
+    assert denied[-1]["Status"] == 403
+    assert "client alice was revoked" in denied[-1]["Reason"]
+    assert own == audit(cluster, "m2", "--user", "alice")
     assert f'"by": "{client_id}"' in next(
         line for line in cluster.host("m1").log.read_text().splitlines() if "client_revoked" in line
     )
-    on_worker = results(audit(cluster, "w1", "--user", "alice"), "Action")
-    assert on_worker == [("container.exec",)] * 2 + [("container.copy-to",)]
+    on_worker = results(settled(cluster, eventually, "w1", "--user", "alice"), "Action")
+    assert sorted(on_worker) == [("container.copy-to",), ("container.exec",), ("container.exec",)]
     tokens = cluster.tokens("m1").values()
     for host in ("m1", "m2", "m3", "w1"):
         path = cluster.host(host).state / "audit/audit.log"
@@ -91,6 +108,32 @@ def test_a_workers_socket_is_recorded_on_that_worker_only(cluster):
         ("root", "local", "image.load", "", "failed"),
     ]
     assert "volume.create" not in cluster.swarm("m1", "audit").stdout
+
+
+def test_a_long_exec_on_another_node_names_its_container_from_the_start(cluster, eventually):
+    """Its records are in the order of its steps."""
+    (container,) = cluster.api("w1", "GET", "/containers/json")
+    cluster.docker("m2", "exec", container["Id"], "sleep", "2")
+    records = settled(cluster, eventually, "m1", "--user", "root")
+    steps = [r for r in records if r["Action"] == "container.exec"]
+    assert [(r["Details"]["step"], r["Result"]) for r in steps][-3:] == [
+        *(("create", "ok"), ("start", "running"), ("start", "ok"))
+    ]
+    assert {record["ObjectID"] for record in steps} == {container["Id"]}
+
+
+def test_updates_of_the_swarm_and_its_nodes_say_what_changed(cluster):
+    """A flag that is false is not a detail."""
+    cluster.swarm("m2", "node", "update", "--label-add", "zone=a", "w1")
+    cluster.swarm("m2", "update", "--autolock=true")
+    cluster.swarm("m2", "update", "--autolock=false")
+    cluster.swarm("m2", "ca", "--rotate", "--quiet")
+    updates = [r for r in audit(cluster, "m2", "--node") if r["Action"].endswith(".update")]
+    labels, locked, unlocked, rotated = (details for (details,) in results(updates, "Details"))
+    assert labels == {"changed": "labels"}
+    assert locked == {"changed": "auto-lock-managers", "autolock": "true"}
+    assert unlocked["autolock"] == "false"
+    assert rotated["rotateCA"] == "true"
 
 
 @contextmanager
@@ -119,7 +162,7 @@ def test_a_manager_that_is_killed_is_named_and_its_records_come_back(cluster, ev
 
     with following(cluster, "m1") as lines:
         cluster.swarm("m3", "config", "create", "before", "-", data="x")
-        eventually(lambda: count("before", " ok ") == 1, within=30, what=lines)
+        eventually(lambda: count("before", " ok ") == 1, what=lines)
         socket = f"unix://{cluster.host('m3').socket}"
         with subprocess.Popen(
             ["docker", "-H", socket, "service", "logs", "-f", "web"], stderr=subprocess.DEVNULL
@@ -134,9 +177,9 @@ def test_a_manager_that_is_killed_is_named_and_its_records_come_back(cluster, ev
         assert "m1 before" in done.stdout.splitlines()
 
         cluster.host("m3").start_daemon()
-        eventually(lambda: cluster.is_manager("m3"))
+        eventually(lambda: count("manager m3 is readable again"), what=lines)
         cluster.swarm("m3", "config", "create", "after", "-", data="x")
-        eventually(lambda: count(" m3 ", "after", " ok "))
+        eventually(lambda: count(" m3 ", "after", " ok "), what=lines)
         assert count("before", " ok ") == 1
     found = results(audit(cluster, "m1"), "Node", "Action", "Object", "Result")
     assert found.count(("m3", "config.create", "before", "ok")) == 1

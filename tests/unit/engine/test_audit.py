@@ -15,6 +15,7 @@ from engine.audit.merge import MergedLog
 from engine.audit.record import AuditRecord, Notice, Selection, lines_of, moment_of
 from engine.audit.settings import SIZE_BYTES_MIN, AuditSettings
 from engine.audit.syslog import SyslogSender
+from node.dockerdkeys import arguments_of
 from node.options import parse_options
 from proto.clock import SystemClock
 from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
@@ -225,9 +226,20 @@ async def test_a_follower_picks_up_managers_that_return_or_are_new(monkeypatch):
         assert (await anext(lines)).is_current
         await asyncio.sleep(0.05)
         logs["m1"] = [record(1)]
+        assert await anext(lines) == Notice("manager m1 is readable again")
         assert await anext(lines) == record(1)
         logs["m2"] = [record(2)]
         assert await anext(lines) == record(2)
+
+
+async def test_a_follower_does_not_repeat_what_a_copy_has_shown(monkeypatch):
+    """The manager that was asked returns with its own record of that request."""
+    monkeypatch.setattr(merge, "RETRY_SECONDS", 0.01)
+    logs = {"m1": [record(1, via="m2")], "m2": UnavailableError("timeout")}
+    async with asyncio.timeout(60), contextlib.aclosing(merged(logs, follows=True)) as lines:
+        assert [await anext(lines) for _ in range(3)][1] == record(1, via="m2")
+        logs["m2"] = [record(1), record(2)]
+        assert [await anext(lines) for _ in range(2)][1] == record(2)
 
 
 async def test_a_bug_in_a_feed_ends_the_stream(monkeypatch):
@@ -269,9 +281,23 @@ async def test_syslog_gets_the_records_that_were_made_while_it_was_away(audit, t
     [
         *("--audit-max-size=1k", "--audit-max-size=lots", "--audit-max-size=-1"),
         *("--audit-syslog=logs:514", "--audit-syslog=udp://", "--audit-level=some"),
+        "--audit-syslog-ca=/etc/hostname",
     ],
 )
 def test_a_wrong_option_is_named(option):
     """The daemon does not start with it."""
     with pytest.raises(InvalidError, match=option.partition("=")[0]):
         parse_options([option])
+
+
+def test_a_ca_file_is_checked_at_the_start(tmp_path):
+    """Otherwise only the daemon's log would tell that nothing is sent."""
+    (tmp_path / "text").write_text("no certificate")
+    for name in ("absent", "text"):
+        with pytest.raises(InvalidError, match=f"--audit-syslog-ca .*{name}"):
+            parse_options(["--audit-syslog=tcp+tls://logs", f"--audit-syslog-ca={tmp_path / name}"])
+
+
+def test_false_in_the_config_file_turns_the_log_off():
+    """TOML has a word for that, which people will try."""
+    assert arguments_of(b"audit-level = false", is_toml=True)[0] == ["--audit-level=off"]
