@@ -137,6 +137,21 @@ def test_a_newer_worker_works_for_older_managers(cluster, install, former):
         install("w1", former)
 
 
+def test_requests_pass_between_versions_with_and_without_the_gate(cluster, install, former):
+    """They are forwarded and relayed both ways, and `swarm audit` names the older managers."""
+    container = cluster.api("w1", "GET", "/containers/json")[0]["Id"]
+    for newer, asked in (("w1", "m2"), ("m2", "m2")):
+        install(newer, PRESENT)
+        assert cluster.docker(asked, "exec", container, "echo", "hello").stdout == "hello\n"
+        cluster.docker(asked, "cp", __file__, f"{container}:/copy")
+        cluster.swarm(asked, "config", "create", f"by-{newer}", "-", data="x")
+        shown = cluster.swarm(newer, "audit", check=False)
+        assert "container.copy-to" in shown.stdout
+        assert ("its version has no audit log" in shown.stderr) == (newer == "m2")
+        install(newer, former)
+    assert "no audit log" in cluster.swarm("m1", "audit", check=False).stderr
+
+
 def test_managers_may_go_back_until_the_last_one_is_upgraded(cluster, install, former):
     """The former version reads what a newer leader has written, snapshots included."""
     cluster.swarm("m1", "update", "--snapshot-interval", "50")
