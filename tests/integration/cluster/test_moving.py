@@ -62,7 +62,6 @@ def never_fewer(cluster, least):
     assert min(counts) >= least
 
 
-@pytest.mark.capability("drain and rebalance")
 def test_tasks_leave_a_node_with_care_and_come_back(cluster, eventually):
     """A drain that waits for the successors, a rebalancing, and a service that stops and starts."""
     create = ("service", "create", "--name", "web", "--replicas", "6", "--stop-signal", "KILL")
@@ -86,6 +85,7 @@ def test_tasks_leave_a_node_with_care_and_come_back(cluster, eventually):
     eventually(lambda: len(cluster.pids("m1")) == 6, what="all tasks run again")
 
 
+@pytest.mark.capability("autoscaled stacks")
 def test_another_deployment_keeps_the_replicas_of_a_service_that_scales_itself(cluster, tmp_path):
     """Those of the file are only the first ones."""
     file = tmp_path / "stack.yml"
