@@ -95,6 +95,7 @@ class Board:
         self._nodes: dict[str, Object] = {}
         self._tasks: Sequence[Object] = ()
         self._shown: tuple[str, ...] = ()
+        self._last_seconds = 0.0
         self._changed: set[str] = set()
         self._has_all_services = False
         self._has_all_nodes = False
@@ -155,7 +156,10 @@ class Board:
             self._has_all_nodes = not self._are_nodes_outdated
         if questions.tasks == self.selection:
             self._tasks = answers.tasks
-            self.due = now + max(PERIOD_SECONDS, IDLE_SHARE * answers.seconds)
+            # One slow answer may have waited for a restart or an election, which is no work.
+            usual_seconds = min(self._last_seconds, answers.seconds)
+            self._last_seconds = answers.seconds
+            self.due = now + max(PERIOD_SECONDS, IDLE_SHARE * usual_seconds)
 
     def fail(self, now: float) -> None:
         """Begin anew after a request that was not answered."""

@@ -78,7 +78,9 @@ def test_slow_answers_are_asked_for_rarely() -> None:
     board.answer(board.questions(), Answers([], [], (), seconds=0.001), now=10.0)
     assert board.due == 10.0 + PERIOD_SECONDS
     board.answer(board.questions(), Answers([], [], (), seconds=3.0), now=20.0)
-    assert board.due == 20.0 + 3.0 * IDLE_SHARE
+    assert board.due == 20.0 + PERIOD_SECONDS, "a single stall does not freeze the screen"
+    board.answer(board.questions(), Answers([], [], (), seconds=3.0), now=30.0)
+    assert board.due == 30.0 + 3.0 * IDLE_SHARE
 
 
 def test_what_is_removed_disappears() -> None:
