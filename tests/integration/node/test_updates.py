@@ -89,7 +89,7 @@ def test_our_client_writes_the_label(node):
         *("service", "update", "--detach", "--label-add", "swarm.update.canary=no", "web"),
         check=False,
     )
-    assert "write true" in refused.stderr
+    assert "use true or false" in refused.stderr
 
 
 SPARING = (
