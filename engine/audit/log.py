@@ -1,8 +1,8 @@
 """The audit log of one daemon: takes records without blocking, and hands them to its readers.
 
-A thread writes the files, so a disk that hangs delays no request and no heartbeat. The start of a
-request goes to that thread at once; results wait for the next start or for `FLUSH_SECONDS`. Records
-that cannot be written are counted, and a later record says how many.
+A thread writes the files, so a disk that hangs delays no request and no heartbeat. Waking that thread
+costs more than making a record, so it gets one batch in `FLUSH_SECONDS`; only a start after a pause
+goes to it at once. Records that cannot be written are counted, and a later record says how many.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from engine.audit.settings import AuditSettings
 from proto.clock import Clock
 from proto.errors import ResourceExhaustedError, UnavailableError, reason_of
 
-FLUSH_SECONDS = 0.2
+FLUSH_SECONDS = 0.1
 QUEUED_BATCHES_MAX = 4096
 """How many batches of records wait for a disk that hangs; later ones are lost."""
 AHEAD_RECORDS_MAX = 10_000
@@ -50,7 +50,6 @@ class AuditLog:
         self._files = AuditFiles(directory, settings.size_bytes_max)
         self._clock = clock
         self._pending: list[AuditRecord] = []
-        self._is_flush_due = False
         self._timer: asyncio.TimerHandle | None = None
         self._running: set[str] = set()
         self._unannounced: dict[str, AuditRecord] = {}
@@ -65,9 +64,8 @@ class AuditLog:
         if record.result == "running":
             self._running.add(record.i_d)
             self._unannounced[record.i_d] = record
-            if not self._is_flush_due:
-                self._is_flush_due = True
-                asyncio.get_running_loop().call_soon(self._flush)
+            if self._timer is None:
+                self._flush()
         else:
             self._running.discard(record.i_d)
             self._unannounced.pop(record.i_d, None)
@@ -80,17 +78,17 @@ class AuditLog:
             listener(record)
 
     def _tick(self) -> None:
-        """Write the results, and tell listeners of the requests that turn out to be long."""
-        self._timer = None
+        """Write what has gathered, and tell listeners of the requests that turn out to be long."""
+        self._timer, is_busy = None, bool(self._pending)
         self._flush()
         long_ago = moment_of(self._clock.wall() - LONG_SECONDS)
         for record in [start for start in self._unannounced.values() if start.time <= long_ago]:
             self._announce(self._unannounced.pop(record.i_d))
-        if self._unannounced:
+        if is_busy or self._unannounced:
             self._timer = asyncio.get_running_loop().call_later(FLUSH_SECONDS, self._tick)
 
     def _flush(self) -> None:
-        batch, self._pending, self._is_flush_due = self._pending, [], False
+        batch, self._pending = self._pending, []
         if not batch:
             return
         if self._jobs.qsize() < QUEUED_BATCHES_MAX:

@@ -158,7 +158,7 @@ async def test_a_disk_that_hangs_blocks_no_caller(audit, monkeypatch):
     monkeypatch.setattr(AuditFiles, "append", hanging)
     for number in range(6):
         audit.add(record(number, "running"))
-        await asyncio.sleep(0)
+        audit._flush()
         await asyncio.to_thread(hangs.wait, 60)
     resumes.set()
     found = await read(audit)
