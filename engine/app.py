@@ -69,17 +69,19 @@ from engine.versions import API_VERSION, text_of
 from proto.clock import Clock, SystemClock
 from proto.pacing import Pace
 
+# aiohttp tries the paths with an API version one after the other, so those that clients poll
+# come first.
 _TABLES = (
+    services.ROUTES,
+    tasks.ROUTES,
+    containers.ROUTES,
     system.ROUTES,
     swarm.ROUTES,
     backup.ROUTES,
     join.ROUTES,
     clients.ROUTES,
     nodes.ROUTES,
-    services.ROUTES,
     balance.ROUTES,
-    tasks.ROUTES,
-    containers.ROUTES,
     attach.ROUTES,
     runs.ROUTES,
     inside.ROUTES,

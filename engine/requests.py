@@ -66,6 +66,8 @@ ATTEMPT: web.RequestKey[Attempt] = web.RequestKey("attempt", Attempt)
 # Set if an answer may be stale.
 STALE: web.RequestKey[bool] = web.RequestKey("stale", bool)
 
+_DECODED: web.RequestKey[dict[object, Any]] = web.RequestKey("decoded")
+
 # A larger spec of a service could not be stored anyway: an entry of the log has 1.5 MiB at most.
 BODY_BYTES_MAX = 4 * 1024 * 1024
 BODY_SECONDS_MAX = 30.0
@@ -127,17 +129,17 @@ def once_per_request(
     decode: Callable[[web.Request], Awaitable[T]],
 ) -> Callable[[web.Request], Coroutine[Any, Any, T]]:
     """Keep a decoder's result or error, so that the gate and the handler get the same."""
-    key: web.RequestKey[tuple[T] | SwarmError] = web.RequestKey(decode.__qualname__)
 
     @wraps(decode)
     async def kept(request: web.Request) -> T:
-        result = request.get(key)
+        decoded = request.setdefault(_DECODED, {})
+        result: tuple[T] | SwarmError | None = decoded.get(decode)
         if result is None:
             try:
                 result = (await decode(request),)
             except SwarmError as error:
                 result = error
-            request[key] = result
+            decoded[decode] = result
         if isinstance(result, SwarmError):
             raise result
         return result[0]

@@ -1,8 +1,9 @@
 """The audit log of one daemon: takes records without blocking, and hands them to its readers.
 
-A thread writes the files, so a disk that hangs delays no request and no heartbeat. Waking that thread
-costs more than making a record, so it gets one batch in `FLUSH_SECONDS`; only a start after a pause
-goes to it at once. Records that cannot be written are counted, and a later record says how many.
+A thread writes the files, so a disk that hangs delays no request and no heartbeat. Waking that
+thread costs more than making a record, so it gets one batch in `FLUSH_SECONDS`; only a start after
+a pause goes to it at once. Records that cannot be written are counted, and a later record says how
+many.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from engine.backend import Backend
 from engine.gate.authorize import decoded_body
 from engine.gate.call import Call
 from engine.gate.policy import Resource
-from engine.gate.route import Route
+from engine.gate.route import Place, Route
 from engine.gate.targets import Scope
 from engine.requests import flag_in
 from proto.clock import Clock
@@ -32,7 +32,6 @@ from proto.text import printable
 
 TEXT_CHARACTERS_MAX = 256
 """The longest name or detail in a record; a longer one is cut."""
-_STARTED: web.RequestKey[float] = web.RequestKey("audit_started", float)
 _UNKNOWN_ACTION = "api.unknown"
 
 
@@ -68,7 +67,9 @@ class Trail:
 
     async def begin(self, request: web.Request, call: Call, route: Route) -> None:
         """Record that a request is about to be carried out."""
-        body = await decoded_body(request, route)
+        # A manager that forwards a request decodes the body only if the record needs it.
+        needs_body = route.resource.scope is Scope.NEW or route.audit_details is not None
+        body = await decoded_body(request, route) if needs_body else None
         if call.resource is None:
             call.resource = await _named_resource(request, route, body)
         if route.audited_query or route.audit_details:
@@ -80,8 +81,10 @@ class Trail:
                     details.update(route.audit_details(request, body))
             call.details = {name: _text(value) for name, value in details.items() if value}
         call.request_id = call.request_id or self._new_id()
-        if call.principal.kind != "anonymous":
-            now = request[_STARTED] = self._clock.wall()
+        now = call.started_at = self._clock.wall()
+        # The manager that has forwarded a request to this leader has recorded its start.
+        is_forwarded = bool(call.via) and route.place is Place.LEADER
+        if call.principal.kind != "anonymous" and not is_forwarded:
             self.log.add(self._record(call, "running", now))
 
     def end(self, request: web.Request, call: Call, response: web.StreamResponse | None) -> None:
@@ -106,7 +109,7 @@ class Trail:
             call.resource = _final_resource(request, call, route, response)
         call.request_id = call.request_id or self._new_id()
         now = self._clock.wall()
-        self.log.add(self._record(call, result, now, now - request.get(_STARTED, now)))
+        self.log.add(self._record(call, result, now, now - (call.started_at or now)))
 
     def _new_id(self) -> str:
         return f"{self._id_prefix}-{next(self._numbers)}"

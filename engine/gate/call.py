@@ -29,6 +29,7 @@ class Call:
         status: the status of the response, once that has begun.
         denial: why the gate has denied it; "" if it has not.
         has_failed: whether the operation has failed after the response had begun.
+        started_at: when the audit log began to follow it, in seconds since the epoch.
         is_recorded: whether the audit log has its result.
     """
 
@@ -44,6 +45,7 @@ class Call:
     status = 0
     denial = ""
     has_failed = False
+    started_at = 0.0
     is_recorded = False
 
     def __init__(self, route: Route | None) -> None:

@@ -3,7 +3,8 @@
 Sends the requests of `measure_api.py` to this checkout, with the audit log at its default, and to a
 commit from before the gate. Both clusters have MANAGERS managers and run at the same time; they get
 their requests in turns. Prints one JSON line with the CPU time of all daemons for each
-request, in microseconds, as the median of ROUNDS rounds, and the ratio.
+request, in microseconds, as the median of ROUNDS rounds of TOTAL requests, and the ratio; `all` is
+the ratio of their sums. ONLY selects cases.
 """
 
 import json
@@ -31,6 +32,9 @@ CASES = {
     "follower_c32": ("follower", 32, create),
     "update_c32": ("leader", 32, update),
 }
+
+
+ONLY = os.environ.get("ONLY", " ".join(CASES)).split()
 
 
 def daemons_of(lab):
@@ -88,17 +92,20 @@ def main():
             assert (lab.host("m1").state / "audit").exists() == (name == "now")
             microseconds(lab, "create_c32")  # Warms it up.
         figures = {"name": "gate", "commit": commit}
-        for case in (name for name in CASES if MANAGERS > 1 or "follower" not in name):
+        totals = dict.fromkeys(labs, 0.0)
+        for case in (name for name in ONLY if MANAGERS > 1 or "follower" not in name):
             found = {name: [] for name in labs}
             for number in range(ROUNDS):
                 for name in sorted(labs, reverse=number % 2):
                     found[name].append(microseconds(labs[name], case))
             before, now = (statistics.median(found[name]) for name in ("before", "now"))
+            totals = {"before": totals["before"] + before, "now": totals["now"] + now}
             figures[case] = {
                 "before": round(before),
                 "now": round(now),
                 "ratio": round(now / before, 3),
             }
+    figures["all"] = round(totals["now"] / totals["before"], 3)
     print(json.dumps({**figures, "load": round(os.getloadavg()[0], 2)}))
 
 
