@@ -68,7 +68,10 @@ def finding_rows(findings: Iterable[Mapping[str, Any]]) -> list[Row]:
 
 def all_well(networks: Iterable[Mapping[str, Any]]) -> str:
     """Say which networks were tested without a finding."""
-    lines = [f"{one['Name']}: {_nodes(one['Nodes'])}, no problems found\n" for one in networks]
+    lines = [
+        f"{network['Name']}: {_nodes(network['Nodes'])}, no problems found\n"
+        for network in networks
+    ]
     return "".join(lines) or "There are no overlay networks.\n"
 
 

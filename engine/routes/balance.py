@@ -50,12 +50,12 @@ def _to_wire(
 
     return [
         _WireMove(
-            service_i_d=one.service.id,
-            name=f"{one.service.spec.name}.{one.move.task.slot}",
-            from_=names.get(one.move.task.node_id, one.move.task.node_id),
-            to=names.get(one.move.node_id, one.move.node_id),
+            service_i_d=step.service.id,
+            name=f"{step.service.spec.name}.{step.move.task.slot}",
+            from_=names.get(step.move.task.node_id, step.move.task.node_id),
+            to=names.get(step.move.node_id, step.move.node_id),
         )
-        for one in visibility_of(request).reports(moves, mentioned)
+        for step in visibility_of(request).reports(moves, mentioned)
     ]
 
 

@@ -161,7 +161,7 @@ async def trace(request: web.Request) -> web.StreamResponse:
         raise InvalidError(f"the host has {len(host)} characters: the limit is 253")
     walks = await backend.doctor().tracer.trace(service, host, port)
     shown = visibility_of(request).rows(walks, lambda walk: Resource("node", name=walk.node))
-    return json_response([_walk_to_wire(one) for one in shown])
+    return json_response([_walk_to_wire(walk) for walk in shown])
 
 
 def _parameter(request: web.Request, name: str) -> str:

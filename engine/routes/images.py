@@ -160,7 +160,9 @@ async def history(request: web.Request) -> web.StreamResponse:
     """Return the history of an image."""
     images = backend_of(request).images
     image = images.resolve(request.match_info["name"])
-    known = {one.id: one for one in visibility_of(request).rows(images.images(), image_resource)}
+    known = {
+        other.id: other for other in visibility_of(request).rows(images.images(), image_resource)
+    }
     ancestors: list[Image] = []
     parent = known.get(image.parent)
     while parent is not None:

@@ -145,7 +145,11 @@ def _cluster_network(request: web.Request, name: str) -> Network:
     try:
         return backend.control().networks.get(name)
     except UnavailableError:
-        named = [one for one in backend.node_networks.here() if name in {one.id, one.spec.name}]
+        named = [
+            network
+            for network in backend.node_networks.here()
+            if name in {network.id, network.spec.name}
+        ]
         if not named:
             raise NotFoundError("network", name, f"network {name} not found") from None
         return named[0]

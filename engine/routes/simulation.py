@@ -142,15 +142,16 @@ def _to_wire(forecast: Forecast, view: View, visibility: Visibility) -> _WireFor
     return _WireForecast(
         tasks=tuple(
             _WireArrival(
-                name=f"{services[one.service_id]}.{one.slot or nodes[one.node_id]}",
-                from_=nodes.get(one.came_from, one.came_from),
-                to=nodes[one.node_id],
-                seconds=one.seconds,
+                name=f"{services[arrival.service_id]}.{arrival.slot or nodes[arrival.node_id]}",
+                from_=nodes.get(arrival.came_from, arrival.came_from),
+                to=nodes[arrival.node_id],
+                seconds=arrival.seconds,
             )
-            for one in arrivals
+            for arrival in arrivals
         ),
         waiting=tuple(
-            _WireShortage(services[one.service_id], one.tasks, one.reason) for one in shortages
+            _WireShortage(services[shortage.service_id], shortage.tasks, shortage.reason)
+            for shortage in shortages
         ),
         seconds=forecast.seconds,
         is_settled=forecast.is_settled,

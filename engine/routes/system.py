@@ -89,13 +89,15 @@ async def disk_usage(request: web.Request) -> web.StreamResponse:
         shown = list(visibility.rows(backend.images.images(), image_resource))
         if not visibility.is_complete:
             layers = {i: layers.get(i, 0) for image in shown for i in image.diff_ids}
-        images = [older.image_summary(one, version) for one in _images_of(backend, shown, layers)]
+        images = [
+            older.image_summary(image, version) for image in _images_of(backend, shown, layers)
+        ]
         found["image"] = images_usage(images, sum(layers.values()))
     if "container" in kinds:
         now = request.app[CLOCK].wall()
         containers = await described(backend, visible_containers(request), now=now, has_sizes=True)
         found["container"] = containers_usage(
-            [older.container_summary(one, version) for one in containers]
+            [older.container_summary(container, version) for container in containers]
         )
     if "volume" in kinds:
         in_use = backend.volumes_in_use()

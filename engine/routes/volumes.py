@@ -98,7 +98,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     visible = visibility_of(request).rows(found, volume_resource)
 
     def converted() -> Json:
-        shown = [volume_to_json(one) for one in select_volumes(visible, filters, in_use)]
+        shown = [volume_to_json(volume) for volume in select_volumes(visible, filters, in_use)]
         return {"Volumes": shown, "Warnings": list(warnings) or None}
 
     return json_response(await asyncio.to_thread(converted))

@@ -371,7 +371,7 @@ async def test_cancelled_start_is_not_killed_halfway(runtime, config):
 async def test_crun_does_not_execute_itself_again(runtime, config):
     """A created container's process runs the daemon's sealed copy."""
     if runtime._binaries.name != "crun":
-        pytest.skip("runc is too large to be sealed")
+        pytest.skip("only crun is run from a sealed copy; the run with crun covers this")
     wanted = config("true")
     await runtime.create(wanted)
     program = Path(f"/proc/{runtime._directory(wanted.id).record().pid}/exe")
