@@ -44,12 +44,22 @@ LEFT_DATA_LEVEL = 3
 ABSENCE_LEVEL = 4
 """From this level on a node can be away for a moment, or slow, without being DOWN."""
 
+STACK_LEVEL = 5
+"""From this level on the leader deploys a stack as one change, which may span log entries."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
     3: FeatureLevel(additions=("Cluster.left_data", "LeftData"), worker_level_min=1),
     4: FeatureLevel(
         additions=("Node.absence", "Node.delay", "Absence", "Departure", "ObservedDelay"),
+        worker_level_min=1,
+    ),
+    5: FeatureLevel(
+        additions=(
+            "Service.deployed_contents",
+            "StackRevision",
+        ),
         worker_level_min=1,
     ),
 }

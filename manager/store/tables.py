@@ -21,6 +21,7 @@ from proto.autoscaling import AUTOSCALE
 from proto.errors import InvariantViolationError, UnavailableError
 from proto.fixed_addresses import has_fixed_address
 from proto.levels import FIRST_LEVEL
+from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     AttachedContainer,
     ClientCertificate,
@@ -35,6 +36,7 @@ from proto.objects import (
     Secret,
     Service,
     ServiceSpecVersion,
+    StackRevision,
     Task,
     spec_version_id,
 )
@@ -166,6 +168,15 @@ _FILE_NAME: Index[Any] = Index(
 )
 
 
+def _stack_of(row: Service | Network | File) -> tuple[Hashable, ...]:
+    stack = row.spec.labels.get(NAMESPACE_LABEL)
+    is_removed = isinstance(row, Network) and row.removed_at
+    return (stack,) if stack and not is_removed else ()
+
+
+_STACK: Index[Any] = Index("stack", _stack_of)
+
+
 CLUSTERS = TableSpec(1, "clusters", "cluster", Cluster)
 NODES = TableSpec(
     2,
@@ -199,6 +210,7 @@ SERVICES = TableSpec(
         Index("registry_auth", _has_registry_auth),
         # Services that are scaled by what their tasks use.
         Index("autoscaled", lambda service: (True,) if AUTOSCALE in service.spec.labels else ()),
+        _STACK,
     ),
 )
 SPEC_VERSIONS = TableSpec(
@@ -236,11 +248,12 @@ NETWORKS = TableSpec(
     (
         Index("name", lambda network: (network.spec.name,) if not network.removed_at else ()),
         Index("vni", lambda network: (network.vni,)),
+        _STACK,
     ),
 )
 
-SECRETS = TableSpec(7, "secrets", "secret", Secret, (_FILE_NAME,))
-CONFIGS = TableSpec(8, "configs", "config", Config, (_FILE_NAME,))
+SECRETS = TableSpec(7, "secrets", "secret", Secret, (_FILE_NAME, _STACK))
+CONFIGS = TableSpec(8, "configs", "config", Config, (_FILE_NAME, _STACK))
 FILE_VERSIONS = TableSpec(
     9,
     "file_versions",
@@ -257,9 +270,20 @@ CLIENTS = TableSpec(
     (Index("name", lambda client: (client.name,), unique_name=lambda client: client.name),),
 )
 
+STACK_REVISIONS = TableSpec(
+    11,
+    "stack_revisions",
+    "stack revision",
+    StackRevision,
+    (
+        Index("stack", lambda revision: (revision.stack,)),
+        Index("file_version", lambda revision: revision.file_versions),
+    ),
+)
+
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
-    *(SECRETS, CONFIGS, FILE_VERSIONS, CLIENTS),
+    *(SECRETS, CONFIGS, FILE_VERSIONS, CLIENTS, STACK_REVISIONS),
 )
 
 _BY_KIND: dict[type[Any], int] = {spec.kind: i for i, spec in enumerate(TABLES)}
@@ -413,14 +437,15 @@ def _reindexed(index: Index[T], entries: _IndexMap, old: T | None, new: T | None
     new_keys = index.keys(new) if new is not None else ()
     if old_keys == new_keys:
         return entries
+    old_set, new_set = set(old_keys), set(new_keys)
     if old is not None:
         for key in old_keys:
-            if key not in new_keys:
+            if key not in new_set:
                 bucket = _bucket_without(entries[key], old.id)
                 entries = entries.delete(key) if bucket is None else entries.set(key, bucket)
     if new is not None:
         for key in new_keys:
-            if key not in old_keys:
+            if key not in old_set:
                 entries = entries.set(key, _bucket_with(entries.get(key), new.id))
     return entries
 
@@ -542,6 +567,14 @@ class View:
     def clients(self) -> TableView[ClientCertificate]:
         """Certificates of clients of the API; index `name` (unique)."""
         return self._tables[9]
+
+    @property
+    def stack_revisions(self) -> TableView[StackRevision]:
+        """Revisions of stacks; indexes `file_version` and `stack`.
+
+        Services, networks, secrets and configs have an index `stack` as well.
+        """
+        return self._tables[10]
 
     def check(self) -> None:
         """Verify every table; raises `InvariantViolationError`."""

@@ -106,6 +106,7 @@ from proto.objects.spec import (
     is_global,
     is_job,
 )
+from proto.objects.stacks import StackRevision
 from proto.objects.standalone import (
     ALL_ADDRESSES,
     ALL_ADDRESSES6,
@@ -213,6 +214,7 @@ __all__ = [
     "ServiceMode",
     "ServiceSpec",
     "ServiceSpecVersion",
+    "StackRevision",
     "StandaloneSpec",
     "Stored",
     "SubnetConfig",

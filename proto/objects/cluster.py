@@ -43,6 +43,7 @@ from proto.objects.spec import (
     ServiceSpec,
     Stored,
 )
+from proto.objects.stacks import StackRevision
 from proto.states import TaskState
 
 
@@ -369,6 +370,9 @@ class Service(Stored, frozen=True):
     job_schedule: JobSchedule | None = None
     # On which nodes the data of removed slots is, which may come back.
     homes: Mapping[int, NodeID] = {}
+    # The contents of secrets and configs, by ID, that a deployment changed together with the rest
+    # of the spec. A rollback takes them back, whereas it keeps contents that were changed alone.
+    deployed_contents: Mapping[str, int] = {}
 
 
 class ServiceSpecVersion(Stored, frozen=True):
@@ -569,6 +573,7 @@ Object = (
     | Config
     | FileVersion
     | ClientCertificate
+    | StackRevision
 )
 
 ObservedObject = Cluster | Node | Service

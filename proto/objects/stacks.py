@@ -1,0 +1,36 @@
+"""The revisions of stacks. As in `spec.py`, fields are only ever added at the end."""
+
+from __future__ import annotations
+
+from proto.objects.spec import Stored
+
+
+class StackRevision(Stored, frozen=True):
+    """A stack as it was after one deployment.
+
+    Attributes:
+        stack: the stack's name.
+        number: counts the revisions of the stack, from 1.
+        description: how it came about, such as `rollback to 2`.
+        user: who asked for it; "" if that is not known.
+        request_id: identifies the last request that led to it, so that a retry is recognised.
+        summary: the changes from the state before it, in a few words.
+        service_count: how many services it has.
+        file_versions: the IDs of the `FileVersion`s that it uses, which are therefore kept.
+        data: the specs and compose files, compressed by `manager.control.stacks.state`. It has no
+            contents of secrets or configs.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    stack: str = ""
+    number: int = 0
+    description: str = ""
+    user: str = ""
+    request_id: str = ""
+    summary: str = ""
+    service_count: int = 0
+    file_versions: tuple[str, ...] = ()
+    data: bytes = b""
