@@ -13,21 +13,27 @@ from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
+from manager.control.contents import (
+    content_of,
+    give_contents,
+    is_borrowed,
+    keep_content,
+    prune_contents,
+    set_content,
+)
 from manager.control.references import find_file
-from manager.control.service_changes import updated
-from manager.control.services import write_update
 from manager.control.validation import check_version
 from manager.store import (
     TRANSACTION_BYTES_MAX,
     TRANSACTION_CHANGES_MAX,
     Store,
     Transaction,
-    View,
 )
-from manager.store.history import is_in_use
+from manager.store.revisions import forget_removed_stack
 from proto.choices import VERSIONS_KEPT
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
-from proto.ids import ServiceID, new_id
+from proto.ids import new_id
+from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
     File,
@@ -35,9 +41,6 @@ from proto.objects import (
     FileVersion,
     Secret,
     contents_of,
-    file_version_id,
-    is_job,
-    with_contents,
 )
 
 F = TypeVar("F", Secret, Config)
@@ -123,7 +126,7 @@ class FileControl(Generic[F]):
 
     def data(self, row: F) -> bytes:
         """Return the present content of a file."""
-        return _content(self._store.view(), row.id, row.content)
+        return content_of(self._store.view(), row.id, row.content)
 
     def versions(self, file_id: str) -> list[FileVersion]:
         """Return the contents of a file that are kept, the newest first."""
@@ -153,7 +156,7 @@ class FileControl(Generic[F]):
         def change(tx: Transaction) -> None:
             if not file_id or new not in tx.table(self._row):
                 tx.create(self._row(id=new, spec=_without_data(spec)))
-                _keep(tx, new, 1, spec.data)
+                keep_content(tx, new, 1, spec.data)
 
         await self._store.update(change)
         return new
@@ -171,6 +174,7 @@ class FileControl(Generic[F]):
             NotFoundError: there is no such file.
             InvalidError: something else would change, or the content breaks a rule.
             SequenceConflictError: the file was changed since `version`.
+            PreconditionError: a stack would change the content of a file that is not its own.
         """
 
         def change(tx: Transaction) -> str:
@@ -182,8 +186,11 @@ class FileControl(Generic[F]):
                     f"{self._kind.noun} {row.spec.name}: only updates to Labels and Data are "
                     "allowed; to rename it, create a new one and update the services"
                 )
+            stack = spec.labels.get(NAMESPACE_LABEL)
+            if stack and is_borrowed(tx, self._kind.noun, row, stack, spec.data):
+                return row.id
             tx.update(msgspec.structs.replace(row, spec=_without_data(spec)))
-            if spec.data and spec.data != _content(tx, row.id, row.content):
+            if spec.data and spec.data != content_of(tx, row.id, row.content):
                 check_file_spec(spec, self._kind)
                 self._change_content(tx, row.id, spec.data)
             return row.id
@@ -223,13 +230,15 @@ class FileControl(Generic[F]):
         if row is None or not row.is_unfinished:
             return
         users = [one.id for one in self._store.view().services if file_id in contents_of(one.spec)]
-        await self._store.batch(users, lambda tx, user: _give(tx, user, file_id, row.content))
+        await self._store.batch(
+            users, lambda tx, user: give_contents(tx, user, {file_id: row.content})
+        )
 
         def end(tx: Transaction) -> None:
             present = tx.table(self._row).get(file_id)
             if present is not None and present.content == row.content:
                 tx.update(msgspec.structs.replace(present, is_unfinished=False))
-                _prune(tx, present)
+                prune_contents(tx, [present])
 
         await self._store.update(end)
 
@@ -242,21 +251,15 @@ class FileControl(Generic[F]):
         """
         row = tx.table(self._row).get(file_id)
         assert row is not None
-        versions = list(tx.file_versions.find("file_id", file_id))
-        known = [one.number for one in versions if one.data == data]
-        number = max(known, default=0)
-        if not known:
-            number = max(one.number for one in versions) + 1
-            _keep(tx, file_id, number, data)
-        row = tx.update(msgspec.structs.replace(row, content=number, is_unfinished=False))
+        row = set_content(tx, row, data)
         before = tx.savepoint()
         for user in [one.id for one in tx.services if file_id in contents_of(one.spec)]:
-            _give(tx, user, file_id, number)
+            give_contents(tx, user, {file_id: row.content})
             if tx.byte_count > _BYTES_MAX or tx.change_count > TRANSACTION_CHANGES_MAX:
                 tx.roll_back(before)
                 tx.update(msgspec.structs.replace(row, is_unfinished=True))
                 return
-        _prune(tx, row)
+        prune_contents(tx, [row])
 
     async def remove(self, ref: str) -> None:
         """Remove a file that no service uses.
@@ -277,56 +280,10 @@ class FileControl(Generic[F]):
             tx.delete(self._row, row.id)
             for one in list(tx.file_versions.find("file_id", row.id)):
                 tx.delete(FileVersion, one.id)
+            forget_removed_stack(tx, row.spec.labels)
 
         await self._store.update(change)
 
 
 def _without_data(spec: FileSpec) -> FileSpec:
     return msgspec.structs.replace(spec, data=b"")
-
-
-def _content(view: View, file_id: str, number: int) -> bytes:
-    row = view.file_versions.get(file_version_id(file_id, number))
-    assert row is not None, "the present content is kept"
-    return row.data
-
-
-def _keep(tx: Transaction, file_id: str, number: int, data: bytes) -> None:
-    version_id = file_version_id(file_id, number)
-    tx.create(FileVersion(id=version_id, file_id=file_id, number=number, data=data))
-
-
-def _give(tx: Transaction, service_id: ServiceID, file_id: str, number: int) -> None:
-    """Update a service with a content of a file, if it uses the file and has another content."""
-    service = tx.services.get(service_id)
-    if service is None or contents_of(service.spec).get(file_id, number) == number:
-        return
-    spec = with_contents(service.spec, {file_id: number})
-    if is_job(spec.mode):
-        # A new version would run the job again. Its next run has the new content.
-        tx.update(msgspec.structs.replace(service, spec=spec), is_asked_for=True)
-    else:
-        write_update(tx, updated(tx, service, spec, version=tx.version))
-
-
-def _prune(tx: Transaction, row: File) -> None:
-    """Delete old contents that no spec names.
-
-    Those in the specs of present tasks are needed, and those in the previous specs of services. The
-    older versions of a service keep none: whoever goes back to one gets the present contents.
-    """
-    file_id = row.id
-    named = {row.content}
-    for version in tx.spec_versions:
-        number = contents_of(version.spec).get(file_id, row.content)
-        if number not in named and is_in_use(tx, version):
-            named.add(number)
-    named |= {
-        contents_of(service.previous_spec).get(file_id, row.content)
-        for service in tx.services
-        if service.previous_spec is not None
-    }
-    kept = sorted(tx.file_versions.find("file_id", file_id), key=lambda one: one.number)
-    for one in kept[: -VERSIONS_KEPT.of(row.spec.labels)]:
-        if one.number not in named:
-            tx.delete(FileVersion, one.id)

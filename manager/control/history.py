@@ -2,7 +2,8 @@
 
 A version is what tasks are made from: their template, and the ports of mode host. A rollback to a
 version brings these back, and leaves everything else as it is now: the number of replicas, labels,
-update settings, and the contents of secrets and configs.
+update settings, and the contents of secrets and configs, unless these were deployed together with
+the present version.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import msgspec
 from manager.allocator.endpoints import with_network_ids
 from manager.control.service_changes import has_same_registry, is_repeated, returned
 from manager.store import View
-from manager.store.history import history_of
+from manager.store.history import history_of, lasting_contents
 from proto.errors import PreconditionError
 from proto.objects import (
     EndpointSpec,
@@ -27,6 +28,7 @@ from proto.objects import (
     ServiceSpecVersion,
     Task,
     contents_of,
+    file_version_id,
     is_job,
     with_contents,
 )
@@ -99,6 +101,11 @@ def returned_to(view: View, service: Service, number: int, *, now: float, versio
             f"{name}"
         )
     contents = _contents_for(view, row) | contents_of(service.spec)
+    lasting = lasting_contents(service)
+    for file_id, content in contents_of(row.spec).items():
+        is_deployed = file_id in service.deployed_contents and file_id not in lasting
+        if is_deployed and file_version_id(file_id, content) in view.file_versions:
+            contents[file_id] = content
     spec = msgspec.structs.replace(
         service.spec,
         task=row.spec.task,

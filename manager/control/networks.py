@@ -14,6 +14,7 @@ from manager.allocator.networks import create_network
 from manager.allocator.subnets import is_waiting_for_removal
 from manager.control.references import find_network
 from manager.store import View
+from manager.store.revisions import forget_removed_stack
 from overlay.parents import MODES
 from proto.errors import (
     DeniedError,
@@ -191,11 +192,11 @@ class NetworkControl:
                 return  # An earlier attempt has created the network.
             create_network(tx, new, spec)
 
-        await self._wait_for_removals(spec)
+        await self.wait_for_removals(spec)
         await self._store.update(change)
         return new
 
-    async def _wait_for_removals(self, spec: NetworkSpec) -> None:
+    async def wait_for_removals(self, spec: NetworkSpec) -> None:
         """Wait until containers have left the removed networks whose subnets a new one needs.
 
         If that takes too long, this returns all the same: the transaction says what is in the way.
@@ -228,6 +229,7 @@ class NetworkControl:
             network = find_network(tx, ref)
             _refuse_used(tx, network)
             tx.update(msgspec.structs.replace(network, removed_at=tx.now))
+            forget_removed_stack(tx, network.spec.labels)
 
         await self._store.update(change)
 

@@ -30,7 +30,7 @@ from manager.allocator.endpoints import allocate_endpoint, with_network_ids
 from manager.control.file_references import with_file_ids
 from manager.control.registry_auth import AuthSource as AuthSource  # noqa: PLC0414 -- exported
 from manager.store import View
-from manager.store.history import present_version
+from manager.store.history import lasting_contents, present_version
 from manager.store.left_data import left_data_for
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
@@ -56,6 +56,7 @@ from proto.references import registry_of
 from proto.restarts import is_replaced, restart_delay_seconds
 from proto.schedules import is_in_progress
 from proto.states import TaskState
+from proto.updates import UPDATE_PAUSED_AS_ASKED
 from scheduler import Difference, difference_of, differs_in_contents, eligible, must_be_replaced
 
 _FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})
@@ -188,7 +189,28 @@ def updated(
         previous_spec=service.spec,
         previous_spec_version=service.spec_version,
         previous_registry_auth=service.registry_auth,
+        deployed_contents={},
     )
+
+
+def deployed(former: Service, service: Service) -> Service:
+    """Return a service that a stack's deployment has `updated`, given the service before that.
+
+    It remembers the contents that came with a new template, so that a rollback takes both back. A
+    deployment also ends a pause after a failure if it changes only contents: they may be the fix.
+    """
+    before, known = contents_of(former.spec), service.deployed_contents
+    has_new_template = not _keeps_tasks(former.spec, service.spec)
+    contents = {
+        file_id: number
+        for file_id, number in contents_of(service.spec).items()
+        if file_id in known or (has_new_template and before.get(file_id, number) != number)
+    }
+    status = service.update_status
+    has_failed = status and status.state.is_paused and UPDATE_PAUSED_AS_ASKED not in status.message
+    if has_failed and service.spec_version != former.spec_version:
+        status = None
+    return msgspec.structs.replace(service, deployed_contents=contents, update_status=status)
 
 
 def _keeps_tasks(old: ServiceSpec | None, new: ServiceSpec) -> bool:
@@ -309,7 +331,7 @@ def rolled_back(view: View, service: Service, *, now: float, version: int) -> Se
     spec_version = service.previous_spec_version
     if not is_job(previous.mode) and not _keeps_tasks(previous, service.spec):
         # Who wants the former image back does not want the former password.
-        present = with_contents(previous, contents_of(service.spec))
+        present = with_contents(previous, lasting_contents(service))
         if present != previous:
             previous, spec_version = present, version
     auth = service.previous_registry_auth
@@ -349,6 +371,7 @@ def returned(
             service, spec=spec, registry_auth=registry_auth, endpoint=endpoint
         )
         return _run_again(changed, service, version)
+    lasting = lasting_contents(service)
     status = UpdateStatus(
         state=UpdateState.ROLLBACK_STARTED,
         started_at=now,
@@ -365,6 +388,11 @@ def returned(
         previous_registry_auth=service.registry_auth,
         endpoint=endpoint,
         update_status=status,
+        deployed_contents={
+            file_id: number
+            for file_id, number in contents_of(spec).items()
+            if file_id in service.deployed_contents and file_id not in lasting
+        },
     )
 
 

@@ -22,6 +22,7 @@ from manager.control.validation import check_service_spec, check_version
 from manager.store import Store, Transaction
 from manager.store.left_data import leave_data
 from manager.store.privileges import refuse_disallowed
+from manager.store.revisions import forget_removed_stack
 from proto.errors import InvalidError
 from proto.ids import ServiceID, new_id
 from proto.objects import Node, RegistryAuth, Service, ServiceSpec, spec_version_id
@@ -39,6 +40,12 @@ def write_update(tx: Transaction, service: Service) -> None:
     tx.update(service, is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
+
+
+def delete_service(tx: Transaction, service: Service) -> None:
+    """Delete a service, and remember where its volumes are."""
+    leave_data(tx, service)
+    tx.delete(Service, service.id)
 
 
 class ServiceControl:
@@ -242,8 +249,8 @@ class ServiceControl:
 
         def change(tx: Transaction) -> None:
             service = find_service(tx, ref)
-            leave_data(tx, service)
-            tx.delete(Service, service.id)
+            delete_service(tx, service)
+            forget_removed_stack(tx, service.spec.labels)
 
         await self._store.update(change)
 

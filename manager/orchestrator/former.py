@@ -5,6 +5,7 @@ service has new contents swapped in, these tasks need them as well: a database t
 only, whatever the image. They cannot get the present version of the spec, as `swap` gives it to
 others, since that has another template. So a version of the spec is made for them, with their own
 template and the present contents. The spec to which the update would be rolled back gets them, too.
+Contents that were deployed together with the present template are not given to former ones.
 
 All functions are pure apart from their transaction.
 """
@@ -13,6 +14,7 @@ from __future__ import annotations
 
 import msgspec
 
+from manager.store.history import lasting_contents
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.choices import has_swap
@@ -22,7 +24,6 @@ from proto.objects import (
     ServiceSpec,
     ServiceSpecVersion,
     Task,
-    contents_of,
     is_job,
     spec_version_id,
     with_contents,
@@ -81,7 +82,7 @@ def _way_back(service: Service) -> ServiceSpec | None:
         return None
     if not (status.state.is_active or status.state.is_paused):
         return None
-    renewed = with_contents(previous, contents_of(service.spec))
+    renewed = with_contents(previous, lasting_contents(service))
     if renewed == previous or differs_in_contents(previous, service.spec):
         return None
     return renewed
@@ -89,7 +90,7 @@ def _way_back(service: Service) -> ServiceSpec | None:
 
 def _next(view: View, service: Service) -> tuple[ServiceSpec, list[Task]] | None:
     """Return a spec with a former template and present contents, and running tasks that need it."""
-    present = contents_of(service.spec)
+    present = lasting_contents(service)
     rows = view.spec_versions.find("service_id", service.id)
     for row in sorted(rows, key=lambda row: row.spec_version):
         if not view.tasks.count("spec_version", row.id):

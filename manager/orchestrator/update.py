@@ -470,6 +470,7 @@ def _roll_back(draft: Draft, message: str) -> None:
         previous_spec_version=0,
         registry_auth=service.previous_registry_auth,
         previous_registry_auth=None,
+        deployed_contents={},
     )
     _set_status(draft, UpdateState.ROLLBACK_STARTED, message)
 

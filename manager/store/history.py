@@ -10,7 +10,7 @@ from __future__ import annotations
 from manager.store.tables import View
 from proto.choices import SPECS_KEPT
 from proto.ids import ServiceID
-from proto.objects import Service, ServiceSpecVersion, spec_version_id
+from proto.objects import Service, ServiceSpecVersion, contents_of, spec_version_id
 
 
 def present_version(service: Service, *, is_derived: bool = False) -> ServiceSpecVersion:
@@ -29,6 +29,17 @@ def is_in_use(view: View, row: ServiceSpecVersion) -> bool:
     service = view.services.get(row.service_id)
     is_present = service is not None and service.spec_version == row.spec_version
     return is_present or view.tasks.count("spec_version", row.id) > 0
+
+
+def lasting_contents(service: Service) -> dict[str, int]:
+    """Return the contents of a service's secrets and configs that hold for its older specs too.
+
+    A password that was rotated alone is needed by every version of the program. A config that was
+    deployed together with a new image belongs to that image, and is not among them.
+    """
+    deployed = service.deployed_contents
+    contents = contents_of(service.spec).items()
+    return {file_id: number for file_id, number in contents if deployed.get(file_id) != number}
 
 
 def history_of(view: View, service: Service) -> list[ServiceSpecVersion]:

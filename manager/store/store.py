@@ -39,6 +39,7 @@ from manager.store.batching import batch
 from manager.store.codec import decode_entry
 from manager.store.confirming import Confirmations, copy_of
 from manager.store.log import ReplicatedLog
+from manager.store.parts import PartJoiner, split_entry
 from manager.store.saving import Saver
 from manager.store.snapshot import Restorer
 from manager.store.tables import View
@@ -69,8 +70,10 @@ class _Proposed(msgspec.Struct):
     changes: tuple[Change, ...]
     byte_count: int
     result: Any
-    caller: asyncio.Future[Any]
+    caller: asyncio.Future[Any] | None
     proposal: asyncio.Future[int]
+    # Set for each part of a large transaction but the last. These have no caller, and no changes.
+    part: bytes = b""
     # Resolved when this transaction has ended, with its error or None, for later transactions that
     # read its result but changed nothing.
     observers: tuple[asyncio.Future[BaseException | None], ...] = ()
@@ -80,7 +83,7 @@ class _Proposed(msgspec.Struct):
 
         The caller's may have been cancelled, which does not undo the transaction.
         """
-        if self.caller.done():
+        if self.caller is None or self.caller.done():
             pass
         elif error is None:
             self.caller.set_result(self.result)
@@ -104,7 +107,8 @@ class Store:
         self._queue: deque[_Proposed] = deque()
         self._row_futures = RowChanges()
         self._watches: list[Watch | RowChanges] = [self._row_futures]
-        self._saver = Saver(log, clock, lambda: (self._committed, self._applied_index))
+        self._parts = PartJoiner()
+        self._saver = Saver(log, clock, self._state_to_save)
         self._confirmations = Confirmations(log)
         self._refusal: UnavailableError | None = None
         # Set when the log must be opened anew to find out what it holds; see `_fall_back`.
@@ -122,17 +126,23 @@ class Store:
         Raises:
             CorruptError: an entry or the snapshot cannot be read, or an entry is missing.
         """
+        parts = PartJoiner()
         was_enabled = gc.isenabled()
         gc.disable()  # This makes a million objects and no garbage, so collecting only costs time.
         try:
-            view, applied_index, byte_count = _restore(log)
+            view, applied_index, byte_count = _restore(log, parts)
         finally:
             if was_enabled:
                 gc.enable()
         store = cls(log, clock, view, applied_index)
+        store._parts = parts
         store._saver.grew(byte_count)
         log.attach(store)
         return store
+
+    def _state_to_save(self) -> tuple[View, int]:
+        first_part = self._parts.first_index
+        return self._committed, first_part - 1 if first_part else self._applied_index
 
     def view(self) -> View:
         """Return the committed state as this manager knows it; a follower's may be out of date."""
@@ -217,7 +227,7 @@ class Store:
             `UnavailableError` the change may have been made.
 
         Raises:
-            InvalidError: the transaction is larger than `TRANSACTION_BYTES_MAX`.
+            InvalidError: the transaction is larger than its `bytes_max`.
             ResourceExhaustedError: the log has no room for more proposals, or the disk is full.
             NotLeaderError: another manager leads.
             UnavailableError: the store is closed, no majority of the managers answers, or nobody
@@ -275,21 +285,37 @@ class Store:
         if tx.change_count == 0:
             return tx, result, b""
         entry = tx.to_entry()
-        if len(entry) > TRANSACTION_BYTES_MAX:
+        if len(entry) > tx.bytes_max:
             raise InvalidError(
                 f"the change takes {len(entry)} bytes in the log, "
-                f"the limit is {TRANSACTION_BYTES_MAX}; make it smaller"
+                f"the limit is {tx.bytes_max}; make it smaller"
             )
         return tx, result, entry
 
     def _propose(self, tx: Transaction, result: R, entry: bytes, caller: asyncio.Future[R]) -> None:
         """Propose a transaction's entry to the log, and add the transaction to the queue."""
-        proposal = self._log.propose(entry)
+        if len(entry) > TRANSACTION_BYTES_MAX:
+            proposal = self._propose_parts(split_entry(entry))
+        else:
+            proposal = self._log.propose(entry)
+            proposal.add_done_callback(self._on_proposal_done)
         self._head = tx.to_view()
         self._queue.append(
             _Proposed(self._head, tx.to_changes(), len(entry), result, caller, proposal)
         )
-        proposal.add_done_callback(self._on_proposal_done)
+
+    def _propose_parts(self, parts: Sequence[bytes]) -> asyncio.Future[int]:
+        """Propose the parts of a transaction, queue all but the last, and return its proposal.
+
+        If the log refuses one at once, none is queued: without the last they have no effect.
+        """
+        proposals = []
+        for part in parts:
+            proposals.append(self._log.propose(part))
+            proposals[-1].add_done_callback(self._on_proposal_done)
+        for part, proposal in zip(parts[:-1], proposals, strict=False):
+            self._queue.append(_Proposed(self._head, (), 0, None, None, proposal, part))
+        return proposals[-1]
 
     def _confirm(
         self, caller: asyncio.Future[R], result: R | None, error: SwarmError | None
@@ -336,7 +362,7 @@ class Store:
         self._committed.check()
         self._head.check()
         version = self._committed.version
-        for proposed in self._queue:
+        for proposed in (queued for queued in self._queue if not queued.part):
             # A restored cluster begins at any version.
             version = version + 1 if version else proposed.view.version
             assert version == proposed.view.version, "the queue has a gap"
@@ -374,7 +400,10 @@ class Store:
     def _apply_one(self, index: int, data: bytes) -> None:
         assert not self._queue, "another leader's entry while this manager leads"
         self._saver.grew(len(data))
-        applied = apply_entry(self._committed, decode_entry(data, index))
+        entry = self._parts.add(index, data)
+        if entry is None:
+            return
+        applied = apply_entry(self._committed, decode_entry(entry, index))
         if applied is None:
             log.warning("void_entries_skipped", count=1, index=index)
             return
@@ -389,6 +418,7 @@ class Store:
         assert not self._queue, "a snapshot of another leader while this manager leads"
         self._committed = self._head = await asyncio.to_thread(_load, chunks)
         self._applied_index = index
+        self._parts.clear()
         self._saver.replaced()
         for watch in self._watches:
             watch.resync()
@@ -462,6 +492,11 @@ class Store:
         index = proposed.proposal.result()
         assert index > self._applied_index, "the log committed out of order"
         self._applied_index = index
+        if proposed.part:
+            # If leadership is lost now, the next leader may commit the other parts.
+            self._parts.add(index, proposed.part)
+            return
+        self._parts.clear()
         self._committed = proposed.view
         for watch in self._watches:
             watch.publish(proposed.changes)
@@ -495,7 +530,7 @@ class Store:
         await self._saver.save()
 
 
-def _restore(replicated_log: ReplicatedLog) -> tuple[View, int, int]:
+def _restore(replicated_log: ReplicatedLog, parts: PartJoiner) -> tuple[View, int, int]:
     """Restore the state from the log.
 
     Returns:
@@ -516,7 +551,8 @@ def _restore(replicated_log: ReplicatedLog) -> tuple[View, int, int]:
             raise CorruptError("log", 0, f"entry {entry.index} follows entry {index}")
         index = entry.index
         byte_count += len(entry.data)
-        if entry.data and not restorer.apply(decode_entry(entry.data, index)):
+        whole = parts.add(index, entry.data) if entry.data else None
+        if whole and not restorer.apply(decode_entry(whole, index)):
             void_count += 1
     if void_count:
         log.warning("void_entries_skipped", count=void_count)

@@ -16,7 +16,7 @@ from manager.store.levels import check_storable
 from manager.store.tables import TableSpec, TableView, View, table_position
 from manager.store.watch import Change, Created, Deleted, Updated
 from proto.errors import ConflictError, NameConflictError, NotFoundError, SequenceConflictError
-from proto.levels import FEATURE_LEVEL
+from proto.levels import FEATURE_LEVEL, STACK_LEVEL
 from proto.objects import Cluster, Object, ObservedObject
 
 T = TypeVar("T", bound=Object)
@@ -26,6 +26,8 @@ _Key = tuple[int, str]
 # Source: swarmkit manager/state/store/memory.go (MaxChangesPerTransaction, MaxTransactionBytes).
 TRANSACTION_CHANGES_MAX = 200
 TRANSACTION_BYTES_MAX = 3 * 512 * 1024
+LARGE_TRANSACTION_BYTES_MAX = 48 * 1024 * 1024
+"""The limit after `Transaction.allow_parts`. The log takes 64 MiB that are not committed yet."""
 
 
 class Savepoint(msgspec.Struct, frozen=True):
@@ -46,14 +48,19 @@ class Transaction(View):
     Attributes:
         now: the transaction's time, seconds since the epoch.
         base: the version of the state that it runs on; `version` is that of the state it leads to.
+        bytes_max: the limit of its size in the log.
     """
 
-    __slots__ = ("_before", "_level", "_operation_bytes", "_operations", "_steps", "base", "now")
+    __slots__ = (
+        *("_before", "_level", "_operation_bytes", "_operations", "_steps"),
+        *("base", "bytes_max", "now"),
+    )
 
     def __init__(self, view: View, now: float) -> None:
         super().__init__(view.version + 1, view.tables)
         self.base = view.version
         self.now = now
+        self.bytes_max = TRANSACTION_BYTES_MAX
         self._level = view.feature_level
         self._before: dict[_Key, Any] = {}
         self._operations: dict[_Key, bytes] = {}
@@ -70,6 +77,11 @@ class Transaction(View):
     def byte_count(self) -> int:
         """About how many bytes the entry will have."""
         return self._operation_bytes
+
+    def allow_parts(self) -> None:
+        """Let the transaction take several log entries, if all managers can read those."""
+        if self.feature_level >= STACK_LEVEL:
+            self.bytes_max = LARGE_TRANSACTION_BYTES_MAX
 
     def create(self, row: T) -> T:
         """Add an object, and return it with its version and times.
@@ -101,6 +113,7 @@ class Transaction(View):
     def restore(self, row: Object) -> None:
         """Add an object of a backup, which keeps its version and its times."""
         self._put(table_position(type(row)), None, row)
+        self.allow_parts()  # The revision of a stack may be larger than an entry.
 
     def update(self, row: T, *, is_asked_for: bool = False) -> T:
         """Replace the object with the same ID, and return the new one with its version and times.
