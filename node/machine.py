@@ -185,7 +185,11 @@ def machine_addresses(*, is_lasting: bool = True) -> list[InterfaceAddress]:
         ]
     both: list[rtnetlink.Address | rtnetlink.Address6] = [*found]
     both += [address for address in found6 if address.is_lasting or not is_lasting]
-    outer = {link.index: link for link in links if not is_node_link(link.name)}
+    outer = {
+        link.index: link
+        for link in links
+        if not is_node_link(link.name) and link.group != rtnetlink.BRIDGE_GROUP
+    }
     return [
         InterfaceAddress(
             outer[address.index].name, str(address.interface.ip), outer[address.index].mtu

@@ -28,6 +28,9 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
         mac: that of its link, derived from the address unless its user has chosen one.
         is_wanted: whether the container is on the bridge for its own sake, and not only for the way
             out of its networks. Then it keeps that, even if all of them are internal.
+        is_managed: whether the caller names the container's links and sets its routes, as for
+            standalone containers. Such a container may have no link to a NAT bridge: then
+            `address`, `gateway` and `mac` are "".
     """
 
     container_id: ContainerID
@@ -37,6 +40,7 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     gateway: str
     mac: str
     is_wanted: bool = False
+    is_managed: bool = False
 
 
 class PublishedPort(msgspec.Struct, frozen=True, kw_only=True, order=True):
@@ -98,12 +102,12 @@ class NodeNetwork(Protocol):
         """
 
     async def attach(
-        self, container_id: ContainerID, namespace: str = "", mac: str = ""
+        self, container_id: ContainerID, namespace: str = "", mac: str = "", interface: str = ""
     ) -> Attachment:
         """Make the namespace with `lo`, `eth0`, an address and a default route; idempotent.
 
         With `namespace`, the container has one, and gets its link there. With `mac`, the link has
-        that MAC address.
+        that MAC address. With `interface`, its link in that namespace has this name.
         """
 
     async def detach(self, container_id: ContainerID) -> None:

@@ -71,12 +71,13 @@ def table_text(instance: Instance, protected: Protected) -> str:
         ],
     }
     if not protected.is_open_to_containers:
-        rules[_STRANGERS].insert(0, f'iifname "{instance.any_bridge}" {_REFUSE}')
-        rules["forward"] = [
-            f'iifname "{instance.any_bridge}" ip daddr . tcp dport @managers4 {_REFUSE}',
-            f'iifname "{instance.any_bridge}" ip6 daddr . tcp dport @managers6 {_REFUSE}',
-            f'iifname "{instance.any_bridge}" {_FEW}',
-        ]
+        for match in instance.from_containers:
+            rules[_STRANGERS].insert(0, f"{match} {_REFUSE}")
+            rules["forward"] += [
+                f"{match} ip daddr . tcp dport @managers4 {_REFUSE}",
+                f"{match} ip6 daddr . tcp dport @managers6 {_REFUSE}",
+                f"{match} {_FEW}",
+            ]
     lines = [
         f"add table inet {instance.ports_table}",
         *(f"add set inet {instance.ports_table} {text}" for text in _SETS),

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from overlay.rtnetlink import BRIDGE_GROUP
 from proto.errors import InvalidError
 from proto.objects import DATA_PATH_PORT
 
@@ -24,7 +25,7 @@ _SUFFIX_CHARACTERS = 8
 # With `swmesh-` before them they are the 15 characters that a link's name may have.
 _SUFFIX = re.compile(rf"[a-z0-9]{{0,{_SUFFIX_CHARACTERS}}}")
 _LINK = re.compile(r"(gwbr|swmesh|swtun|swtu2)(-[a-z0-9]+)?")
-_TABLE = re.compile(r"swarm(_mesh|_overlay|_ports)?(-(?P<suffix>[a-z0-9]+))?")
+_TABLE = re.compile(r"swarm(_mesh|_overlay|_ports|_bridges)?(-(?P<suffix>[a-z0-9]+))?")
 _BRIDGE_ALIAS = "swarm gateway bridge"
 # The kernel keeps 255 bytes of an alias.
 _DIRECTORY_CHARACTERS_MAX = 200
@@ -84,6 +85,11 @@ class Instance(msgspec.Struct, frozen=True):
             suffix, self.directory, has_peers=False, opens_firewalls=self.opens_firewalls
         )
 
+    def of_user_bridges(self) -> Instance:
+        """Return the names for the bridges of user-defined networks."""
+        suffix = derived_suffix(f"{self.suffix} bridges")
+        return msgspec.structs.replace(self, suffix=suffix, has_peers=False)
+
     def _named(self, name: str) -> str:
         return f"{name}-{self.suffix}" if self.suffix else name
 
@@ -96,6 +102,16 @@ class Instance(msgspec.Struct, frozen=True):
     def any_bridge(self) -> str:
         """A pattern for all NAT bridges here, those of stand-alone containers too."""
         return "gwbr*"
+
+    @property
+    def from_containers(self) -> tuple[str, ...]:
+        """The nftables matches for packets from containers; each packet meets one of them."""
+        return f'iifname "{self.any_bridge}"', f"iifgroup {BRIDGE_GROUP}"
+
+    @property
+    def bridges_table(self) -> str:
+        """The nftables table of user-defined bridges."""
+        return self._named("swarm_bridges")
 
     @property
     def bridge_alias(self) -> str:

@@ -23,11 +23,17 @@ CANDIDATES: tuple[ipaddress.IPv4Network, ...] = (
     ipaddress.IPv4Network("172.17.0.0/16"),
     *(ipaddress.IPv4Network(f"192.168.{third}.0/20") for third in range(0, 256, 16)),
 )
+SPARE_CANDIDATES = tuple(reversed(CANDIDATES))
+"""For bridges that Docker does not have: users' own subnets are rarely at this end."""
+DEFAULT_BRIDGE_CANDIDATES = (ipaddress.IPv4Network("172.17.0.0/16"), *SPARE_CANDIDATES)
+"""For the network `bridge`. Programs expect the node at 172.17.0.1, the address of docker0."""
 
 # A route shorter than this is a default route in disguise (VPNs set 0.0.0.0/1 and 128.0.0.0/1).
 _ROUTE_PREFIX_MIN = 8
 # Network, gateway, one container, broadcast.
 _POOL_PREFIX_MAX = 29
+NETWORK_PREFIX_MAX = 30
+"""The smallest IPv4 subnet that a user may give a network."""
 
 
 class AddressPools(msgspec.Struct, frozen=True):
@@ -63,10 +69,19 @@ class AddressPools(msgspec.Struct, frozen=True):
             yield from ipaddress.IPv4Network(base).subnets(new_prefix=length)
 
 
+def first_free(
+    candidates: Iterable[ipaddress.IPv4Network], occupied: Iterable[ipaddress.IPv4Network]
+) -> ipaddress.IPv4Network | None:
+    """Return the first candidate that overlaps with none of the node's routes and addresses."""
+    taken = [network for network in occupied if network.prefixlen >= _ROUTE_PREFIX_MIN]
+    return next((pool for pool in candidates if not any(map(pool.overlaps, taken))), None)
+
+
 def choose_pool(
     requested: str,
     occupied: Sequence[ipaddress.IPv4Network],
     pools: AddressPools = AddressPools(),  # noqa: B008 -- frozen
+    prefix_max: int = _POOL_PREFIX_MAX,
 ) -> ipaddress.IPv4Network:
     """Pick the bridge's network.
 
@@ -74,6 +89,7 @@ def choose_pool(
         requested: a network in CIDR notation, or "" for the first candidate that is free.
         occupied: networks of the node's addresses and routes, without those of the bridge.
         pools: has the candidates.
+        prefix_max: the prefix length of the smallest network that may be requested.
 
     Raises:
         InvalidError: the requested network is malformed, too small or in use.
@@ -81,7 +97,7 @@ def choose_pool(
     """
     taken = [network for network in occupied if network.prefixlen >= _ROUTE_PREFIX_MIN]
     if requested:
-        pool = _parse(requested)
+        pool = _parse(requested, prefix_max)
         conflict = next((network for network in taken if network.overlaps(pool)), None)
         if conflict is not None:
             raise InvalidError(
@@ -89,9 +105,8 @@ def choose_pool(
                 "choose another pool"
             )
         return pool
-    for candidate in pools.candidates():
-        if not any(network.overlaps(candidate) for network in taken):
-            return candidate
+    if free := first_free(pools.candidates(), taken):
+        return free
     if pools.pools:
         raise ResourceExhaustedError(
             "every subnet of the default address pools "
@@ -128,13 +143,13 @@ def reported_networks(
     return tuple(sorted(merged[:most]))
 
 
-def _parse(requested: str) -> ipaddress.IPv4Network:
+def _parse(requested: str, prefix_max: int) -> ipaddress.IPv4Network:
     try:
         pool = ipaddress.IPv4Network(requested)
     except ValueError as error:
         raise InvalidError(f"address pool {requested!r} is not an IPv4 network: {error}") from error
-    if pool.prefixlen > _POOL_PREFIX_MAX:
-        raise InvalidError(f"address pool {pool} is too small: use /{_POOL_PREFIX_MAX} or larger")
+    if pool.prefixlen > prefix_max:
+        raise InvalidError(f"address pool {pool} is too small: use /{prefix_max} or larger")
     return pool
 
 

@@ -52,6 +52,7 @@ class Wiring(msgspec.Struct, frozen=True, kw_only=True):
     gateway: ipaddress.IPv4Address
     bridge_index: int
     is_filtered: bool = False
+    interface: str = ""
 
 
 def observe(instance: Instance, run: Path, table: TableState) -> Observed:
@@ -256,7 +257,7 @@ def reconnect(wiring: Wiring) -> None:
             with NetlinkSocket() as inside:
                 taken = {rt.parse_link(body).name for body in inside.dump(rt.list_links())}
                 number = next(n for n in range(len(taken) + 1) if f"eth{n}" not in taken)
-                peer = f"eth{number}"
+                peer = wiring.interface or f"eth{number}"
                 mac = wiring.owner.link_address
                 veth = rt.create_veth(name, peer=peer, peer_mac=mac, peer_namespace=own)
                 bridge = wiring.bridge_index
@@ -313,7 +314,11 @@ def wait_for_ipv6(route: NetlinkSocket, interface: ipaddress.IPv4Interface) -> N
 
     A kernel thread does that a little later, so callers should do their other work first.
     """
-    address = names.ipv6_of(interface).ip
+    wait_for_address(route, names.ipv6_of(interface).ip)
+
+
+def wait_for_address(route: NetlinkSocket, address: rt.IPAddress) -> None:
+    """Wait until a new IPv6 address is in use."""
     for _ in range(_CARRIER_ATTEMPTS_MAX if has_ipv6() else 0):
         try:
             (body,) = route.request(rt.get_route(address))
@@ -361,12 +366,7 @@ def forward_ipv6(instance: Instance, gateway: ipaddress.IPv4Interface) -> bool:
     """
     if not allow_ipv6(instance.bridge):
         return False
-    forwarding = _IPV6 / "all/forwarding"
-    if forwarding.read_text().strip() == "0":
-        for setting in _IPV6.glob("*/accept_ra"):
-            if setting.read_text().strip() == "1":
-                setting.write_text("2")
-        forwarding.write_text("1")
+    enable_ipv6_forwarding()
     with NetlinkSocket() as route:
         adding = rt.add_address(_index(route, instance.bridge), names.ipv6_of(gateway))
         for error in route.attempt([adding]):
@@ -374,6 +374,16 @@ def forward_ipv6(instance: Instance, gateway: ipaddress.IPv4Interface) -> bool:
                 raise error
         wait_for_ipv6(route, gateway)
     return True
+
+
+def enable_ipv6_forwarding() -> None:
+    """Have the node forward IPv6 packets; see `forward_ipv6`."""
+    forwarding = _IPV6 / "all/forwarding"
+    if forwarding.read_text().strip() == "0":
+        for setting in _IPV6.glob("*/accept_ra"):
+            if setting.read_text().strip() == "1":
+                setting.write_text("2")
+        forwarding.write_text("1")
 
 
 def _finish(host: NetlinkSocket, name: str, wiring: Wiring) -> None:
@@ -430,12 +440,12 @@ def tear_down(run: Path, container_ids: Sequence[ContainerID]) -> None:
         OSError: the kernel refused.
     """
     # The links by hand: a process that still runs in a namespace would keep its link alive.
-    _delete_promptly([names.link_name(container_id) for container_id in container_ids])
+    delete_promptly([names.link_name(container_id) for container_id in container_ids])
     for container_id in container_ids:
         netns.unpin(run / container_id)
 
 
-def _delete_promptly(link_names: Sequence[str]) -> None:
+def delete_promptly(link_names: Sequence[str]) -> None:
     """Delete links, and return as soon as they are gone.
 
     The kernel answers the request 20 ms later, when it has also freed their memory (`rcu_barrier`

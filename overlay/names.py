@@ -44,8 +44,9 @@ _NETWORK_ALIAS = re.compile(r"swarm network ([0-9a-z]+) ([0-9]+)")
 _WAY_OUT = "way-out"
 _ENDPOINT_ALIAS = re.compile(
     rf"swarm endpoint ([0-9a-z]{{12,64}}) ([0-9]+) ([0-9a-f.:/]+(?: [0-9a-f.:]+/[0-9]+)*){_MAC}"
-    rf"( {_WAY_OUT})?"
+    rf"( {_WAY_OUT})?(?: as (\S+))?"
 )
+_NUMBERED = re.compile(r"eth(0|[1-9][0-9]*)")
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -56,6 +57,7 @@ class Place(msgspec.Struct, frozen=True):
         interfaces: the container's addresses on the network, IPv4 first.
         mac: that of its link; "" for the one that follows from the first address.
         is_way_out: see `proto.networks.NetworkPlace`.
+        name: that of its link; "" for the one that follows from `number`.
     """
 
     container_id: ContainerID
@@ -63,6 +65,7 @@ class Place(msgspec.Struct, frozen=True):
     interfaces: tuple[Interface, ...]
     mac: str = ""
     is_way_out: bool = False
+    name: str = ""
 
     @property
     def link_address(self) -> str:
@@ -161,7 +164,15 @@ def parse_network_alias(alias: str) -> tuple[NetworkID, int] | None:
 
 def inner_name(place: Place) -> str:
     """Name a container's link into a network, inside of the container."""
-    return f"eth{place.number}"
+    return place.name or f"eth{place.number}"
+
+
+def named_place(place: Place, name: str) -> Place:
+    """Give a place's link a name; "" keeps the one that it has."""
+    if numbered := _NUMBERED.fullmatch(name):
+        return msgspec.structs.replace(place, number=int(numbered[1]))
+    # The position does not count then, or the link would be recreated when another one is removed.
+    return msgspec.structs.replace(place, number=0, name=name) if name else place
 
 
 def endpoint_alias(place: Place) -> str:
@@ -169,7 +180,8 @@ def endpoint_alias(place: Place) -> str:
     addresses = " ".join(str(interface) for interface in place.interfaces)
     text = f"swarm endpoint {place.container_id} {place.number} {addresses}"
     text = f"{text} {place.mac}" if place.mac else text
-    return f"{text} {_WAY_OUT}" if place.is_way_out else text
+    text = f"{text} {_WAY_OUT}" if place.is_way_out else text
+    return f"{text} as {place.name}" if place.name else text
 
 
 def parse_endpoint_alias(alias: str) -> Place | None:
@@ -181,7 +193,8 @@ def parse_endpoint_alias(alias: str) -> Place | None:
         interfaces = tuple(ipaddress.ip_interface(text) for text in match[3].split())
     except ValueError:
         return None
-    return Place(ContainerID(match[1]), int(match[2]), interfaces, match[4] or "", bool(match[5]))
+    mac, name = match[4] or "", match[6] or ""
+    return Place(ContainerID(match[1]), int(match[2]), interfaces, mac, bool(match[5]), name)
 
 
 def ipv6_of(interface: ipaddress.IPv4Interface) -> ipaddress.IPv6Interface:

@@ -216,8 +216,11 @@ class OverlayNetworks(Overlays):
         member = ConnectedContainer(
             attachment,
             {
-                place.network_id: names.Place(
-                    container_id, number, _interfaces(place), place.mac, place.is_way_out
+                place.network_id: names.named_place(
+                    names.Place(
+                        container_id, number, _interfaces(place), place.mac, place.is_way_out
+                    ),
+                    place.interface,
                 )
                 for number, place in enumerate(places)
             },

@@ -25,6 +25,7 @@ from typing_extensions import override
 from disk.concurrency import ConcurrencyLimit
 from overlay import diff, ipv6_rules, isolation_rules, links, names, rules
 from overlay.api import Attachment, NodeNetwork, PortKey, PublishedPort
+from overlay.bridges.subnets import KeptSubnet
 from overlay.conntrack import NETLINK_NETFILTER
 from overlay.desired import Desired
 from overlay.hostfirewall.host import FirewallOpenings
@@ -80,6 +81,7 @@ class BridgeNetwork(NodeNetwork):
         pool: the bridge's network in CIDR notation; "" picks a free one.
         instance: the daemon's, which tells its things from those of others.
         after_step: called in the worker thread after each step of an attach.
+        subnet: chooses the bridge's network if `pool` is "", and keeps it across reboots.
     """
 
     def __init__(
@@ -89,7 +91,9 @@ class BridgeNetwork(NodeNetwork):
         *,
         instance: Instance = Instance(),  # noqa: B008 -- frozen
         after_step: Callable[[str], None] = _nothing,
+        subnet: KeptSubnet | None = None,
     ) -> None:
+        self._subnet = subnet
         self._run = run
         self._requested_pool = pool
         self._instance = instance
@@ -196,7 +200,7 @@ class BridgeNetwork(NodeNetwork):
 
     @override
     async def attach(
-        self, container_id: ContainerID, namespace: str = "", mac: str = ""
+        self, container_id: ContainerID, namespace: str = "", mac: str = "", interface: str = ""
     ) -> Attachment:
         """Make the namespace with `lo`, `eth0`, an address and a default route; idempotent.
 
@@ -207,6 +211,7 @@ class BridgeNetwork(NodeNetwork):
             namespace: the file of the namespace that it has, where it only gets its link; "" if it
                 has none.
             mac: the MAC address of its link; "" for the one that follows from its address.
+            interface: the name of its link in `namespace`; "" for the first free one.
 
         Raises:
             ConflictError: another container has the MAC address, or a link with the name that this
@@ -231,9 +236,9 @@ class BridgeNetwork(NodeNetwork):
             address = pool.allocate(container_id)
             self._links[names.link_name(container_id)] = container_id
             mac = self._macs[container_id] = mac or names.free_mac(address, taken)
-            interface = ipaddress.IPv4Interface((address, pool.network.prefixlen))
-            owner = names.Owner(container_id, interface, names.uncommon_mac(address, mac))
-            wiring = self._wiring(owner, pool)
+            prefixed = ipaddress.IPv4Interface((address, pool.network.prefixlen))
+            owner = names.Owner(container_id, prefixed, names.uncommon_mac(address, mac))
+            wiring = msgspec.structs.replace(self._wiring(owner, pool), interface=interface)
             build = functools.partial(links.build, wiring, self._after_step)
             if namespace:
                 build = functools.partial(links.take_in, wiring, Path(namespace))
@@ -401,7 +406,12 @@ class BridgeNetwork(NodeNetwork):
         with _CHOOSING_POOL:
             observed = links.observe(self._instance, self._run, self._table)
             observed = msgspec.structs.replace(observed, avoided=avoided)
-            gateway = diff.decide_gateway(self._requested_pool, observed, live)
+            requested = self._requested_pool
+            if self._subnet is not None and not requested:
+                requested = self._subnet.choose(observed)
+            gateway = diff.decide_gateway(requested, observed, live)
+            if self._subnet is not None:
+                self._subnet.keep(gateway.network)
             desired = Desired(gateway=gateway, live=live)
             plan = diff.plan(desired, observed)
             _warn(observed, gateway, self._requested_pool, plan)
@@ -588,7 +598,10 @@ class BridgeNetwork(NodeNetwork):
             self._nft.run(isolation_rules.delete_text(self._instance))
         self._is_filtered = False
         self._openings.remove()
-        with contextlib.suppress(FileNotFoundError):
+        if self._subnet is not None:
+            self._subnet.release()
+        # Standalone containers may have their namespaces in the same directory.
+        if self._run.is_dir() and not any(self._run.iterdir()):
             self._run.rmdir()
 
     async def _detach(self, container_id: ContainerID) -> None:

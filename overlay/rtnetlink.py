@@ -63,6 +63,8 @@ LINK_GROUP = 0x73770001
 DELETED_GROUP = 0x73770002
 # Bridge ports that `isolation_rules` keeps apart, in place of the kernel's port isolation.
 FILTERED_GROUP = 0x73770003
+# The bridges of user-defined networks, which rules cannot recognize by their names.
+BRIDGE_GROUP = 0x73770004
 LOOPBACK_INDEX = 1
 
 _ATTRIBUTE = struct.Struct("=HH")
@@ -243,16 +245,22 @@ def enslave(name: str, bridge_index: int, *, has_ipv6: bool) -> Message:
 
 
 def finish_port(
-    name: str, alias: str, *, is_isolated: bool = True, is_filtered: bool = False
+    name: str,
+    alias: str,
+    *,
+    is_isolated: bool = True,
+    is_filtered: bool = False,
+    is_hairpin: bool = False,
 ) -> Message:
     """Isolate the named bridge port from other such ports or not, write its alias, bring it up.
 
-    With `is_filtered`, `isolation_rules` isolates it instead of the kernel's flag.
+    With `is_filtered`, `isolation_rules` isolates it instead of the kernel's flag. With that or
+    `is_hairpin`, a frame may leave by the port by which it came.
     """
     flags = (
         attribute(_BRPORT_ISOLATED, bytes([is_isolated and not is_filtered])),
         # A container may be the backend of the published port that it connects to.
-        attribute(_BRPORT_HAIRPIN, bytes([is_filtered])),
+        attribute(_BRPORT_HAIRPIN, bytes([is_filtered or is_hairpin])),
     )
     body = (
         _ifinfo(up=True)
@@ -274,6 +282,11 @@ def set_alias(name: str, alias: str) -> Message:
         _ifinfo() + attribute(_IFLA_IFNAME, _text(name)) + attribute(_IFLA_IFALIAS, alias.encode())
     )
     return Message(RTM_NEWLINK, 0, body)
+
+
+def set_group(name: str, group: int) -> Message:
+    """Put the named link into a group."""
+    return Message(RTM_NEWLINK, 0, _ifinfo() + _named(name) + attribute(_IFLA_GROUP, _u32(group)))
 
 
 def bring_up(index: int) -> Message:
@@ -334,12 +347,7 @@ def delete_link(name: str) -> Message:
 
 def mark_for_deletion(name: str) -> Message:
     """Put the named link into the group that `delete_marked` deletes."""
-    body = (
-        _ifinfo()
-        + attribute(_IFLA_IFNAME, _text(name))
-        + attribute(_IFLA_GROUP, _u32(DELETED_GROUP))
-    )
-    return Message(RTM_NEWLINK, 0, body)
+    return set_group(name, DELETED_GROUP)
 
 
 def delete_marked() -> Message:
@@ -428,6 +436,18 @@ def add_default_route(gateway: IPAddress, index: int, table: int = _RT_TABLE_MAI
     return Message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, body)
 
 
+def delete_default_route(family: socket.AddressFamily, index: int) -> Message:
+    """Delete the default route through a link, if `add_default_route` has added it."""
+    head = _RTMSG.pack(family, 0, 0, 0, _RT_TABLE_MAIN, _RTPROT_STATIC, 0, _RTN_UNICAST, 0)
+    return Message(RTM_DELROUTE, 0, head + attribute(_RTA_OIF, _u32(index)))
+
+
+def add_table_route(network: ipaddress.IPv4Network, index: int, table: int) -> Message:
+    """Say in another table than the main one that a network is directly on a link."""
+    body = _route(network, index) + attribute(_RTA_TABLE, _u32(table))
+    return Message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, body)
+
+
 def add_neighbour_route(address: IPAddress, index: int) -> Message:
     """Say that one address is directly on a link, whatever the routes to its network are."""
     body = (
@@ -490,6 +510,13 @@ def add_source_rule(address: IPAddress, table: int) -> Message:
         + attribute(_FRA_TABLE, _u32(table))
     )
     return Message(RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, body)
+
+
+def delete_source_rule(table: int) -> Message:
+    """Delete the oldest IPv4 rule that `add_source_rule` has added for a table."""
+    head = _RTMSG.pack(socket.AF_INET, 0, 0, 0, _RT_TABLE_UNSPEC, 0, 0, _FR_ACT_TO_TABLE, 0)
+    selector = attribute(_FRA_PRIORITY, _u32(table)) + attribute(_FRA_TABLE, _u32(table))
+    return Message(RTM_DELRULE, 0, head + selector)
 
 
 def delete_mark_rule(mark: int, mask: int, table: int, version: int) -> Message:

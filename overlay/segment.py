@@ -234,15 +234,21 @@ def join(
     own = netns.open_own_namespace()
     try:
         with NetlinkSocket() as inside:
-            interface = ipaddress.IPv4Interface((attachment.address, attachment.prefix_length))
-            is_moved = _put_bridge_last(
-                inside, f"eth{len(entrances)}", interface, attachment, is_internal=is_internal
-            )
+            is_moved, interface = False, None
+            if not attachment.is_managed:
+                interface = ipaddress.IPv4Interface((attachment.address, attachment.prefix_length))
+                taken = {names.inner_name(entrance.place) for entrance in entrances}
+                name = next(f"eth{n}" for n in range(len(taken) + 1) if f"eth{n}" not in taken)
+                is_moved = _put_bridge_last(
+                    inside, name, interface, attachment, is_internal=is_internal
+                )
             for entrance in entrances:
                 if entrance.parent is None:
                     _ensure_entrance(entrance, inside, own, container)
                 elif not entrance.is_cut_off:
                     _ensure_upon(entrance.parent, entrance, inside, (own, home), container)
+            if interface is None:
+                return
             if not is_internal and any(entrance.parent for entrance in entrances):
                 _answer_by_bridge(inside, interface, attachment)
             if is_moved:

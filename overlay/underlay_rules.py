@@ -67,7 +67,7 @@ def table_text(instance: Instance, port: int) -> str:
         "encrypted": [],
         # VXLAN's packets are in chains of their own, since all others pass the hooks as well.
         "tunnel": [
-            f"{from_containers} drop",
+            *(f"{match} drop" for match in instance.from_containers),
             f"iifname {tunnels} accept",
             *(f"{one} accept" for one in between_nodes),
             "drop",
@@ -90,7 +90,8 @@ def table_text(instance: Instance, port: int) -> str:
         "input": [f"udp dport {port} jump encrypted", f"udp dport {ports} jump tunnel"],
         "forward": [
             *(
-                f"{from_containers} udp dport {ports} {family} daddr @nodes{suffix} drop"
+                f"{match} udp dport {ports} {family} daddr @nodes{suffix} drop"
+                for match in instance.from_containers
                 for family, suffix, _ in _FAMILIES
             ),
             # The way out may take smaller packets than the bridge.

@@ -310,9 +310,11 @@ class NetworkPlace(msgspec.Struct, frozen=True, kw_only=True):
         mac: the MAC address of its link; "" for the one that follows from the first address.
         is_way_out: whether its user has the container leave the node by this network, which has a
             parent link, although others could do it.
+        interface: the name of its link; "" for `eth0`, `eth1` and so on, in the order of places.
     """
 
     network_id: NetworkID
     addresses: tuple[str, ...]
     mac: str = ""
     is_way_out: bool = False
+    interface: str = ""

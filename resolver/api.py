@@ -26,6 +26,8 @@ class Asker(msgspec.Struct, frozen=True, kw_only=True):
             a single "." stands for no search domain at all.
         links: names that only this container uses, each with the name that it stands for. They
             count before all others.
+        has_own_servers: whether its user has chosen `servers`. They are then asked from the
+            container's network namespace, also if its networks are internal.
     """
 
     container_id: ContainerID
@@ -35,6 +37,7 @@ class Asker(msgspec.Struct, frozen=True, kw_only=True):
     servers: tuple[str, ...] = ()
     search_domains: tuple[str, ...] = ()
     links: tuple[tuple[str, str], ...] = ()
+    has_own_servers: bool = False
 
 
 class Resolver(Protocol):

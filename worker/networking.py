@@ -106,11 +106,13 @@ class ContainerNetworks(Protocol):
         *,
         guest: Attachment | None = None,
         namespace: str = "",
+        interface: str = "",
     ) -> Attachment:
         """Connect a container to the node's bridge and to networks of the cluster; idempotent.
 
         `guest` is its place if it is on another bridge, and `namespace` the network namespace that
-        it has if it runs already.
+        it has if it runs already. There its link to the bridge is named `interface`. The caller
+        sees to the DNS of a guest that is managed.
         """
 
     async def place(
@@ -159,7 +161,7 @@ class Networking(ContainerNetworks):
         self,
         bridge: NodeNetwork,
         make_overlays: Callable[[NodeID], Overlays],
-        make_resolver: Callable[[Callable[[], NetworkUpdate | None]], Resolver],
+        make_resolver: Callable[[Callable[[], NetworkUpdate | None]], Resolver] | None,
         node_made: NodeMadeNetworks | None = None,
         nameservers: tuple[str, ...] = (),
     ) -> None:
@@ -169,7 +171,7 @@ class Networking(ContainerNetworks):
             bridge: the node's NAT bridge.
             make_overlays: creates the overlay networks; called when the node has its ID.
             make_resolver: creates the resolver. It gets a function that returns everything that the
-                node knows about its networks.
+                node knows about its networks. None if all containers are managed guests.
             node_made: the networks of the swarm that the node makes by its own settings.
             nameservers: are asked for names outside of the cluster by containers that name none;
                 empty means those of the host.
@@ -186,6 +188,7 @@ class Networking(ContainerNetworks):
         self._joined: set[ContainerID] = set()
         # The containers that are on another bridge.
         self._guests: set[ContainerID] = set()
+        self._bridged: set[ContainerID] = set()
         self._is_started = False
         self._steps = BlockingSteps("the kernel")
 
@@ -250,15 +253,17 @@ class Networking(ContainerNetworks):
         def known() -> NetworkUpdate | None:
             return overlays.state.complete_or_none()
 
-        self._resolver = self._make_resolver(known)
+        self._resolver = self._make_resolver and self._make_resolver(known)
         attached = await self._bridge.start(live, avoided)
         joined = {**attached, **guests}
-        self._joined, self._guests = set(joined), set(guests)
+        self._joined, self._guests = set(joined), guests.keys() - attached.keys()
+        self._bridged = set(attached)
         if self._node_made is not None:
             self._node_made.adopt(joined)
         await overlays.start(joined)
         self._is_started = True
-        await self._resolver.start(frozenset(joined))
+        if self._resolver is not None:
+            await self._resolver.start(frozenset(joined))
         return attached
 
     @override
@@ -270,6 +275,7 @@ class Networking(ContainerNetworks):
         *,
         guest: Attachment | None = None,
         namespace: str = "",
+        interface: str = "",
     ) -> Attachment:
         """Connect a container to its networks; idempotent.
 
@@ -280,7 +286,7 @@ class Networking(ContainerNetworks):
         return await self._container_step(
             container_id,
             "was being connected to its networks",
-            lambda: self._attach(container_id, places, names, guest, namespace),
+            lambda: self._attach(container_id, places, names, guest, (namespace, interface)),
         )
 
     async def _attach(
@@ -289,18 +295,26 @@ class Networking(ContainerNetworks):
         places: tuple[NetworkPlace, ...],
         names: NameSettings,
         guest: Attachment | None,
-        namespace: str,
+        where: tuple[str, str],
     ) -> Attachment:
-        if guest is not None:
+        namespace, interface = where
+        attachment = guest
+        if attachment is None:
+            attachment = await self._bridge.attach(container_id, namespace, interface=interface)
+            self._bridged.add(container_id)
+        elif container_id not in self._bridged:
             self._guests.add(container_id)
-        attachment = guest or await self._bridge.attach(container_id, namespace)
-        if not places and (names.servers or self._nameservers or not hostdns.needs_forwarder()):
+        has_resolver = self._make_resolver is not None and not attachment.is_managed
+        has_servers = bool(names.servers or self._nameservers)
+        if not places and (not has_resolver or has_servers or not hostdns.needs_forwarder()):
             return attachment
-        if self._overlays is None or self._resolver is None or not self._is_started:
+        if self._overlays is None or not self._is_started:
             raise UnavailableError("this node's swarm networks have not started yet: try again")
         self._joined.add(container_id)
         if places:
             await self._overlays.join(attachment, places)
+        if self._resolver is None or not has_resolver:
+            return attachment
         known = self._overlays.state.networks
         networks = tuple(place.network_id for place in places)
         await self._resolver.attach(
@@ -312,6 +326,7 @@ class Networking(ContainerNetworks):
                 and not attachment.is_wanted
                 and all(known[one].is_internal for one in networks if one in known),
                 servers=names.servers or self._nameservers,
+                has_own_servers=bool(names.servers),
                 search_domains=names.search_domains,
                 links=names.links,
             )
@@ -386,8 +401,8 @@ class Networking(ContainerNetworks):
 
     async def _detach(self, container_id: ContainerID) -> None:
         if container_id in self._joined and self._overlays is not None:
-            assert self._resolver is not None
-            await self._resolver.detach(container_id)
+            if self._resolver is not None:
+                await self._resolver.detach(container_id)
             await self._overlays.leave(container_id)
             self._joined.discard(container_id)
         if self._node_made is not None and self._node_made.has(container_id):
@@ -397,6 +412,7 @@ class Networking(ContainerNetworks):
             self._guests.discard(container_id)
         else:
             await self._bridge.detach(container_id)
+            self._bridged.discard(container_id)
 
     @override
     async def refuse_taken(self, ports: frozenset[PortKey]) -> None:
@@ -410,7 +426,6 @@ class Networking(ContainerNetworks):
     async def update(self, update: NetworkUpdate) -> None:
         overlays, resolver = self._overlays, self._resolver
         assert overlays is not None
-        assert resolver is not None
         if self._node_made is not None:
             update = self._node_made.completed(update)
             self._told.notify(_NODE)
@@ -418,7 +433,8 @@ class Networking(ContainerNetworks):
             await overlays.update(update)
         finally:
             # The overlay networks repair themselves later, but names are only sent once.
-            await resolver.update(update)
+            if resolver is not None:
+                await resolver.update(update)
 
     @override
     async def examine(self, examination: OverlayExamination) -> ExaminationResult:
@@ -465,8 +481,10 @@ class Networking(ContainerNetworks):
         self._is_started = False
         self._joined.clear()
         self._guests.clear()
-        if overlays is not None and resolver is not None:
+        self._bridged.clear()
+        if resolver is not None:
             await resolver.close()
+        if overlays is not None:
             await overlays.close()
         await self._bridge.close()
 
@@ -478,9 +496,11 @@ class Networking(ContainerNetworks):
         # This also works if the agent was never started: the networks of an earlier daemon are
         # found by their names.
         overlays = self._overlays or self._make_overlays(NodeID(""))
-        resolver = self._resolver or self._make_resolver(lambda: None)
+        resolver = self._resolver or (self._make_resolver and self._make_resolver(lambda: None))
         self._overlays = self._resolver = None
         self._is_started = False
-        await resolver.destroy()
+        self._bridged.clear()
+        if resolver is not None:
+            await resolver.destroy()
         await overlays.destroy()
         await self._bridge.destroy()

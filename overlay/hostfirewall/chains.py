@@ -26,11 +26,18 @@ class Openings(msgspec.Struct, frozen=True):
     Attributes:
         data_path_port: the cluster's VXLAN port; None if there is none, or it is not known yet.
         links: the names of the host's links.
+        user_bridges: the bridges of user-defined networks, in place of the instance's own bridge.
     """
 
     instance: Instance
     data_path_port: int | None = None
     links: tuple[str, ...] = ()
+    user_bridges: tuple[str, ...] = ()
+
+    @property
+    def bridges(self) -> tuple[str, ...]:
+        """The bridges whose traffic is accepted."""
+        return self.user_bridges or (self.instance.bridge,)
 
     @property
     def udp_ports(self) -> tuple[int, int] | None:

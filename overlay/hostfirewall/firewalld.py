@@ -14,6 +14,7 @@ from overlay.hostfirewall.chains import Openings
 from overlay.instance import Instance
 
 _HEADER = '<?xml version="1.0" encoding="utf-8"?>\n'
+_INTERFACE = re.compile(r"<interface\s+name=[\"']([^\"']*)")
 
 
 def zone_file(instance: Instance) -> str:
@@ -26,6 +27,17 @@ def policy_file(instance: Instance) -> str:
     return f"policies/{instance.table}.xml".replace("swarm", "swarmd-in", 1)
 
 
+def unbound(openings: Openings, other_zones: Iterable[str]) -> list[str]:
+    """Return the bridges that no other zone has."""
+    bound = {name for text in other_zones for name in interfaces_in(text)}
+    return [bridge for bridge in openings.bridges if bridge not in bound]
+
+
+def interfaces_in(zone: str) -> set[str]:
+    """Return the interfaces that the text of a zone's file names."""
+    return set(_INTERFACE.findall(zone))
+
+
 def files(openings: Openings, other_zones: Iterable[str]) -> dict[str, str]:
     """Return the files that firewalld needs, by path.
 
@@ -35,9 +47,8 @@ def files(openings: Openings, other_zones: Iterable[str]) -> dict[str, str]:
             stays where an administrator has put it.
     """
     instance = openings.instance
-    binding = re.compile(rf"<interface\s+name=[\"']{instance.bridge}[\"']")
-    is_bound = any(binding.search(text) for text in other_zones)
-    interface = "" if is_bound else f'  <interface name="{instance.bridge}"/>\n'
+    bridges = unbound(openings, other_zones)
+    interface = "".join(f'  <interface name="{bridge}"/>\n' for bridge in bridges)
     found = {
         zone_file(instance): (
             f'{_HEADER}<zone target="ACCEPT">\n'

@@ -73,13 +73,18 @@ class FirewallOpenings:
     def __init__(self, instance: Instance) -> None:
         """Begin without having looked at any firewall."""
         self._instance = instance
-        self._seen: tuple[int, tuple[str, ...], dict[str, iptables.FilterTable]] | None = None
+        self._seen: tuple[object, ...] | None = None
+        self._user_bridges: tuple[str, ...] = ()
         self._failures: dict[str, str] = {}
         self._rounds = 0
         self._is_reload_due = False
 
-    def ensure(self) -> None:
-        """Add the rules that are missing; cheap while no firewall has changed."""
+    def ensure(self, user_bridges: tuple[str, ...] = ()) -> None:
+        """Add the rules that are missing; cheap while no firewall has changed.
+
+        With `user_bridges` the rules are for these, and not for the instance's own bridge.
+        """
+        self._user_bridges = user_bridges
         self._rounds += 1
         is_retry = bool(self._failures) and self._rounds % RETRY_ROUNDS == 0
         with self._reporting("nftables"):
@@ -88,11 +93,11 @@ class FirewallOpenings:
             links = tuple(name for _, name in socket.if_nameindex() if name.startswith("br-"))
             # iptables-legacy has no generation number, so it is read every time.
             legacy = _legacy_tables()
-            if (generation, links, legacy) == self._seen and not is_retry:
+            if (generation, links, legacy, user_bridges) == self._seen and not is_retry:
                 return
             with closing_soon(open_nft()) as nft:
                 self._open(nft, _find(nft, legacy), links, is_retry=is_retry)
-            self._seen = generation, links, legacy
+            self._seen = generation, links, legacy, user_bridges
 
     def remove(self) -> None:
         """Remove the rules from all firewalls."""
@@ -114,7 +119,8 @@ class FirewallOpenings:
         self, nft: Nft, found: _HostFirewalls, links: tuple[str, ...], *, is_retry: bool
     ) -> None:
         port = underlay_rules.port_of(self._instance, found.listing)
-        openings = Openings(self._instance, port if self._instance.has_peers else None, links)
+        port = port if self._instance.has_peers else None
+        openings = Openings(self._instance, port, links, self._user_bridges)
 
         def changes_of(head: nftables.ChainHead) -> str:
             return nftables.changes(head, nftables.read_chain(head, nft.list_json), openings)
@@ -137,6 +143,9 @@ class FirewallOpenings:
     def _configure_firewalld(self, openings: Openings) -> None:
         own = FIREWALLD_DIR / firewalld.zone_file(self._instance)
         others = [path.read_text() for path in own.parent.glob("*.xml") if path != own]
+        former = firewalld.interfaces_in(own.read_text()) if own.exists() else None
+        # A reload drops the runtime settings of other programs, so a new network avoids it.
+        is_running = former is not None and bool(openings.user_bridges) and not self._is_reload_due
         for name, text in firewalld.files(openings, others).items():
             path = FIREWALLD_DIR / name
             if not path.exists() or path.read_text() != text:
@@ -145,6 +154,13 @@ class FirewallOpenings:
                 path.with_suffix(".new").write_text(text)
                 path.with_suffix(".new").replace(path)
                 self._is_reload_due = True
+        if self._is_reload_due and is_running and former is not None:
+            wanted = set(firewalld.unbound(openings, others))
+            changes = [f"--change-interface={name}" for name in sorted(wanted - former)]
+            changes += [f"--remove-interface={name}" for name in sorted(former - wanted)]
+            for change in changes:
+                _run(["firewall-cmd", f"--zone={own.stem}", change])
+            self._is_reload_due = False
         if self._is_reload_due:
             _run(["firewall-cmd", "--reload"])
             self._is_reload_due = False

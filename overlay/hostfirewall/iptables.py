@@ -137,8 +137,10 @@ def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
         first, last = openings.udp_ports
         untracked = "-m conntrack --ctstate UNTRACKED"
         return [f" -p udp -m udp --dport {first}:{last} {untracked} -j ACCEPT"]
-    bridge, mesh = openings.instance.bridge, openings.instance.mesh_link
-    rules = [f" -o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT"]
+    bridges, mesh = openings.bridges, openings.instance.mesh_link
+    rules = [f" -o {b} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT" for b in bridges]
+    # The rules of `overlay.bridges` decide on the traffic within these bridges and between them.
+    rules += [f" -i {bridge} -o {bridge} -j ACCEPT" for bridge in openings.user_bridges]
     if openings.instance.has_peers:
         rules += [
             f" -o {mesh} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT",
@@ -150,12 +152,13 @@ def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
     named = {match[1] for match in matches if match}
     rules += [
         f" -i {bridge} -o {link} -j ACCEPT"
-        for link in sorted(set(openings.links) - named)
+        for bridge in bridges
+        for link in sorted(set(openings.links) - named - set(bridges))
         if link.startswith("br-") and not _DOCKER_BRIDGE.fullmatch(link)
     ]
     custom = sorted(link for link in named if not link.startswith(("docker", "br-")))
     rules += [f" -o {link} -j RETURN" for link in ("docker+", "br-+", *custom)]
-    return [*rules, f" -i {bridge} -j ACCEPT"]
+    return [*rules, *(f" -i {bridge} -j ACCEPT" for bridge in bridges)]
 
 
 def _tcp_ports(matches: str) -> tuple[tuple[int, int], ...] | None:

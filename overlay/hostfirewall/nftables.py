@@ -116,12 +116,13 @@ def _rules(openings: Openings, hook: Hook) -> list[str]:
     if hook != "forward":
         ports = openings.udp_ports
         return [] if ports is None else [f"udp dport {ports[0]}-{ports[1]} ct state untracked"]
-    bridge, mesh = openings.instance.bridge, openings.instance.mesh_link
+    mesh, names = openings.instance.mesh_link, ", ".join(f'"{name}"' for name in openings.bridges)
+    bridges = f"{{ {names} }}" if len(openings.bridges) > 1 else names
     # The networks of dockerd need no exception here, since its own chains see the packet too.
     rules = [
-        f'iifname "{bridge}"',
-        f'oifname "{bridge}" ct state established,related',
-        f'oifname "{bridge}" ct status dnat',
+        f"iifname {bridges}",
+        f"oifname {bridges} ct state established,related",
+        f"oifname {bridges} ct status dnat",
     ]
     if openings.instance.has_peers:
         rules += [

@@ -1,0 +1,1 @@
+"""User-defined bridge networks: Linux bridges of the node, and the containers on them."""
