@@ -32,6 +32,9 @@ UPLOAD_PAUSE_SECONDS_MAX = 300.0
 UPLOAD_PIECE_BYTES = 256 * 1024
 
 _HEAD_END = b"\r\n\r\n"
+# aiohttp's parser drops what follows a request for any upgrade but this one; see `takeover`.
+_TCP_UPGRADE = re.compile(rb"(?im)^upgrade:[ \t]*tcp[ \t]*(?=\r$|\Z)")
+_KEPT_UPGRADE = b"Upgrade: websocket"
 _CHUNKED = rb"\?[^ ]* HTTP/1\.1\r\n(?:.*\r\n)?transfer-encoding: *chunked(?:\r\n|$)"
 
 
@@ -214,6 +217,8 @@ class _FirstData(asyncio.Protocol):
             transport.pause_reading()
             self._kept[self._protocol] = DirectBody(self._protocol, transport, rest)
             data = head + end
+        elif head.startswith(b"POST "):
+            data = _TCP_UPGRADE.sub(_KEPT_UPGRADE, head) + end + rest
         self._protocol.data_received(data)
 
     @override

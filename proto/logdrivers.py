@@ -15,9 +15,14 @@ import msgspec
 from proto.errors import InvalidError
 from proto.logtargets import OPTIONS, LogTarget, target_of
 from proto.objects import Driver
+from proto.objects.notes import INT64_MAX
 from proto.patterns import searcher
+from proto.text import quoted
 
 LOG_DRIVERS = tuple(sorted(("json-file", "local", "none", *OPTIONS)))
+
+FORMAT_OPTION = "format"
+"""Of the driver json-file: `cri`, the default, or `json` for files that log shippers can read."""
 
 _SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)i?b?", re.IGNORECASE | re.ASCII)
 _DETAILS = frozenset({"env", "env-regex", "labels", "labels-regex", "tag"})
@@ -44,6 +49,7 @@ class LogSettings(msgspec.Struct, frozen=True):
         labels: names of labels whose values are shown with each line.
         labels_regex: the same for labels.
         tag: a template; what it makes of the container is shown with each line as `tag`.
+        is_json: whether the output is also kept in files of Docker's JSON format.
     """
 
     driver: str = "json-file"
@@ -55,6 +61,7 @@ class LogSettings(msgspec.Struct, frozen=True):
     labels: tuple[str, ...] = ()
     labels_regex: str = ""
     tag: str = ""
+    is_json: bool = False
 
     def details(self, env: Sequence[str], labels: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
         """Return the names and values that are shown with each line of a container, sorted.
@@ -97,6 +104,8 @@ def log_settings_of(driver: Driver | None) -> LogSettings:
         raise InvalidError(f"unknown log opt '{option}' for {name} log driver")
     if options.get("mode", "") not in {"", "blocking", "non-blocking"}:
         raise InvalidError(f"logger: logging mode not supported: {options['mode']}")
+    if options.get(FORMAT_OPTION, "") not in {"", "cri", "json"}:
+        raise InvalidError(f"log opt format: {quoted(options[FORMAT_OPTION])} is not cri or json")
     is_sent = name in OPTIONS
     start = "cache-" if is_sent else ""
     is_limited = is_sent or name == "local"
@@ -114,14 +123,25 @@ def log_settings_of(driver: Driver | None) -> LogSettings:
         labels=_names_of(options.get("labels", "")),
         labels_regex=options.get("labels-regex", ""),
         tag=options.get("tag", ""),
+        is_json=options.get(FORMAT_OPTION) == "json",
     )
+
+
+def with_default_format(driver: Driver | None, default: Driver | None) -> Driver:
+    """Return a container's log driver, or the node's; json-file inherits the node's format."""
+    if driver is None or default is None:
+        return driver or default or Driver()
+    if driver.name not in {"", "json-file"} or FORMAT_OPTION not in default.options:
+        return driver
+    options = {FORMAT_OPTION: default.options[FORMAT_OPTION], **driver.options}
+    return Driver(name=driver.name, options=options)
 
 
 def _options_of(name: str) -> frozenset[str]:
     """Return the options that have an effect."""
     if name in OPTIONS:
         return _DETAILS | _CACHE | OPTIONS[name]
-    return _FILES if name == "local" else _FILES | _DETAILS
+    return _FILES if name == "local" else _FILES | _DETAILS | {FORMAT_OPTION}
 
 
 def _max_bytes(options: Mapping[str, str], name: str, default: int) -> int:
@@ -163,7 +183,7 @@ def _bytes_of(text: str, option: str) -> int:
     size = 0
     if match is not None:
         power = " kmgtp".index(match[2].lower() or " ")
-        size = int(float(match[1]) * 1000**power)
+        size = int(min(float(match[1]) * 1000**power, INT64_MAX))
     if size <= 0:
         raise InvalidError(f"log opt {option}: {text!r} is not a valid size, such as 10m")
     return size

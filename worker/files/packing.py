@@ -30,6 +30,9 @@ PATH_CHARACTERS_MAX = 1 << 14
 RUNTIME_FILES = frozenset({"/etc/hostname", "/etc/hosts", "/etc/resolv.conf"})
 """The files over which each container has files of its own. If an image lacks them, the runtime
 creates empty ones, which nobody wants to see again."""
+ENVIRONMENT_FILE = "/.dockerenv"
+MOUNT_TABLE, MOUNT_TABLE_TARGET = "/etc/mtab", "/proc/mounts"
+"""An empty file and a link that each container gets; they are no changes of its image either."""
 
 _XATTR_KEY = "SCHILY.xattr."
 _CAPABILITY = "security.capability"
@@ -268,7 +271,7 @@ class _Packer:
             above, _, own = shown.rpartition("/")
             yield tarheader.written(tarfile.TarInfo(f"{above}/.wh.{own}"))
             return
-        if self._is_layer and not status.st_size and shown.removeprefix(".") in RUNTIME_FILES:
+        if self._is_layer and is_provided(shown.removeprefix("."), status):
             return
         info = _header_of(directory, name, shown, status)
         info.uid = owner_inside(status.st_uid, self._first_id)
@@ -366,3 +369,10 @@ def _content(file: int, size: int) -> Iterator[ArchivePiece]:
         yield from content.chunks()
     if size % tarfile.BLOCKSIZE:
         yield bytes(-size % tarfile.BLOCKSIZE)
+
+
+def is_provided(path: str, status: os.stat_result) -> bool:
+    """Tell whether a file in a container's own layer is one that every container is given."""
+    if path == MOUNT_TABLE:
+        return stat.S_ISLNK(status.st_mode) and status.st_size == len(MOUNT_TABLE_TARGET)
+    return not status.st_size and (path == ENVIRONMENT_FILE or path in RUNTIME_FILES)

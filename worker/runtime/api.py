@@ -145,6 +145,13 @@ class LogOrigin(Value, frozen=True):
     image_id: str
 
 
+class JsonLogLimits(Value, frozen=True):
+    """The size at which a JSON log is rotated (0: never), and how many of its files are kept."""
+
+    max_bytes: int = 0
+    files_max: int = 1
+
+
 class LogConfig(Value, frozen=True):
     """How the output of a container is kept.
 
@@ -155,6 +162,7 @@ class LogConfig(Value, frozen=True):
         files_max: how many log files are kept, the current one included; at least 2 with a limit.
         details: names and values that are shown with each line.
         options: the driver's, as they were given.
+        json: the limits of a copy in Docker's JSON format; None without one.
     """
 
     driver: str = "json-file"
@@ -164,6 +172,7 @@ class LogConfig(Value, frozen=True):
     files_max: int = 1
     details: tuple[tuple[str, str], ...] = ()
     options: Mapping[str, str] = {}
+    json: JsonLogLimits | None = None
 
 
 class DeviceMapping(Value, frozen=True):

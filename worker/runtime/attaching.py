@@ -5,6 +5,9 @@ is input. conmon waits for a user who reads slowly, and so does the container th
 looks at new connections before it passes output on. So whoever is connected before the container
 starts gets everything.
 
+While conmon waits for a user, it does not notice that the process has exited. So from that moment
+the remaining output is read into memory: conmon can end, and a slow user still gets everything.
+
 Source: conmon `src/conn_sock.c`, `src/ctr_stdio.c`, `src/utils.h` (STDOUT_PIPE, STDERR_PIPE).
 """
 
@@ -17,11 +20,16 @@ import select
 import socket
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 
 from proto.errors import RuntimeFailedError
+from worker.runtime import procfs, spawn
 from worker.runtime.conmon import CONTROL_RESIZE
 from worker.runtime.directory import ContainerDirectory
+
+BACKLOG_BYTES_MAX = 8 << 20
+"""Output kept for a user after the process has exited; several times what its pipes can hold."""
 
 _STREAMS = {2: "stdout", 3: "stderr"}
 _PACKET_BYTES_MAX = 1 << 15
@@ -40,12 +48,63 @@ _RETRY_SECONDS = 0.01
 class MonitorConsole:
     """A connection with a container; see `api.ContainerConsole`."""
 
-    def __init__(self, connected: socket.socket) -> None:
-        """Take over a connected socket."""
+    def __init__(self, connected: socket.socket, process: int | None = None) -> None:
+        """Take over a connected socket, and the pidfd of the container's process if it runs."""
         self._socket = connected
         self._loop = asyncio.get_running_loop()
         # A packet of another stream than those before it, which was read with them.
         self._next = b""
+        # The packets after `_next` that were read after the process had exited.
+        self._backlog: deque[bytes] = deque()
+        self._backlog_bytes = 0
+        # Keeps the packets in order while `pour` reads in a thread; never held while waiting.
+        self._lock = threading.Lock()
+        # The pidfd, and after the exit a duplicate of the socket.
+        self._watched: int | None = None
+        if process is not None:
+            self._watch(process, self.note_exit)
+
+    def _watch(self, descriptor: int, callback: Callable[[], None]) -> None:
+        self._watched = descriptor
+        self._loop.add_reader(descriptor, callback)
+
+    def _unwatch(self) -> None:
+        if self._watched is not None:
+            self._loop.remove_reader(self._watched)
+            os.close(self._watched)
+            self._watched = None
+
+    def note_exit(self) -> None:
+        """Read the remaining output into memory, since the container's process has exited."""
+        self._unwatch()
+        self._watch(os.dup(self._socket.fileno()), self._read_backlog)
+
+    def _read_backlog(self) -> None:
+        with self._lock, contextlib.suppress(BlockingIOError, ConnectionError):
+            while packet := self._socket.recv(_PACKET_BYTES_MAX):
+                self._backlog.append(packet)
+                self._backlog_bytes += len(packet)
+                if self._backlog_bytes > BACKLOG_BYTES_MAX:
+                    # Processes outside of its PID namespace still write. conmon drops this user.
+                    self._socket.shutdown(socket.SHUT_RD)
+                    break
+            self._unwatch()
+
+    def _receive(self) -> bytes:
+        """Return the next packet without waiting; b"" at the end."""
+        if not self._backlog:
+            return self._socket.recv(_PACKET_BYTES_MAX)
+        self._backlog_bytes -= len(self._backlog[0])
+        return self._backlog.popleft()
+
+    async def _wait_for_packet(self) -> bytes:
+        while True:
+            try:
+                return self._receive()
+            except (BlockingIOError, ConnectionResetError):
+                # If the monitor has ended without reading all input, the kernel reports a reset
+                # once, and only then gives what the monitor had sent before.
+                await spawn.readable(self._socket.fileno())
 
     async def read(self) -> tuple[str, bytes]:
         """Return a piece of output after the name of its stream; it is empty at the end.
@@ -54,20 +113,14 @@ class MonitorConsole:
         costs a user's connection more than its bytes do.
         """
         packet, self._next = self._next, b""
-        if not packet:
-            try:
-                packet = await self._loop.sock_recv(self._socket, _PACKET_BYTES_MAX)
-            except ConnectionError:
-                # The monitor has ended without reading all input. The kernel says so once, and only
-                # then gives what the monitor had sent before.
-                packet = await self._loop.sock_recv(self._socket, _PACKET_BYTES_MAX)
+        packet = packet or await self._wait_for_packet()
         if not packet:
             return "stdout", b""
         pieces, size = [packet[1:]], len(packet)
         # The end and errors are found again by the next call.
         with contextlib.suppress(BlockingIOError, ConnectionError):
             while size < _PIECE_BYTES_MAX:
-                self._next = self._socket.recv(_PACKET_BYTES_MAX)
+                self._next = self._receive()
                 if self._next[:1] != packet[:1]:
                     break
                 pieces.append(self._next[1:])
@@ -85,17 +138,23 @@ class MonitorConsole:
         poll.register(self._socket, select.POLLIN)
         former = _POURED_BYTES_MAX
         while not stop.is_set():
-            size = len(self._next)
-            if size:
-                buffer[:size], self._next = self._next, b""
-            elif poll.poll(_SILENT_SECONDS * 1000):
+            if not self._next:
+                if not poll.poll(_SILENT_SECONDS * 1000):
+                    return
                 if former < _FEW_BYTES:
                     time.sleep(_GATHER_SECONDS)
-                with contextlib.suppress(ConnectionError):
-                    size = self._socket.recv_into(whole)
-            if not size:
-                return
-            former = size = self._gather(buffer, whole, size)
+            with self._lock:
+                if self._backlog:
+                    return
+                size = len(self._next)
+                if size:
+                    buffer[:size], self._next = self._next, b""
+                else:
+                    with contextlib.suppress(ConnectionError):
+                        size = self._socket.recv_into(whole)
+                if not size:
+                    return
+                former = size = self._gather(buffer, whole, size)
             take(_STREAMS.get(buffer[0], "stdout"), whole[1:size])
 
     def _gather(self, buffer: bytearray, whole: memoryview, size: int) -> int:
@@ -130,6 +189,7 @@ class MonitorConsole:
 
     def close(self) -> None:
         """Disconnect; the process goes on."""
+        self._unwatch()
         self._socket.close()
 
 
@@ -148,13 +208,18 @@ async def attach(directory: ContainerDirectory) -> MonitorConsole:
             await _connect(connected, f"/proc/self/fd/{parent}/{_SOCKET}")
         finally:
             os.close(parent)
+        record = directory.record()
+        process = None if record is None else procfs.open_pidfd(record.pid, record.pid_started)
     except (OSError, TimeoutError) as error:
         connected.close()
         raise RuntimeFailedError("cannot attach to the container: it has exited") from error
     except asyncio.CancelledError:
         connected.close()
         raise
-    return MonitorConsole(connected)
+    console = MonitorConsole(connected, process)
+    if record is not None and process is None:
+        console.note_exit()
+    return console
 
 
 async def _connect(connected: socket.socket, path: str) -> None:

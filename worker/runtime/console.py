@@ -11,10 +11,43 @@ import secrets
 import socket
 import subprocess
 from pathlib import Path
+from typing import Any
+
+import msgspec
 
 from worker.runtime import spawn
+from worker.runtime.directory import write_private
 
 _MESSAGE_BYTES_MAX = 4096
+_CONFIG = "config.json"
+
+
+def state_for_user(state: Path, process: dict[str, Any], root: Path) -> Path | None:
+    """Copy crun's state of a container, so that a command's terminal belongs to the command's user.
+
+    crun gives the terminal to the user in its copy of the container's `config.json`. Changing the
+    owner afterwards is too late, as the command already runs when the terminal arrives here.
+
+    Args:
+        state: crun's directory for the container.
+        process: the OCI `process` of the command.
+        root: a new directory on the same file system; the caller deletes it.
+
+    Returns:
+        `root`, for crun's `--root`; None if the command has the container's own user.
+    """
+    config = msgspec.json.decode((state / _CONFIG).read_bytes())
+    if config["process"]["user"]["uid"] == process["user"]["uid"]:
+        return None
+    config["process"]["user"] = process["user"]
+    root.mkdir(mode=0o700)
+    copy = root / state.name
+    copy.mkdir()
+    for path in state.iterdir():
+        if path.name != _CONFIG and path.is_file():
+            os.link(path, copy / path.name)
+    write_private(copy / _CONFIG, msgspec.json.encode(config))
+    return root
 
 
 class TerminalSocket:

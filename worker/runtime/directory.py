@@ -6,6 +6,7 @@ The daemon stores nothing else about a container. The files are written in this 
     upper work rootfs      the overlay
     hosts hostname resolv.conf config.json   the bundle
     attach ctl winsz conmon.pid init.pid log       files of conmon
+    logspool/log ID-json.log log.position    in place of `log`, with `format=json` (see `jsonlog`)
     process.json     PIDs with start times and the boot ID; with it the container is complete
     oom exit         how the container has ended
 
@@ -33,6 +34,7 @@ from worker.runtime import procfs
 from worker.runtime.api import ContainerConfig, ContainerState, ExitStatus
 
 MAKING, DELETING = ".new-", ".gone-"
+JSON_LOG_SUFFIX = "-json.log"
 UNKNOWN_EXIT_CODE = 255
 LOST_EXIT_CODE = 137
 _EXIT_CODE_MAX = 255
@@ -60,7 +62,27 @@ class ContainerDirectory:
     @property
     def log(self) -> Path:
         """The file to which conmon writes the container's output."""
-        return self.path / "log"
+        return self.log_directory / "log"
+
+    @property
+    def spool(self) -> Path:
+        """The directory with conmon's log files, for a container that has a JSON log."""
+        return self.path / "logspool"
+
+    @property
+    def has_spool(self) -> bool:
+        """Whether the container has a JSON log, and was created at least once."""
+        return self.spool.exists()
+
+    @property
+    def log_directory(self) -> Path:
+        """The directory with conmon's log files."""
+        return self.spool if self.has_spool else self.path
+
+    @property
+    def json_log(self) -> Path:
+        """The newest file with the container's output in Docker's format."""
+        return self.path / (self.path.name + JSON_LOG_SUFFIX)
 
     @property
     def may_have_monitor(self) -> bool:

@@ -12,16 +12,19 @@ import contextlib
 import os
 import secrets
 import signal
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from disk import jobthread
 from proto import linux
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from proto.ids import ContainerID
 from proto.waiting import timeout_without_pauses
 from worker.diskspace import FULL_ERRNOS
-from worker.runtime import conmon, prepare, procfs, spawn, spec
+from worker.runtime import conmon, descendants, prepare, procfs, spawn, spec
 from worker.runtime.api import ContainerConfig, ExecCommand
 from worker.runtime.conmon import Binaries
 from worker.runtime.directory import ContainerDirectory, read_pid, write_private
@@ -59,28 +62,34 @@ async def run(
     *,
     scratch: Path,
     timeout: float,
+    members: Callable[[], Iterable[int]] = tuple,
 ) -> tuple[int, bytes]:
     """Run a command for `timeout` seconds at most; return its exit code and the first output.
 
-    `scratch` is a directory for temporary files.
+    `scratch` is a directory for temporary files. `members` lists the container's processes.
 
     Raises:
-        TimeoutError: the command took too long, and was killed.
+        TimeoutError: the command took too long, and was killed with its children.
         ResourceExhaustedError: there is no disk space for the temporary files.
         RuntimeFailedError: the runtime cannot be started.
     """
     file = scratch / f"exec-{secrets.token_hex(8)}"
     pid_file = file.with_suffix(".pid")
     argv = command_line(binaries, directory, config.id, file, pid_file)
+    running: asyncio.Task[spawn.Finished] | None = None
     try:
         write_private(file, msgspec.json.encode(document))
-        async with timeout_without_pauses(timeout):
-            finished = await spawn.run(
+        # A task, so that the command's children are found before anything is killed.
+        running = asyncio.create_task(
+            spawn.run(
                 argv,
                 environment=conmon.environment(),
                 output_bytes_max=OUTPUT_BYTES_MAX,
                 oom_score=config.oom_score_adj,
             )
+        )
+        async with timeout_without_pauses(timeout):
+            finished = await asyncio.shield(running)
     except OSError as error:
         if isinstance(error, TimeoutError):
             raise
@@ -88,13 +97,29 @@ async def run(
             raise ResourceExhaustedError(f"no space left on device: {scratch} is full") from error
         raise RuntimeFailedError(f"cannot run {binaries.runtime}: {error.strerror}") from error
     finally:
-        pid = read_pid(pid_file)
-        file.unlink(missing_ok=True)
-        pid_file.unlink(missing_ok=True)
-        # If only the runtime's process is killed, the command goes on running in the container.
-        await kill_command(pid, config.id)
+        await asyncio.shield(_clean_up(running, file, pid_file, config.id, members))
     code = finished.code
     return (code if code >= 0 else SIGNALLED - code), finished.output
+
+
+async def _clean_up(
+    running: asyncio.Task[spawn.Finished] | None,
+    file: Path,
+    pid_file: Path,
+    container_id: ContainerID,
+    members: Callable[[], Iterable[int]],
+) -> None:
+    """Kill a command that has not finished, with its children, and delete its files."""
+    if running is not None and not running.done():
+        if (pid := read_pid(pid_file)) is not None:
+            await jobthread.begin(partial(descendants.kill_family, pid, members))
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
+    pid = read_pid(pid_file)
+    file.unlink(missing_ok=True)
+    pid_file.unlink(missing_ok=True)
+    # If only the runtime's process is killed, the command goes on running in the container.
+    await kill_command(pid, container_id)
 
 
 def command_line(
@@ -103,10 +128,15 @@ def command_line(
     container_id: ContainerID,
     file: Path,
     pid_file: Path,
+    *,
+    root: Path | None = None,
 ) -> list[str]:
-    """Return the runtime's command line; `file` has the OCI `process`."""
+    """Return the runtime's command line; `file` has the OCI `process`.
+
+    `root` replaces the directory with the runtime's state.
+    """
     return [
-        binaries.runtime, f"--root={directory.state_directory.parent}", "exec",
+        binaries.runtime, f"--root={root or directory.state_directory.parent}", "exec",
         "--process", str(file), "--pid-file", str(pid_file), container_id,
     ]  # fmt: skip
 

@@ -27,10 +27,10 @@ from typing_extensions import override
 
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from worker.diskspace import FULL_ERRNOS
-from worker.runtime import conmon, execution, spawn
+from worker.runtime import conmon, execution, removal, spawn
 from worker.runtime.api import ContainerConfig, ExecCommand
 from worker.runtime.conmon import Binaries
-from worker.runtime.console import TerminalSocket
+from worker.runtime.console import TerminalSocket, state_for_user
 from worker.runtime.directory import ContainerDirectory, read_pid, write_private
 
 BEGIN_SECONDS_MAX = 30.0
@@ -185,17 +185,27 @@ async def begin(
     """
     file = scratch / f"exec-{secrets.token_hex(8)}"
     pid_file = file.with_suffix(".pid")
-    argv = execution.command_line(binaries, directory, config.id, file, pid_file)
+    state_copy = file.with_suffix(".state")
+    has_console = command.tty and binaries.name == "crun"
+
+    def clean_up() -> None:
+        file.unlink(missing_ok=True)
+        if has_console:
+            removal.delete(state_copy)
+
     try:
+        state = directory.state_directory
+        root = state_for_user(state, document, state_copy) if has_console else None
+        argv = execution.command_line(binaries, directory, config.id, file, pid_file, root=root)
         # Without the size, the terminal would have none until the runtime looks at ours.
         size = {"consoleSize": {"height": command.rows, "width": command.columns}}
         write_private(file, msgspec.json.encode({**document, **(size if command.tty else {})}))
-        if command.tty and binaries.name == "crun":
+        if has_console:
             ends = _with_console(argv, scratch)
         else:
             ends = _with_terminal(argv, command) if command.tty else _with_pipes(argv, command)
     except OSError as error:
-        file.unlink(missing_ok=True)
+        clean_up()
         if error.errno in FULL_ERRNOS:
             raise ResourceExhaustedError(f"no space left on device: {scratch} is full") from error
         raise RuntimeFailedError(f"cannot run {binaries.runtime}: {error.strerror}") from error
@@ -223,7 +233,7 @@ async def begin(
         await _given_up(begun)
         raise
     finally:
-        file.unlink(missing_ok=True)
+        clean_up()
     return begun
 
 

@@ -55,7 +55,8 @@ def time_ns(stamp: str) -> int:
 
 def parse(line: bytes) -> Piece | None:
     """Parse a line of the file, including its line break; None if it is damaged."""
-    fields = line.split(b" ", 3)
+    # After a truncation, zeros may precede the first line.
+    fields = line.lstrip(b"\0").split(b" ", 3)
     match fields:
         case [stamp, b"stdout" | b"stderr" as stream, b"F" | b"P" as tag, data]:
             try:

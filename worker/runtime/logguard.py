@@ -26,6 +26,7 @@ from proto.clock import Clock
 from proto.errors import reason_of
 from proto.ids import ContainerID
 from worker.runtime import syscalls
+from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logroom import (
     LogUse,
     free_bytes_wanted,
@@ -90,7 +91,8 @@ class LogGuard:
         if chosen is None:
             return False
         try:
-            _shorten(directories[chosen])
+            for newest in _logs_in(directories[chosen]):
+                _shorten(newest)
         except OSError as error:
             log.warning("log_not_shortened", container_id=chosen, error=reason_of(error))
             return False
@@ -107,8 +109,10 @@ class LogGuard:
 
 def _use_of(container_id: ContainerID, directory: Path) -> LogUse:
     """Measure a container's log, which may be gone."""
-    with _opened(directory) as files:
-        found = [os.fstat(descriptor) for descriptor in files]
+    found: list[os.stat_result] = []
+    for newest in _logs_in(directory):
+        with _opened(newest) as files:
+            found += [os.fstat(descriptor) for descriptor in files]
     return LogUse(
         container_id,
         sum(one.st_blocks for one in found) * _BLOCK_BYTES,
@@ -116,9 +120,15 @@ def _use_of(container_id: ContainerID, directory: Path) -> LogUse:
     )
 
 
-def _shorten(directory: Path) -> None:
+def _logs_in(directory: Path) -> tuple[Path, Path]:
+    """Return the newest files of a container's log and of its copy, which most do not have."""
+    container = ContainerDirectory(directory, directory)
+    return container.log, container.json_log
+
+
+def _shorten(newest: Path) -> None:
     """Free the older half of a log. A rotation meanwhile only renames its files."""
-    with _opened(directory) as files:
+    with _opened(newest) as files:
         found = [os.fstat(descriptor) for descriptor in files]
         sizes = [(one.st_size, min(one.st_size, one.st_blocks * _BLOCK_BYTES)) for one in found]
         for descriptor, end in zip(files, holes_of(sizes), strict=True):
@@ -127,12 +137,12 @@ def _shorten(directory: Path) -> None:
 
 
 @contextlib.contextmanager
-def _opened(directory: Path) -> Iterator[list[int]]:
+def _opened(newest: Path) -> Iterator[list[int]]:
     """Open the files of a log for reading and writing, oldest first."""
     files: list[int] = []
     try:
         with contextlib.suppress(FileNotFoundError):
-            for path in paths(directory):
+            for path in paths(newest.parent, newest.name):
                 # A rotation may just have renamed it.
                 with contextlib.suppress(FileNotFoundError):
                     files.append(os.open(path, os.O_RDWR | os.O_CLOEXEC))

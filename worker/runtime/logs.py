@@ -5,7 +5,7 @@ before the first is read, so that nothing is lost if they are renamed or deleted
 `follow`, the output ends where it ended when the reading began, even if the container goes on
 printing. With `follow`, the reader waits by inotify for changes in the container's directory, and
 for the end of the monitor; it does not poll. A reader only has one block of 64 KiB and the
-incomplete line in memory.
+incomplete line in memory. A follower begins a file again if somebody has truncated it.
 """
 
 from __future__ import annotations
@@ -28,25 +28,25 @@ _BLOCK_BYTES = 1 << 16
 _SMALL_BYTES = 8 * 1024
 _NANOSECONDS = 1_000_000_000
 _TRIES_MAX = 100
+# A file begins with the time of its first line, which identifies its content.
+HEAD_BYTES = 35
 _GAP = b"[swarm: older output is missing here: it was deleted, as the disk was almost full]\n"
 
 
-def paths(directory: Path) -> list[Path]:
-    """Return the log files that exist, oldest first."""
-    numbers = sorted(
-        (
-            int(name[4:])
-            for name in os.listdir(directory)  # noqa: PTH208 -- names, not paths
-            if name.startswith("log.") and name[4:].isdecimal()
-        ),
-        reverse=True,
-    )
-    found = [directory / f"log.{number}" for number in numbers]
-    current = directory / "log"
+def paths(directory: Path, name: str = "log") -> list[Path]:
+    """Return the files of the log `name` that exist, oldest first."""
+    found = [directory / f"{name}.{number}" for number in reversed(older_numbers(directory, name))]
+    current = directory / name
     return [*found, current] if current.exists() else found
 
 
-def _open_all(directory: Path) -> list[int]:
+def older_numbers(directory: Path, name: str) -> list[int]:
+    """Return the numbers of the rotated files of a log, in ascending order."""
+    parts = (entry.rpartition(".") for entry in os.listdir(directory))  # noqa: PTH208 -- names
+    return sorted(int(number) for stem, _, number in parts if stem == name and number.isdecimal())
+
+
+def open_all(directory: Path) -> list[int]:
     """Open all log files, oldest first, as they are at one moment.
 
     A rotation in another thread renames them meanwhile. Then one could be left out, or the files
@@ -100,6 +100,8 @@ class LogReader:
         # What came before was freed, as the disk was almost full; see `logguard`.
         self._is_behind_hole = False
         self._is_past_until = False
+        # How the first file began when it was last read.
+        self._head = b""
 
     async def records(
         self, ended: Callable[[], Awaitable[None]] | None
@@ -149,7 +151,7 @@ class LogReader:
         return True
 
     def _open(self) -> None:
-        for descriptor in _open_all(self._directory):
+        for descriptor in open_all(self._directory):
             self._files.append(descriptor)
             if not self._options.follow:
                 self._ends[descriptor] = os.fstat(descriptor).st_size
@@ -178,7 +180,7 @@ class LogReader:
                 os.close(self._files.pop(0))
                 # An old file does not grow any more, so an incomplete line at its end stays
                 # incomplete.
-                self._carry = b""
+                self._carry = self._head = b""
 
     def _is_drained(self) -> bool:
         """Tell whether the first file was read to its end, after a newer one exists."""
@@ -194,19 +196,30 @@ class LogReader:
         """Return the next block of the first file; b"" at its end."""
         current = self._files[0]
         position, end = os.lseek(current, 0, os.SEEK_CUR), self._end_of(current)
+        if self._options.follow and self._was_truncated(current, position, end):
+            position = os.lseek(current, 0, os.SEEK_SET)
+            self._carry, self._skip = b"", 0
         if position >= end:
             return b""
-        begin = _begin_of_data(current, position, end)
+        begin = begin_of_data(current, position, end)
+        data = os.read(current, min(_BLOCK_BYTES, end - begin)) if begin < end else b""
         if begin > position:
             self._carry = b""
-            self._is_behind_hole = True
-        return os.read(current, min(_BLOCK_BYTES, end - begin)) if begin < end else b""
+            # Zeros follow a hole if the file was truncated, and conmon has kept its offset.
+            self._is_behind_hole = not data.startswith(b"\0")
+        return data
+
+    def _was_truncated(self, descriptor: int, position: int, end: int) -> bool:
+        """Tell whether a file was emptied, even if it has grown past the position since."""
+        former, self._head = self._head, os.pread(descriptor, HEAD_BYTES, 0)
+        is_hole = self._head.startswith(b"\0")
+        return end < position or not (is_hole or self._head.startswith(former))
 
     def _open_newer(self) -> bool:
         """Open the files that are newer than the one open file; return False if there are none."""
         now = os.fstat(self._files[0])
         opened: list[int] = []
-        for descriptor in _open_all(self._directory) if self._directory.exists() else ():
+        for descriptor in open_all(self._directory) if self._directory.exists() else ():
             opened.append(descriptor)
             if os.path.samestat(os.fstat(descriptor), now):
                 # This file is open already, and all older ones were read.
@@ -258,7 +271,7 @@ class LogReader:
         for index in range(len(self._files) - 1, -1, -1):
             descriptor = self._files[index]
             position = self._end_of(descriptor)
-            first = _begin_of_data(descriptor, 0, position)
+            first = begin_of_data(descriptor, 0, position)
             os.lseek(descriptor, 0, os.SEEK_SET)
             head = b""
             while position > first:
@@ -284,7 +297,7 @@ class LogReader:
         self._skip = max(0, scan.lines - wanted)
 
 
-def _begin_of_data(descriptor: int, position: int, end: int) -> int:
+def begin_of_data(descriptor: int, position: int, end: int) -> int:
     """Move to what is on the disk from a position on, and return where that begins."""
     try:
         return os.lseek(descriptor, position, os.SEEK_DATA)

@@ -86,6 +86,7 @@ from worker.runtime.directory import (
 from worker.runtime.filters import FilterCache
 from worker.runtime.hostfacts import PIDS_DEFAULT, HostFacts
 from worker.runtime.idranges import choose_range
+from worker.runtime.jsonlog.following import JsonLogs
 from worker.runtime.limits import missing_limits, resources_of
 from worker.runtime.logguard import LogGuard
 from worker.runtime.logs import LogReader
@@ -210,7 +211,8 @@ class OciRuntime:
         self._usage = usage.UsageReader(self._layout, self._measured)
         self._log_servers = LogServers()
         self._watches = Watches()
-        self._rotator = Rotator(self._watches, self._clock)
+        self._json_logs = JsonLogs(self._watches)
+        self._rotator = Rotator(self._watches, self._clock, self._json_logs.may_rotate)
         self._guard = LogGuard(root, self._clock)
         # A block of a log has hundreds of lines, each of which is taken apart.
         self._pace = Pace(1)
@@ -236,7 +238,7 @@ class OciRuntime:
         self.after_step: Callable[[str], None] = _nothing
         # Commands that a killed daemon had begun; their files have the environment of containers.
         for file in self._scratch.iterdir():
-            file.unlink()
+            removal.delete(file) if file.is_dir() else file.unlink()
         for place in self._users.glob("*"):
             try:
                 (userns.unstage if (root / place.name).exists() else userns.remove)(place)
@@ -365,6 +367,9 @@ class OciRuntime:
             raise
         preparation.learn()
         self._move_helpers_soon()
+        # What is left of the last run's output is copied together with that of the new one.
+        await self._json_logs.stop(config.id)
+        self._json_logs.add(config, directory, self._end_of(directory, config.id))
         self._keep_log(config, directory)
         self._send_log(config, directory)
         log.debug("container_created", container_id=config.id, pid=pid)
@@ -404,7 +409,10 @@ class OciRuntime:
         await self._leave_log(config.id)
         await self._log_servers.finish(config.id)
         has_content = config.is_lasting and self._directory(config.id).path.exists()
+        if not has_content:
+            await self._json_logs.stop(config.id)
         await self._remove_by(removal.clear if has_content else removal.destroy, config.id)
+        await self._json_logs.wait(config.id)
 
     def _write_record(self, directory: ContainerDirectory, pid: int) -> None:
         monitor_pid = directory.read_pid("conmon.pid") or 0
@@ -464,8 +472,10 @@ class OciRuntime:
             return state
         # If the runtime cannot tell, it cannot start the container either. It counts as running
         # then, so that a workload is not replaced because of a failed query.
-        reported = await starting.status(self._binaries, self._directory(state.id))
-        if reported == "created" or state.id in self._unstarted:
+        directory = self._directory(state.id)
+        reported = await starting.status(self._binaries, directory)
+        is_waiting = reported == "created" and not starting.has_started(directory.record())
+        if is_waiting or state.id in self._unstarted:
             return state
         try:
             self._mark_started(state.id)
@@ -570,12 +580,14 @@ class OciRuntime:
     async def remove(self, container_id: ContainerID) -> None:
         """Kill and remove a container with its mounts, cgroup, log and directory. Idempotent."""
         await self._leave_log(container_id)
-        if container_id in self._log_servers:
+        if container_id in self._log_servers or container_id in self._json_logs:
             # It may still run, and must not until its last lines are sent.
             thaw = partial(cgroups.thaw, self._layout, self._cgroup(container_id))
             await self._threads.run(container_id, thaw)
             await self.kill(container_id, "KILL")
             await self._log_servers.finish(container_id)
+            await self._json_logs.wait(container_id)
+            await self._json_logs.stop(container_id)
         await self._remove_by(removal.destroy, container_id)
         await self._remove_namespaces(container_id)
         self._ranges.pop(container_id, None)
@@ -613,6 +625,8 @@ class OciRuntime:
         states = await self._threads.run(ContainerID(""), self._list)
         for state, config in states:
             directory = self._directory(state.id)
+            if config is not None and state.id not in self._removing:
+                self._json_logs.add(config, directory, self._end_of(directory, state.id))
             if config is None or state.state == "broken":
                 continue
             if state.exit is None:
@@ -676,7 +690,7 @@ class OciRuntime:
         if config.log.driver == "none":
             raise RuntimeFailedError(NO_LOG)
         reader = LogReader(
-            *(directory.path, options, self._clock, self._watches, config.log.details),
+            *(directory.log_directory, options, self._clock, self._watches, config.log.details),
             pace=self._pace,
         )
         records = reader.records(self._end_of(directory, container_id) if options.follow else None)
@@ -728,6 +742,7 @@ class OciRuntime:
             document,
             scratch=self._scratch,
             timeout=timeout,
+            members=partial(self._members, container_id),
         )
 
     async def begin(self, container_id: ContainerID, command: ExecCommand) -> Execution:
@@ -925,6 +940,9 @@ class OciRuntime:
 
     async def processes(self, container_id: ContainerID) -> list[int]:
         """Return the PIDs of a container's processes."""
+        return self._members(container_id)
+
+    def _members(self, container_id: ContainerID) -> list[int]:
         found = cgroups.directories(self._layout, self._cgroup(container_id))
         return cgroups.processes(found[0]) if found else []
 
@@ -963,6 +981,7 @@ class OciRuntime:
         """Stop watching containers. They go on running."""
         await self._rotator.close()
         await self._guard.close()
+        await self._json_logs.close()
         await self._log_servers.close()
         if self._expected is not None:
             await self._expected

@@ -77,6 +77,8 @@ class Preparation:
         directory = self._directory.path
         check_sources(self._config, self._facts)
         write_config(self._config, self._directory, self._after_step)
+        if self._config.log.json is not None:
+            self._directory.spool.mkdir(mode=0o700, exist_ok=True)
         own = self._config.user_namespace
         # What the node's root does with the container's files is done before their IDs are mapped.
         is_lasting = self._config.is_lasting and own is None
@@ -85,6 +87,7 @@ class Preparation:
         with rootfs.opened(directory) as root_fd:
             identity = self._identity = identify(self._config, root_fd)
             rootfs.clear_mount_points(root_fd, self._config.mounts)
+            rootfs.add_standard_files(root_fd)
             rootfs.ensure_directory(root_fd, self._config.working_dir)
             rootfs.fill_volumes(root_fd, self._config, self._after_step)
         self._after_step("content")

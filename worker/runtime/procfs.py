@@ -11,11 +11,14 @@ import errno
 import os
 from collections.abc import Collection
 from pathlib import Path
+from typing import NamedTuple
 
 from proto import linux
 from proto.text import lines_of
 
 _STATE, _START = 0, 19  # of the fields after the command's name in /proc/PID/stat
+_PARENT, _SESSION, _FLAGS = 1, 3, 6
+_FORKED_WITHOUT_EXEC = 0x40  # Source: ps(1), "PROCESS FLAGS"; PF_FORKNOEXEC.
 _ENDED = frozenset({b"Z", b"X"})
 # The errors for a PID that does not exist, or that belongs to a thread (ENOENT since Linux 6.9,
 # before that EINVAL). Source: pidfd_open(2).
@@ -52,15 +55,51 @@ def _lines(pid: int, file: str) -> list[str]:
     return lines_of(data.decode(errors="replace"))
 
 
-def _stat(pid: int) -> tuple[bytes, int] | None:
-    """Return the state and the start time of a process; None if it does not exist."""
+def _stat_fields(pid: int) -> list[bytes] | None:
+    """Return the fields of /proc/PID/stat after the name; None if the process does not exist."""
     try:
         data = Path(f"/proc/{pid}/stat").read_bytes()
     except (FileNotFoundError, ProcessLookupError):
         return None
     # The name is in parentheses, and may contain spaces and parentheses itself.
-    fields = data[data.rindex(b")") + 2 :].split()
-    return fields[_STATE], int(fields[_START])
+    return data[data.rindex(b")") + 2 :].split()
+
+
+def _stat(pid: int) -> tuple[bytes, int] | None:
+    """Return the state and the start time of a process; None if it does not exist."""
+    fields = _stat_fields(pid)
+    return None if fields is None else (fields[_STATE], int(fields[_START]))
+
+
+class Lineage(NamedTuple):
+    """A process with its start time, its parent and its session."""
+
+    pid: int
+    started: int
+    parent: int
+    session: int
+
+
+def lineage(pid: int) -> Lineage | None:
+    """Return where a process comes from; None if it has ended."""
+    fields = _stat_fields(pid)
+    if fields is None or fields[_STATE] in _ENDED:
+        return None
+    return Lineage(pid, int(fields[_START]), int(fields[_PARENT]), int(fields[_SESSION]))
+
+
+def exists(pid: int, started: int) -> bool:
+    """Tell whether a process still has its PID, if only as a zombie."""
+    found = _stat(pid)
+    return found is not None and found[1] == started
+
+
+def has_executed(pid: int, started: int) -> bool:
+    """Tell whether a process exists, and has executed a program since it was forked."""
+    fields = _stat_fields(pid)
+    if fields is None or int(fields[_START]) != started:
+        return False
+    return not int(fields[_FLAGS]) & _FORKED_WITHOUT_EXEC
 
 
 def start_time(pid: int) -> int | None:

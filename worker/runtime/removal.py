@@ -101,7 +101,7 @@ def clear(
     # Without its record nobody takes a half cleared container for one that has ended.
     (directory.path / "process.json").unlink(missing_ok=True)
     for path in directory.path.iterdir():
-        if path.name not in _KEPT and not path.name.startswith("log"):
+        if path.name not in _KEPT and not path.name.startswith(("log", directory.json_log.name)):
             delete(path) if path.is_dir() and not path.is_symlink() else path.unlink()
     after_step("cleared")
 

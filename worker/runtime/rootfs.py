@@ -31,6 +31,7 @@ _PLAIN = "index=off,metacopy=off,redirect_dir=off"
 # The options of mount(2) have to fit into one page, with a zero at the end.
 _OPTIONS_BYTES_MAX = os.sysconf("SC_PAGESIZE") - 1 - len(_VOLATILE)
 _FILE_MODE = 0o644
+_ENVIRONMENT_FILE_MODE = 0o755
 _OWN_MOUNTS = ("/dev", "/proc", "/sys", *sorted(packing.RUNTIME_FILES))
 
 
@@ -284,6 +285,29 @@ def clear_mount_points(root_fd: int, mounts: Sequence[ContainerMount]) -> None:
                 f"for {found}, which the runtime manages: mount it with the nocopy option, or at "
                 "another path"
             )
+
+
+def add_standard_files(root_fd: int) -> None:
+    """Create /.dockerenv and /etc/mtab, by which programs detect a container and list its mounts.
+
+    What the container has at these paths stays, except an empty /etc/mtab.
+    """
+    with contextlib.suppress(FileExistsError):
+        name = posixpath.basename(packing.ENVIRONMENT_FILE)
+        os.mknod(name, stat.S_IFREG, dir_fd=root_fd)
+        os.chmod(name, _ENVIRONMENT_FILE_MODE, dir_fd=root_fd)
+    above, name = posixpath.split(packing.MOUNT_TABLE)
+    ensure_directory(root_fd, above)
+    directory = beneath.open_in_root(root_fd, above, os.O_PATH | os.O_DIRECTORY)
+    try:
+        with contextlib.suppress(FileNotFoundError):
+            status = os.lstat(name, dir_fd=directory)
+            if status.st_size or not stat.S_ISREG(status.st_mode):
+                return
+            os.unlink(name, dir_fd=directory)
+        os.symlink(packing.MOUNT_TABLE_TARGET, name, dir_fd=directory)
+    finally:
+        os.close(directory)
 
 
 def ensure_directory(root_fd: int, path: str) -> None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -37,6 +38,7 @@ from worker.runtime.logroom import (
     room_of,
     seconds_until_full,
 )
+from worker.runtime.logs import older_numbers
 from worker.runtime.watching import Watches
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -77,7 +79,7 @@ class _Watched(msgspec.Struct):
         self.is_reopening = False
         if self.growth is None or status.st_ino != self.inode:
             self.inode = status.st_ino
-            self.older_bytes = _older_bytes(self.directory.path, self.config.files_max)
+            self.older_bytes = _older_bytes(self.directory.log_directory, self.config.files_max)
             self.growth = LogGrowth(0, now - PAUSE_SECONDS_MAX)
         self.is_quiet = status.st_size == self.growth.size
         self.growth = self.growth.now(status.st_size, now)
@@ -88,8 +90,14 @@ class _Watched(msgspec.Struct):
 class Rotator:
     """Rotates the logs of containers until they have ended."""
 
-    def __init__(self, watches: Watches, clock: Clock) -> None:
-        """Begin without logs."""
+    def __init__(
+        self,
+        watches: Watches,
+        clock: Clock,
+        may_rotate: Callable[[ContainerID], bool] = lambda _: True,
+    ) -> None:
+        """Begin without logs; a log is not rotated while `may_rotate` returns False."""
+        self._may_rotate = may_rotate
         self._watches = watches
         self._clock = clock
         self._tasks: dict[ContainerID, asyncio.Task[None]] = {}
@@ -120,6 +128,9 @@ class Rotator:
         is_failing = False
         while True:
             pause = watched.look(self._clock.monotonic())
+            if pause == 0.0 and not self._may_rotate(container_id):
+                await asyncio.sleep(PAUSE_SECONDS_MIN)
+                continue
             try:
                 if pause == 0.0:
                     await _whole(partial(rotate, watched))
@@ -147,7 +158,7 @@ class Rotator:
     async def _until_written(self, watched: _Watched) -> None:
         changed = asyncio.Event()
         try:
-            with self._watches.watching(watched.directory.path, changed):
+            with self._watches.watching(watched.directory.log_directory, changed):
                 # Something may have been written before the kernel watched.
                 if watched.look(self._clock.monotonic()) and watched.is_quiet:
                     await changed.wait()
@@ -182,7 +193,7 @@ def rotate(watched: _Watched) -> None:
     try:
         _make_room(path)
         if path.exists():
-            _shift(path, watched.config.files_max)
+            shift_files(path, watched.config.files_max)
         os.write(control, CONTROL_REOPEN_LOG)
         watched.is_reopening = True
     finally:
@@ -214,17 +225,28 @@ def _settle(path: Path) -> None:
             path.with_name(path.name + _NEW_SUFFIX).rename(path)
 
 
-def _shift(path: Path, files_max: int) -> None:
-    for number in range(files_max - 2, 0, -1):
+def shift_files(path: Path, files_max: int) -> None:
+    """Rename a log to `NAME.1`, and its older files to the next numbers; drop the one too many.
+
+    Only the files below the first free number move. So repeating an interrupted call loses none.
+    """
+    if files_max == 1:
+        path.unlink()
+        return
+    taken, free = set(older_numbers(path.parent, path.name)), 1
+    while free in taken and free < files_max - 1:
+        free += 1
+    for number in range(free - 1, 0, -1):
         with contextlib.suppress(FileNotFoundError):
-            path.with_name(f"log.{number}").rename(path.with_name(f"log.{number + 1}"))
-    path.rename(path.with_name("log.1"))
+            Path(f"{path}.{number}").rename(f"{path}.{number + 1}")
+    path.rename(f"{path}.1")
 
 
 def _older_bytes(directory: Path, files_max: int) -> int:
     """Return the size of all log files but the newest."""
     total = 0
-    for number in range(1, files_max):
-        with contextlib.suppress(FileNotFoundError):
-            total += (directory / f"log.{number}").stat().st_size
+    for number in older_numbers(directory, "log"):
+        if number < files_max:
+            with contextlib.suppress(FileNotFoundError):
+                total += (directory / f"log.{number}").stat().st_size
     return total

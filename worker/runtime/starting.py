@@ -2,7 +2,8 @@
 
 The record is the container's `started` file, so that reading a state runs no program. The file is
 missing if a daemon was killed during the start, or if an earlier version started the container.
-The runtime's `state` command then decides.
+The runtime's `state` command then decides, unless the process has executed its program: after a
+`start` that was killed halfway the runtime reports "created", and another `start` never returns.
 
 Source: OCI runtime-spec, runtime.md ("State", "Start"); crun(1); runc-start(8), runc-state(8).
 """
@@ -44,16 +45,23 @@ async def start(
     Raises:
         RuntimeFailedError: the process has exited before its start, or the runtime has failed.
     """
+    if has_started(record):
+        return
     try:
         finished = await _run_with_grace(binaries, directory, "start")
     except OSError as error:
         raise RuntimeFailedError(f"cannot run {binaries.name}: {reason_of(error)}") from error
-    if finished.code == 0:
+    if finished.code == 0 or has_started(record):
         return
     if procfs.start_time(record.pid) != record.pid_started:
         raise RuntimeFailedError("cannot start an already stopped container")
     if await status(binaries, directory) not in {"running", "paused"}:
         raise conmon.failure(finished.output.decode(errors="replace"), config)
+
+
+def has_started(record: ProcessRecord | None) -> bool:
+    """Tell whether the process that the runtime has forked has executed the container's program."""
+    return record is not None and procfs.has_executed(record.pid, record.pid_started)
 
 
 async def status(binaries: Binaries, directory: ContainerDirectory) -> str | None:

@@ -13,7 +13,13 @@ from pathlib import Path
 from typing import Literal
 
 from worker.files import beneath, tree
-from worker.files.packing import PATH_CHARACTERS_MAX, RUNTIME_FILES, is_opaque, is_whiteout
+from worker.files.packing import (
+    PATH_CHARACTERS_MAX,
+    RUNTIME_FILES,
+    is_opaque,
+    is_provided,
+    is_whiteout,
+)
 
 ChangeKind = Literal["changed", "added", "deleted"]
 
@@ -57,6 +63,8 @@ def _walked(cursor: tree.Cursor, layers: Sequence[int]) -> Iterator[tuple[str, C
             status = os.stat(name, dir_fd=cursor.fd, follow_symlinks=False)
             if is_whiteout(status):
                 yield path, "deleted"
+                continue
+            if is_provided(path, status):
                 continue
             yield path, "changed" if _exists(layers, path) else "added"
             if stat.S_ISDIR(status.st_mode) and len(path) < PATH_CHARACTERS_MAX:

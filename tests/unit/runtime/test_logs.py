@@ -1,5 +1,6 @@
 """Reading log files, as they lie on the disk while somebody writes them."""
 
+import asyncio
 import os
 from contextlib import aclosing
 
@@ -86,7 +87,7 @@ def test_files_that_are_renamed_meanwhile_are_opened_as_they_are(tmp_path, monke
         return found
 
     monkeypatch.setattr(logs, "paths", rotate_after)
-    opened = logs._open_all(tmp_path)
+    opened = logs.open_all(tmp_path)
     try:
         assert [os.read(descriptor, 9) for descriptor in opened] == [b"1", b"2", b"3"]
     finally:
@@ -115,3 +116,21 @@ async def test_output_that_was_deleted_on_a_full_disk(log, is_rotated):
         syscalls.punch_hole(old.fileno(), 1 << 20)
     left = [record async for record in log.reader().records(None)]
     assert left == ([gap, rest[-1]] if is_rotated else [])
+
+
+@pytest.mark.parametrize("lines", [1, 50])
+@pytest.mark.parametrize("keeps_offset", [False, True])
+async def test_a_follower_continues_after_a_truncation(log, lines, keeps_offset):
+    """The file may have grown past its former size, and conmon may write after a hole."""
+    log.write(10)
+    async with (
+        asyncio.timeout(30),
+        aclosing(log.reader(follow=True).records(asyncio.Event().wait)) as records,
+    ):
+        assert [int((await anext(records)).data) for _ in range(10)] == list(range(1, 11))
+        size = log.path.stat().st_size
+        os.truncate(log.path, 0)
+        with log.path.open("r+") as file:
+            file.seek(size if keeps_offset else 0)
+            file.write(f"{STAMP.replace(':14.', ':15.')} stdout F after\n" * lines)
+        assert [(await anext(records)).data for _ in range(lines)] == [b"after\n"] * lines

@@ -1,0 +1,1 @@
+"""Copies of containers' logs in Docker's JSON format, for log shippers."""
