@@ -1,6 +1,6 @@
 # The newcomer's two commands: `make demo` and `make test`. Both do all their set-up.
 .PHONY: setup demo test check fmt sim bench torture floods traffic engine cycles mutants gen clean unit integration application deb machines
-.PHONY: test-all test-slow migration docs vm-test pythons traefik stalls
+.PHONY: test-all test-slow migration docs vm-test pythons traefik stalls specs
 
 PY := .venv/bin/python
 # The docker client that `setup` may have put there, behind one that the machine has.
@@ -98,6 +98,10 @@ application: setup
 # That many containers are made and removed, after which nothing has grown. `make test-all` runs 300.
 cycles: setup
 	SWARM_CYCLES=$(CYCLES) $(PY) -m pytest -rs tests/integration/node/test_cycles.py
+
+# 3,000 generated specs of each kind against a real daemon; SEED chooses them.
+specs: setup
+	SWARM_SPECS=3000 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py
 
 # A Debian package of the last commit, in `dist`; SUITE is bookworm or trixie.
 deb: setup

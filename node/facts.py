@@ -65,6 +65,12 @@ def facts_of(
         runtimes={runtime.name: runtime.path},
         default_runtime=runtime.name,
         data_root=str(config.state_dir),
+        driver_status=(
+            ("Backing Filesystem", runtime.backing_filesystem),
+            # Overlays are mounted with `metacopy=off`, and the kernel requires d_type for them.
+            ("Supports d_type", "true"),
+            ("Using metacopy", "false"),
+        ),
         security_options=(
             *(("name=apparmor",) if runtime.apparmor_profile else ()),
             "name=seccomp,profile=builtin",

@@ -74,6 +74,7 @@ class RuntimeFacts(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     cgroup_version: str
     apparmor_profile: str = ""
+    backing_filesystem: str = ""
 
 
 def _machine_id() -> str:

@@ -41,6 +41,7 @@ from node.node import SwarmNode
 from node.options import CHECK, PRINT_CONFIG, SHUTDOWN, make_parser, read_options, reloaded
 from node.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
 from node.statelevel import claim_state
+from node.storage import backing_filesystem
 from overlay.firewall import HostFirewall
 from overlay.links import has_link_kind, occupied_networks
 from overlay.macvlan import ParentLinks
@@ -335,6 +336,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             path=binaries.runtime,
             cgroup_version=str(cgroups.detect().version),
             apparmor_profile=runtime.apparmor_profile,
+            backing_filesystem=backing_filesystem(config.containers_dir),
         ),
         network=Networking(
             BridgeNetwork(namespaces, config.pool, instance=config.instance),

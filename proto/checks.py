@@ -24,6 +24,7 @@ Topic = Literal[
     "certificates",
     "leftovers",
     "security",
+    "logs",
 ]
 
 _NAMED_MAX = 5

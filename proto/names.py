@@ -25,7 +25,7 @@ _NETWORK_NAME_LENGTH_MAX = 255
 NAMESPACE_LABEL = "com.docker.stack.namespace"
 
 # A volume's directory has the volume's name. Source: moby volume/local/local.go.
-_VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
+_VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 
 
 def check_name(noun: str, name: str) -> None:
@@ -101,7 +101,7 @@ def check_volume_name(name: str) -> None:
     """
     if not is_volume_name(name):
         raise InvalidError(
-            f"invalid volume name {quoted(name)}: use 2 to 255 characters of [a-zA-Z0-9_.-], "
+            f"invalid volume name {quoted(name)}: use 1 to 255 characters of [a-zA-Z0-9_.-], "
             "starting with a letter or digit; to mount a host directory, use a bind mount "
             "(type=bind)"
         )

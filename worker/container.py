@@ -23,6 +23,7 @@ from gotext.placeholders import task_fields
 from proto.errors import InvalidError
 from proto.hostaccess import Device, HostAccess, host_access_of
 from proto.ids import ImageID, NodeID, container_id_of
+from proto.logdrivers import with_default_format
 from proto.names import check_hostname, task_name
 from proto.networks import NetworkPlace
 from proto.objects import (
@@ -367,7 +368,9 @@ def container_config(
     check_hostname(hostname)
     access, generic = host_access_of(container.labels), assignment.task.generic
     gpus, has_gpu_devices = gpu_requests(generic) if access.gpus else ((), False)
-    host = _host_options(task, task.log_driver or node.log_driver or Driver(), access, generic)
+    host = _host_options(
+        task, with_default_format(task.log_driver, node.log_driver), access, generic
+    )
     privileges = container.privileges
     plan = ContainerPlan(
         id=container_id_of(assignment.task.id),

@@ -10,7 +10,7 @@ import msgspec
 from proto.choices import PUBLISH_ADDRESS
 from proto.errors import InvalidError
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
-from proto.objects import ContainerSpec, Mount, NodePort, PortConfig, StandaloneSpec
+from proto.objects import ContainerSpec, Mount, NodePort, PortConfig, StandaloneSpec, TaskSpec
 from worker.container import (
     INTERNAL_LABEL_PREFIX,
     NodeFacts,
@@ -91,6 +91,7 @@ class ContainerSummary(msgspec.Struct, frozen=True, kw_only=True):
         network_mode: the network that was asked for, by Docker's names.
         memberships: its networks; none for a task's container.
         spec: what its user asked for; None for a task's container.
+        task_spec: the template of its task; None for a standalone container.
     """
 
     id: ContainerID
@@ -118,6 +119,7 @@ class ContainerSummary(msgspec.Struct, frozen=True, kw_only=True):
     network_mode: str = "default"
     memberships: tuple[NetworkMembership, ...] = ()
     spec: StandaloneSpec | None = None
+    task_spec: TaskSpec | None = None
 
     @property
     def is_up(self) -> bool:
@@ -156,6 +158,7 @@ def summary_of(
         ended_at=status.timestamp if state == "exited" else 0,
         ports=_ports_of(machine) if state == "running" else (),
         has_terminal=asked.tty,
+        task_spec=assignment.spec.task,
         labels={k: v for k, v in labels.items() if not k.startswith(INTERNAL_LABEL_PREFIX)},
         state=state,
         argv=_argv_of(asked, image),

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from engine.convert.common import Json
 from engine.convert.container_summary import mount_to_json, ports_of
+from engine.convert.taskoptions import with_task_options
 from engine.schema.exceptions import int64
 from engine.schema.write import to_json
 from engine.timestamps import GO_ZERO_TIME, rfc3339
@@ -13,6 +14,7 @@ from proto.ids import default_hostname
 from proto.objects import HostSettings, StandaloneSpec
 from proto.text import printable
 from worker.runtime.api import NEW_NAMESPACE, ContainerConfig
+from worker.runtime.directory import JSON_LOG_SUFFIX
 from worker.runtime.hostfacts import cgroup_namespace_of
 from worker.runtime.spec import SHM_BYTES
 from worker.standalone.planning import limits_of
@@ -51,6 +53,11 @@ def container_to_json(
         apparmor_profile: the node's default profile; "" if it has no AppArmor.
     """
     spec = container.spec or _spec_of(container, config or ContainerConfig(id=container.id))
+    if container.task_spec is not None and config is not None:
+        spec = with_task_options(spec, container.task_spec, container.mounts, config)
+    files = dict(_FILES)
+    if config is not None and config.log.json is not None:
+        files["LogPath"] = container.id + JSON_LOG_SUFFIX
     settings = to_json(spec)
     settings.pop("NetworkingConfig", None)
     host = settings.pop("HostConfig", {})
@@ -69,7 +76,7 @@ def container_to_json(
         "Image": container.image_id,
         **{
             member: f"{directory}/{name}" if config is not None else ""
-            for member, name in _FILES.items()
+            for member, name in files.items()
         },
         "Name": f"/{container.name}",
         "RestartCount": container.restarts,
@@ -157,7 +164,7 @@ def _spec_of(container: ContainerSummary, config: ContainerConfig) -> Standalone
             readonly_rootfs=config.read_only,
             capability_add=config.capability_add,
             capability_drop=config.capability_drop,
-            init=config.init,
+            init=config.init or None,
             privileged=config.is_privileged,
             cgroupns_mode=config.cgroup_namespace,
             memory=config.limits.memory_bytes,

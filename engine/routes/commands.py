@@ -34,10 +34,18 @@ from engine.routes.containers import CONTAINER, found_container, lookup_containe
 from engine.takeover import Answered, taken_over
 from proto.errors import ConflictError, InvalidError, SwarmError
 from proto.text import printable, whole_number
+from proto.validation import texts
+from proto.validation.fields import Field, check_fields
 from worker.runtime.api import ExecCommand
 
 _SIZE_MAX = 1 << 15
 _TOLD_CHARACTERS_MAX = 1000
+_FIELDS = (
+    Field("Cmd", "cmd", texts.check_argument),
+    Field("Env", "env", texts.check_argument),
+    Field("User", "user", texts.check_line),
+    Field("WorkingDir", "working_dir", texts.check_path),
+)
 
 
 class _CommandRequest(msgspec.Struct, frozen=True, rename="pascal"):
@@ -94,6 +102,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     asked = await _command_in(request)
     if not asked.cmd:
         raise InvalidError("No exec command specified")
+    check_fields(_FIELDS, asked)
     if container.state == "paused":
         raise ConflictError(
             f"Container {container.id} is paused, unpause the container before exec"

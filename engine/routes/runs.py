@@ -46,14 +46,22 @@ from engine.requests import (
     to_the_end,
 )
 from engine.routes.containers import CONTAINER, containers_of, found_container
+from gotext.logtag import check_log_option
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ContainerID
 from proto.objects import HostSettings, StandaloneSpec
 from proto.text import quoted, whole_number
+from proto.validation.containers import CONTAINER_FIELDS
+from proto.validation.fields import Field, check_fields
 from worker.standalone.containers import WaitCondition
 from worker.standalone.planning import bind_warnings_of
 from worker.standalone.sharing import joined_by, warnings_of
 from worker.summary import ContainerSummary
+
+_FIELDS = (
+    *CONTAINER_FIELDS,
+    Field("HostConfig.LogConfig.Config", "host.log_options", check_log_option),
+)
 
 
 class Creation(NamedTuple):
@@ -68,7 +76,15 @@ async def _creation_in(request: web.Request) -> Creation:
     version = api_version_of(request)
     body = older.body_of("container", await json_body(request), version)
     warnings = older.check_new_container(body, version)
-    return Creation(decoded(body, StandaloneSpec), warnings)
+    return Creation(_with_runtime(decoded(body, StandaloneSpec), body), warnings)
+
+
+def _with_runtime(spec: StandaloneSpec, body: Any) -> StandaloneSpec:
+    """Take a known runtime from beside `HostConfig`, where docker-py puts it."""
+    runtime = body.get("Runtime")
+    if spec.host.runtime or runtime not in ("runc", "crun"):
+        return spec
+    return msgspec.structs.replace(spec, host=msgspec.structs.replace(spec.host, runtime=runtime))
 
 
 async def create(request: web.Request) -> web.StreamResponse:
@@ -77,6 +93,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     spec, warnings = await _creation_in(request)
     if not spec.image:
         raise InvalidError("no image specified: a container requires an image")
+    check_fields(_FIELDS, spec)
     if request.query.get("platform"):
         backend_of(request).images.check_platform(spec.image, request.query["platform"])
     rng = request.app[RNG]

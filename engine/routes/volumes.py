@@ -52,6 +52,8 @@ from proto.errors import (
     NotImplementedYetError,
     RuntimeFailedError,
 )
+from proto.validation.fields import Field, check_fields
+from proto.validation.mounts import check_volume_driver, check_volume_options
 from worker.container import ANONYMOUS_LABEL
 from worker.files import tree
 from worker.volumerecord import LOCAL_DRIVER, Volume
@@ -61,6 +63,11 @@ from worker.volumes import DATA, VolumeStore
 _PRUNES_ANONYMOUS = (1, 42)
 # The event loop is held while so many are renamed.
 _PRUNED_AT_ONCE = 50
+_FIELDS = (
+    Field("Driver", "Driver", check_volume_driver),
+    Field("DriverOpts", "DriverOpts"),
+    Field("Labels", "Labels"),
+)
 
 
 class _Wanted(msgspec.Struct, frozen=True):
@@ -126,6 +133,8 @@ async def create(request: web.Request) -> web.StreamResponse:
     wanted = await _wanted_in(request)
     if wanted.ClusterVolumeSpec is not None:
         raise NotImplementedYetError("cluster volumes: not supported by this version of Swarm")
+    check_fields(_FIELDS, wanted)
+    check_volume_options(wanted.Driver, wanted.DriverOpts or {})
     labels = wanted.Labels or {}
     create_volume = partial(
         backend_of(request).volumes.create,

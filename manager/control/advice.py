@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 from proto.objects import NANOSECONDS, ServiceSpec
+from proto.selinux import LABEL_WARNING, selinux_label
 
 
 def warnings_about(spec: ServiceSpec) -> list[str]:
     """Return what is to be said to the user who creates or changes a service."""
+    has_label = bool(selinux_label(spec.task.container.privileges))
+    return [*_restart_warnings(spec), *([LABEL_WARNING] if has_label else [])]
+
+
+def _restart_warnings(spec: ServiceSpec) -> list[str]:
     policy = spec.task.restart
     needed_ns = policy.max_attempts * policy.delay_ns
     if not policy.window_ns or needed_ns <= policy.window_ns:

@@ -31,9 +31,9 @@ from proto.objects import (
 from proto.references import is_hex_id, parse_reference
 from proto.signals import is_signal
 from proto.ulimits import check_ulimit
+from proto.validation.mounts import PROPAGATIONS
 
 OOM_SCORE_MAX = 1_000
-_PROPAGATIONS = frozenset({"", "private", "rprivate", "shared", "rshared", "slave", "rslave"})
 # The kernel settings that each container has for itself, in a namespace; others are the node's.
 # Source: the lists of crun (libcrun/linux.c) and of `docker run` (moby opts/opts.go).
 _SYSCTLS = frozenset(
@@ -167,7 +167,7 @@ def _check_mount(mount: Mount, source: str, templates: _Templates) -> None:
                     f"invalid mount source, must be an absolute path: {source!r}; the source of a "
                     "bind mount is a directory or file on the node"
                 )
-            if mount.bind_propagation not in _PROPAGATIONS:
+            if mount.bind_propagation not in {"", *PROPAGATIONS}:
                 raise InvalidError(f"invalid bind propagation {mount.bind_propagation!r}")
             _check_read_only(mount)
         case "volume":

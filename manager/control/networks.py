@@ -12,6 +12,7 @@ import msgspec
 
 from manager.allocator.networks import create_network
 from manager.allocator.subnets import is_waiting_for_removal
+from manager.control.fields import NETWORK_FIELDS
 from manager.control.references import find_network
 from manager.store import View
 from manager.store.revisions import forget_removed_stack
@@ -34,6 +35,7 @@ from proto.objects import (
     NetworkSpec,
     Service,
 )
+from proto.validation.fields import check_fields
 
 if TYPE_CHECKING:
     from manager.store import Store, Transaction
@@ -74,6 +76,7 @@ def check_network_spec(spec: NetworkSpec) -> None:
             f"invalid network name {spec.name[:60]!r}: use letters, digits, '_', '.' and '-', "
             "starting with a letter or digit"
         )
+    check_fields(NETWORK_FIELDS, spec)
     if spec.name in PREDEFINED:
         raise DeniedError(
             f"operation is not permitted on predefined network {spec.name}, which exists on every "

@@ -272,5 +272,5 @@ def _check_update(service: Service, spec: ServiceSpec) -> None:
     something.
     """
     changes.refuse_identity_change(service.spec, spec)
-    check_service_spec(spec)
+    check_service_spec(spec, service.spec)
     refuse_unsupported(spec)

@@ -60,15 +60,5 @@ def _container(container: ContainerSpec) -> Iterator[str]:
     if container.isolation not in {"", "default"}:
         yield f"isolation {container.isolation} (Windows only)"
     privileges = container.privileges
-    # Containers have no SELinux labels, so a service may switch them off.
-    if any(
-        (
-            privileges.selinux_user,
-            privileges.selinux_role,
-            privileges.selinux_type,
-            privileges.selinux_level,
-        )
-    ):
-        yield "an SELinux context"
     if privileges.apparmor_mode not in {"", "default", "disabled"}:
         yield f"AppArmor mode {privileges.apparmor_mode}"

@@ -93,5 +93,5 @@ def _scaled(service: Service, replicas: int) -> ServiceSpec:
 
 
 def _change(tx: Transaction, service: Service, spec: ServiceSpec) -> None:
-    check_service_spec(spec)
+    check_service_spec(spec, service.spec)
     write_update(tx, updated(tx, service, spec, version=tx.version))

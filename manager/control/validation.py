@@ -12,6 +12,7 @@ from __future__ import annotations
 import msgspec
 
 from manager.control.container import check_container
+from manager.control.fields import check_service_fields
 from proto.address import PORT_MAX
 from proto.autoscaling import AUTOSCALE, scaling_rule
 from proto.choices import (
@@ -73,8 +74,11 @@ _INT64_MAX = 2**63 - 1
 _Spec = ServiceSpec | NodeSpec | ClusterSpec
 
 
-def check_service_spec(spec: ServiceSpec) -> None:
-    """Refuse a service's spec that breaks a rule."""
+def check_service_spec(spec: ServiceSpec, former: ServiceSpec | None = None) -> None:
+    """Refuse a service's spec that breaks a rule.
+
+    On an update, `former` is the stored spec; the rules of `fields` only apply to what differs.
+    """
     check_storable(spec, f"the specification of service {spec.name[:100]!r}")
     check_name("service", spec.name)
     check_choices(spec.labels)
@@ -94,6 +98,7 @@ def check_service_spec(spec: ServiceSpec) -> None:
             _check_update(word, config)
     if spec.endpoint is not None:
         _check_endpoint(spec.endpoint)
+    check_service_fields(spec, former)
 
 
 def check_storable(spec: _Spec, what: str) -> None:

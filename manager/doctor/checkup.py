@@ -8,6 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from manager.doctor import cluster
+from manager.doctor.logshippers import log_shipper_checks
 from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
 from manager.store import View
 from nodeport.claims import checked_text
@@ -82,6 +83,7 @@ async def check_cluster(
         *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
+        *log_shipper_checks(service.spec for service in view.services),
         *or_else_ok(
             "networks", faults, "Connected nodes can reach each other on their overlay networks."
         ),

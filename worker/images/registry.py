@@ -392,11 +392,13 @@ async def _unpack(
 ) -> None:
     fetched = layout / "blobs" / "sha256" / hex_of(layer.digest)
     label = short_id(layer.digest)
-    if diff_id not in content.state.layers:
+    is_new = diff_id not in content.state.layers
+    if is_new:
         report = ProgressReporter(progress, "Extracting", label, layer.size)
         await content.ensure_layer(
             diff_id, fetched, scratch, blob_digest=layer.digest, report=report
         )
+    if is_new or not content.disk.blob(layer.digest).exists():
         progress(ProgressMessage(status="Pull complete", id=label))
     # The existing layer may have been unpacked from another blob than this manifest's.
     await content.ensure_blob(diff_id, layer.digest, fetched)

@@ -445,16 +445,19 @@ class ImageStore:
     ) -> tuple[list[Deletion], int]:
         done: list[removal.Removal] = []
         chains: list[str] = []
+        configs: list[int] = []
 
         def change(state: StoreState) -> StoreState:
             decided = decide(state)
             after = states.without_hidden(decided.state, in_use)
             done.append(decided)
             chains.extend(_chains_gone(state, after))
+            gone = state.images.keys() - after.images.keys()
+            configs.extend(state.images[image_id].config_bytes for image_id in gone)
             return after
 
         garbage = await self._content.commit(change)
-        freed = sum(layer.size_bytes + layer.blob_bytes for layer in garbage.layers)
+        freed = sum(configs) + sum(layer.size_bytes + layer.blob_bytes for layer in garbage.layers)
         (decided,) = done
         return [*decided.deleted, *(Deletion(deleted=chain) for chain in chains)], freed
 

@@ -18,6 +18,7 @@ from proto.ids import ContainerID, ImageID
 from proto.objects import Driver, HostSettings, StandaloneSpec
 from proto.signals import parse_signal
 from proto.text import quoted
+from proto.validation import texts
 from resolver.rules import ADDRESS as RESOLVER_ADDRESS
 from worker.options.gpus import gpu_variables
 from worker.options.limits import cgroup_limits
@@ -33,7 +34,7 @@ from worker.runtime.api import (
 
 GRACE_SECONDS_DEFAULT = 10.0
 STOP_SIGNAL_DEFAULT = "SIGTERM"
-HOST_GATEWAY = "host-gateway"
+HOST_GATEWAY = texts.HOST_GATEWAY
 # Labels with this prefix are internal and not shown to users.
 INTERNAL_LABEL_PREFIX = "swarm.worker."
 _DEVICE_RULE = re.compile(r"([acb]) ([0-9]{1,7}|\*):([0-9]{1,7}|\*) ([rwm]{1,3})")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from gotext import template
-from proto.ids import ContainerID, ImageID
+from gotext.logtag import tag_fields as tag_fields  # noqa: PLC0414 -- exported
 from proto.logdrivers import log_settings_of
 from proto.objects import Driver
-from worker.runtime.api import LogConfig, LogOrigin
+from worker.runtime.api import JsonLogLimits, LogConfig, LogOrigin
 
 
 def log_of(
@@ -51,19 +51,7 @@ def log_of(
         files_max=files_max,
         details=details,
         options=driver.options if driver else {},
+        json=JsonLogLimits(max_bytes=settings.max_bytes, files_max=settings.files_max)
+        if settings.is_json
+        else None,
     )
-
-
-def tag_fields(
-    container_id: ContainerID, name: str, image_id: ImageID, image_name: str
-) -> Mapping[str, str]:
-    """Return what the log option `tag` can name. Source: moby daemon/logger/loginfo.go."""
-    return {
-        "ID": container_id[:12],
-        "FullID": container_id,
-        "Name": name,
-        "ImageID": image_id.removeprefix("sha256:")[:12],
-        "ImageFullID": image_id,
-        "ImageName": image_name,
-        "DaemonName": "docker",
-    }

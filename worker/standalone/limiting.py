@@ -28,12 +28,18 @@ def numbers_of(text: str) -> frozenset[int]:
     Raises:
         InvalidError: the text is not such a list.
     """
-    found: set[int] = set()
+    spans = []
     for part in text.strip().split(","):
         match = _RANGE.fullmatch(part.strip())
         if match is None or int(match[2] or match[1]) < int(match[1]):
             raise InvalidError(f"invalid format: {text}")
-        found.update(range(int(match[1]), int(match[2] or match[1]) + 1))
+        spans.append((int(match[1]), int(match[2] or match[1]) + 1))
+    # Each number is added once, however many ranges overlap.
+    found: set[int] = set()
+    reached = 0
+    for first, end in sorted(spans):
+        found.update(range(max(first, reached), end))
+        reached = max(reached, end)
     return frozenset(found)
 
 

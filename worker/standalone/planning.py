@@ -33,6 +33,8 @@ from proto.objects import (
     StandaloneSpec,
 )
 from proto.text import quoted
+from proto.validation.mounts import PROPAGATIONS
+from proto.validation.texts import split_extra_host
 from worker.images.api import ImageConfig
 from worker.options.config import (
     GRACE_SECONDS_DEFAULT,
@@ -96,7 +98,6 @@ _HOST_PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
 # This node has one of them, and clients name the other one by habit.
 _RUNTIMES = frozenset({"", "runc", "crun", "io.containerd.runc.v2"})
 _PORT_MAX = 65_535
-_PROPAGATIONS = frozenset({"private", "rprivate", "shared", "rshared", "slave", "rslave"})
 
 
 def check_container_name(name: str) -> None:
@@ -150,7 +151,6 @@ def check_spec(spec: StandaloneSpec, machine: Processors) -> None:
     ports_of(spec)
     mounts_of(spec)
     _security_of(host)
-    _refuse_labels(host)
     gpu_variables(host.device_requests)
     cdi.requested(host.device_requests)
     parse_cgroup_parent(host.cgroup_parent)
@@ -326,8 +326,8 @@ def _bind(text: str) -> Mount:
     if not 1 <= len(rest) <= 2 or not source or not rest[0].startswith("/"):  # noqa: PLR2004
         raise InvalidError(f"invalid volume specification: '{text}'")
     options = rest[1].split(",") if len(rest) > 1 else []
-    propagation = [one for one in options if one in _PROPAGATIONS]
-    known = ({"ro", "rw"}, {"z", "Z"}, {"nocopy"}, {""}, _PROPAGATIONS)
+    propagation = [one for one in options if one in PROPAGATIONS]
+    known = ({"ro", "rw"}, {"z", "Z"}, {"nocopy"}, {""}, PROPAGATIONS)
     if any(len(kind.intersection(options)) > 1 for kind in known) or not all(
         any(option in kind for kind in known) for option in options
     ):
@@ -457,7 +457,7 @@ def with_log_driver(spec: StandaloneSpec, default: Driver | None) -> StandaloneS
     Options alone are for that driver, and count more than the node's.
     """
     host = spec.host
-    if default is None or host.log_driver not in {"", default.name}:
+    if default is None or host.log_driver not in {"", default.name or "json-file"}:
         return spec
     host = msgspec.structs.replace(
         host,
@@ -573,8 +573,8 @@ def _normalized(host: HostSettings) -> HostSettings:
 
 def _host_line(text: str) -> str:
     """Read a value of `--add-host`, `NAME:ADDRESS`, as a line of /etc/hosts."""
-    name, separator, address = text.partition(":")
-    if not separator or not name or not address:
+    name, address = split_extra_host(text)
+    if not name or not address:
         raise InvalidError(f"invalid extra-host format: {quoted(text)}")
     return f"{address} {name}"
 
@@ -597,7 +597,7 @@ def _security_of(host: HostSettings) -> Security:
                 # This node's own profile stands for dockerd's.
                 apparmor = "default" if value == "docker-default" else value
             case "label", _:
-                pass  # See `_refuse_labels`.
+                pass  # It has no effect; see `proto.selinux`.
             case _:
                 raise InvalidError(f"invalid --security-opt: {quoted(option)}")
     return Security(
@@ -606,17 +606,6 @@ def _security_of(host: HostSettings) -> Security:
         apparmor=apparmor,
         no_new_privileges=no_new_privileges,
     )
-
-
-def _refuse_labels(host: HostSettings) -> None:
-    """Refuse a label of SELinux, since nobody may believe that it confines the container."""
-    for option in host.security_opt:
-        name, value = _split_option(option)
-        if name == "label" and value != "disable":
-            raise InvalidError(
-                "SELinux labels are not supported on this node, so --security-opt "
-                f"{quoted(option)} would have no effect: omit it"
-            )
 
 
 def _split_option(option: str) -> tuple[str, str]:

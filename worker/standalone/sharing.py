@@ -12,6 +12,7 @@ import msgspec
 from proto.errors import InvalidError
 from proto.ids import default_hostname
 from proto.objects import HostSettings
+from proto.selinux import LABEL_WARNING, asks_for_label
 from worker.runtime.api import ContainerConfig, MissingLimit
 
 NetworkKind = Literal["bridge", "host", "none", "container"]
@@ -145,4 +146,9 @@ def warnings_of(host: HostSettings, missing: frozenset[MissingLimit]) -> tuple[s
     useless = "Published ports are discarded when using host network mode"
     is_risky = host.oom_kill_disable and not host.memory and "oom killer" not in missing
     has_useless = network_of(host)[0] == "host" and host.port_bindings
-    return (*lacking, *((risky,) if is_risky else ()), *((useless,) if has_useless else ()))
+    others = (
+        (is_risky, risky),
+        (has_useless, useless),
+        (asks_for_label(host.security_opt), LABEL_WARNING),
+    )
+    return (*lacking, *(text for applies, text in others if applies))

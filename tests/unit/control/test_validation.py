@@ -233,7 +233,7 @@ def mount(target: str = "/data", **more: Any) -> Mount:
             "ReadOnlyNonRecursive and ReadOnlyForceRecursive: use one of them",
         ),
         ((mount(source="/etc"),), 'invalid volume name "/etc".*type=bind'),
-        ((mount(source="a"),), 'invalid volume name "a"'),
+        ((mount(source="-a"),), 'invalid volume name "-a"'),
         ((mount(source="aa", volume_subpath="../x"),), "must stay inside the volume"),
         ((mount(source="aa", volume_subpath="/x"),), "must stay inside the volume"),
         ((mount(type="tmpfs", source="aa"),), "a tmpfs mount has no source"),
@@ -487,7 +487,6 @@ def unsupported() -> list[tuple[dict[str, Any], dict[str, Any], dict[str, Any], 
         ({}, {"runtime": "plugin"}, {}, "runtime plugin"),
         ({}, {"log_driver": Driver(name="splunk")}, {}, "log driver splunk"),
         ({}, {}, {"isolation": "hyperv"}, "isolation hyperv"),
-        ({}, {}, {privileges: Privileges(selinux_type="x")}, "an SELinux context"),
         ({}, {}, {privileges: Privileges(apparmor_mode="mine")}, "AppArmor mode mine"),
     ]
 

@@ -33,7 +33,7 @@ def test_a_name_is_taken_apart_as_it_was_made(parts):
         ("A_b.c-d", True),
         ("a" * 255, True),
         ("a" * 256, False),
-        ("a", False),
+        ("a", True),
         ("", False),
         (".hidden", False),
         ("a/b", False),

@@ -86,7 +86,7 @@ def test_a_removal_takes_the_name_at_once(store: VolumeStore, tmp_path: Path) ->
     assert (old / "file").read_text() == "new"
 
 
-@pytest.mark.parametrize("name", ["a", "../x", "a/b", "-a", "x" * 300])
+@pytest.mark.parametrize("name", [".", "../x", "a/b", "-a", "x" * 300])
 def test_bad_names(store: VolumeStore, name: str, tmp_path: Path) -> None:
     """A name that is none, or leads elsewhere, is refused and makes nothing."""
     with pytest.raises(InvalidError, match="invalid volume name"):

@@ -1,0 +1,94 @@
+"""Applies a table of rules to a spec. Pure.
+
+On an update, a value or an entry that the former spec had is not checked, and a list may keep its
+length. So a spec that was stored before a rule existed can still be scaled and changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, NamedTuple
+
+import msgspec
+
+from proto.errors import InvalidError
+from proto.validation.texts import check_plain
+
+ENTRIES_MAX = 500_000
+"""Of any list or map. The limits on the size of a spec or a request usually apply first."""
+
+Rule = Callable[[Any], object]
+"""Raises an `InvalidError` for a value, an item of a list, or a (key, value) pair of a map."""
+
+
+class Field(NamedTuple):
+    """A text, list or map of a spec.
+
+    Attributes:
+        name: its path in the Engine API.
+        attribute: its path in the struct, with dots.
+        rule: checks each entry; by default only that no text has a NUL.
+        entries_max: the limit of a list or map.
+    """
+
+    name: str
+    attribute: str
+    rule: Rule | None = None
+    entries_max: int = ENTRIES_MAX
+
+
+def check_fields(table: Iterable[Field], spec: object, former: object = None) -> None:
+    """Check the fields of `spec` that differ from those of `former`.
+
+    Raises:
+        InvalidError: the message names the field.
+    """
+    for field in table:
+        value, known = _value_of(spec, field.attribute), _value_of(former, field.attribute)
+        if not value or value == known:
+            continue
+        entries, known_entries = _entries(value), _entries(known) if known else ()
+        if len(entries) > max(field.entries_max, len(known_entries)):
+            raise InvalidError(
+                f"{field.name} has {len(entries)} entries: the limit is {field.entries_max}"
+            )
+        unchanged = set(map(_key, known_entries))
+        try:
+            for entry in entries:
+                if not unchanged or _key(entry) not in unchanged:
+                    _check_texts(entry)
+                    if field.rule is not None:
+                        field.rule(entry)
+        except InvalidError as error:
+            raise InvalidError(f"invalid {field.name}: {error.message}") from None
+
+
+def _value_of(spec: object, attribute: str) -> object:
+    for name in attribute.split("."):
+        if spec is None:
+            break
+        spec = getattr(spec, name)
+    return spec
+
+
+def _entries(value: object) -> Collection[object]:
+    if isinstance(value, Mapping):
+        return value.items()
+    return value if isinstance(value, tuple | list) else (value,)
+
+
+def _key(entry: object) -> bytes:
+    return msgspec.msgpack.encode(entry, order="deterministic")
+
+
+def _check_texts(value: object) -> None:
+    """Check all texts in a value, and the lengths of the lists and maps within it."""
+    if isinstance(value, str):
+        check_plain(value)
+    elif isinstance(value, msgspec.Struct):
+        _check_texts(msgspec.structs.astuple(value))
+    elif isinstance(value, Mapping | tuple | list):
+        if len(value) > ENTRIES_MAX:
+            raise InvalidError(f"a part has {len(value)} entries: the limit is {ENTRIES_MAX}")
+        for entry in _entries(value):
+            _check_texts(entry)
