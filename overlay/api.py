@@ -48,7 +48,8 @@ class PublishedPort(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
     With no backend the node refuses the connection at once instead of letting it hang. With
     `address`, only that address of the node leads there; others may lead `elsewhere`. With 0.0.0.0
-    all IPv4 addresses do, and with :: all IPv6 addresses.
+    all IPv4 addresses do, and with :: all IPv6 addresses. IPv6 leads to `backends6`, or without
+    them to the addresses that are derived from `backends`.
     """
 
     published_port: int
@@ -57,6 +58,7 @@ class PublishedPort(msgspec.Struct, frozen=True, kw_only=True, order=True):
     backends: tuple[str, ...] = ()
     address: str = ""
     elsewhere: tuple[PublishedPort, ...] = ()
+    backends6: tuple[str, ...] = ()
 
     @property
     def places(self) -> tuple[PublishedPort, ...]:

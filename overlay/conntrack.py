@@ -63,10 +63,10 @@ def list_translated() -> Message:
     return Message(_GET, NLM_F_DUMP, body)
 
 
-def list_protocol(protocol: int) -> Message:
+def list_protocol(protocol: int, family: int = socket.AF_INET) -> Message:
     """Ask for the connections of one IP protocol; the same holds before 5.8."""
     body = (
-        _NFGENMSG
+        struct.pack("=BBH", family, 0, 0)
         + nested(_TUPLE_ORIG, nested(_TUPLE_PROTO, attribute(_PROTO_NUM, bytes([protocol]))))
         + nested(
             _FILTER,

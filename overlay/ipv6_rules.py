@@ -52,12 +52,13 @@ def table_text(
     """
     pool = ipv6_of(gateway).network
     refused = f"ct state new {_PORT} @refused {_TO_THE_NODE}"
+    kept = f"{rules.IS_KEPT} accept"
     chains = {
         # A container sends with addresses of its own only.
         "raw": [f'iifname "{instance.bridge}" ip6 saddr != {{ {pool}, fe80::/10, :: }} drop'],
-        "prerouting": [f"{_LOOKUP} vmap @ports"],
-        "output": [f"{_LOOKUP} vmap @ports"],
-        "input": [f"{refused} meta l4proto tcp reject with tcp reset", f"{refused} reject"],
+        "prerouting": [kept, f"{_LOOKUP} vmap @ports"],
+        "output": [kept, f"{_LOOKUP} vmap @ports"],
+        "input": [kept, f"{refused} meta l4proto tcp reject with tcp reset", f"{refused} reject"],
         "forward": [
             f'iifname "{instance.bridge}" oifname != "{instance.bridge}" ct state invalid drop',
             f'oifname "{instance.bridge}" ct state established,related accept',

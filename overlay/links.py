@@ -13,7 +13,7 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Container, Sequence
 from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import assert_never
@@ -36,6 +36,9 @@ _IPV4 = _SYSCTL / "net/ipv4/conf"
 _IPV6 = _SYSCTL / "net/ipv6/conf"
 _NO_IPV6 = _IPV6 / "all/disable_ipv6"
 _TRACKED = _SYSCTL / "net/netfilter/nf_conntrack_count"
+_CLOSE_WAIT = _SYSCTL / "net/netfilter/nf_conntrack_tcp_timeout_close_wait"
+# Source: kube-proxy's default of --conntrack-tcp-timeout-close-wait.
+HALF_CLOSED_SECONDS = 3600
 _DIRECTORY_MODE = 0o700
 # Half a second in all; after that the attachment counts nevertheless.
 _CARRIER_ATTEMPTS_MAX = 500
@@ -348,7 +351,7 @@ def has_ipv6() -> bool:
 
 def allow_ipv6(name: str) -> bool:
     """Let a link of the thread's namespace have IPv6 addresses; False when the kernel has none."""
-    if not has_ipv6():
+    if not (_IPV6 / name).exists():
         return False
     # Nobody on the link tells where the way out is, and nobody else has the addresses: to ask would
     # take a second, in which the link finds no neighbour.
@@ -540,24 +543,62 @@ def forget_connections(addresses: Collection[rt.IPAddress], *, are_gone: bool = 
     _forget(conntrack.list_translated(), is_meant)
 
 
-def forget_untranslated(udp_ports: frozenset[int]) -> None:
-    """Delete tracked UDP flows to ports that are published only now.
+def forget_untranslated(udp_ports: Container[int], *, also_translated: bool = False) -> None:
+    """Delete tracked UDP flows to ports of the node that are published only now.
+
+    Args:
+        udp_ports: their numbers.
+        also_translated: whether flows that lead to a backend are deleted too.
 
     Raises:
         OSError: the kernel refused.
     """
     with NetlinkSocket() as route:
-        addresses = [rt.parse_address(body) for body in route.dump(rt.list_addresses())]
-    local = {address.interface.ip for address in addresses}
-    _forget(
-        conntrack.list_protocol(socket.IPPROTO_UDP),
-        lambda entry: (
+        local: set[rt.IPAddress] = {
+            rt.parse_address(body).interface.ip for body in route.dump(rt.list_addresses())
+        }
+        listed6 = route.dump(rt.list_addresses6()) if has_ipv6() else []
+        local.update(rt.parse_address6(body).interface.ip for body in listed6)
+
+    def is_meant(entry: conntrack.TrackedConnection) -> bool:
+        return (
             entry.protocol == socket.IPPROTO_UDP
             and entry.asked_port in udp_ports
-            and entry.answer_address == entry.asked_address
+            and (also_translated or entry.answer_address == entry.asked_address)
             and (entry.asked_address in local or entry.asked_address.is_loopback)
+        )
+
+    for family in (socket.AF_INET, socket.AF_INET6):
+        _forget(conntrack.list_protocol(socket.IPPROTO_UDP, family), is_meant)
+
+
+def forget_mesh_flows(deserted: Collection[tuple[rt.IPAddress, range]]) -> None:
+    """Delete tracked UDP flows that were translated to one of these addresses, by asked ports.
+
+    Raises:
+        OSError: the kernel refused.
+    """
+    _forget(
+        conntrack.list_translated(),
+        lambda entry: (
+            entry.protocol == socket.IPPROTO_UDP
+            and any(
+                entry.answer_address == node and entry.asked_port in ports
+                for node, ports in deserted
+            )
         ),
     )
+
+
+def keep_half_closed() -> None:
+    """Have the thread's namespace track a half-closed TCP connection for `HALF_CLOSED_SECONDS`.
+
+    The kernel forgets it after 60 s of silence, and then a late response is not translated back. A
+    longer timeout stays as it is. The setting is missing until connection tracking is loaded.
+    """
+    with contextlib.suppress(FileNotFoundError):
+        if int(_CLOSE_WAIT.read_text()) < HALF_CLOSED_SECONDS:
+            _CLOSE_WAIT.write_text(str(HALF_CLOSED_SECONDS))
 
 
 def _forget(listing: rt.Message, is_meant: Callable[[conntrack.TrackedConnection], bool]) -> None:

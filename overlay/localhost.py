@@ -1,8 +1,9 @@
 """`LocalhostRelay`: makes published TCP ports answer on [::1] of the node.
 
-The kernel lets no packet from [::1] leave the node, whatever rules translate it, so this process
-listens there and passes bytes on to the same port of 127.0.0.1, from where rules lead to a task.
-A port that does not answer by IPv4 is relayed to its container.
+The kernel lets no packet from [::1] leave the node, whatever rules translate it. So a rule
+redirects these connections to one socket of this process, which passes bytes on to the same port of
+127.0.0.1, from where rules lead to a task. A port that does not answer by IPv4 is relayed to its
+container. The published ports themselves are not bound, so programs of the node can listen on them.
 It is meant for people and checks on the node itself: its connections end with the daemon.
 """
 
@@ -11,10 +12,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import structlog
 
+from overlay.links import has_ipv6
+from overlay.netns import in_new_thread, uncancelled
+from overlay.nft import NftError, closing_soon, open_nft
+from overlay.ports.listeners import mark_as_relay
+from overlay.ports.ranges import PortRange, merged, runs_of, written
+from overlay.ports.tables import Chain, Table, chain
+from overlay.rules import IS_KEPT
 from proto.errors import reason_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -22,59 +30,117 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 CONNECTIONS_MAX = 256
 _CHUNK_BYTES = 1 << 16
 _WAITING_MAX = 64
+# Source: linux/netfilter_ipv6/ip6_tables.h; the answer is a `sockaddr_in6`.
+_ORIGINAL_DESTINATION, _ADDRESS_BYTES = 80, 28
 
 
 class LocalhostRelay:
-    """Listens on [::1] for a set of ports, which may be another relay's as well."""
+    """Relays a set of ports of [::1], which may be another relay's as well.
 
-    def __init__(self) -> None:
-        """Listen on nothing yet."""
-        self._servers: dict[int, asyncio.Server] = {}
-        self._targets: Mapping[int, tuple[str, int] | None] = {}
+    Args:
+        name: of the table with these ports; the relay's table is named after it.
+    """
+
+    def __init__(self, name: str = "swarm") -> None:
+        """Relay nothing yet."""
+        self._table = Table("ip6", f"{name}_relay")
+        self._server: asyncio.Server | None = None
+        self._ports: Sequence[range] = ()
+        self._direct: Sequence[PortRange] = ()
+        self._chains: list[Chain] | None = None
         self._connections: set[asyncio.Task[None]] = set()
 
     async def serve(self, ports: Mapping[int, tuple[str, int] | None]) -> None:
-        """Listen on exactly these ports, except for those that another program uses.
+        """Relay exactly these ports, except for those that another program uses.
 
         Each leads to its address and port, or without them to the same port of 127.0.0.1.
         """
-        self._targets = ports
-        for port in sorted(self._servers.keys() - set(ports)):
-            self._servers.pop(port).close()
-        for port in sorted(set(ports) - self._servers.keys()):
+        direct = [
+            PortRange(protocol="tcp", first=port, last=port, target=to[1], backends=(to[0],))
+            for port, to in ports.items()
+            if to is not None
+        ]
+        await self.serve_ranges(runs_of(ports), direct)
+
+    async def serve_ranges(self, ports: Sequence[range], direct: Sequence[PortRange] = ()) -> None:
+        """Relay exactly these ports to 127.0.0.1, and those of `direct` to their first backend."""
+        self._ports, self._direct = merged((*ports, *(span.numbers for span in direct))), direct
+        if self._ports and self._server is None and has_ipv6():
             try:
-                await self._listen(port)
+                await self._listen()
             except OSError as error:
-                log.info("localhost_port_not_relayed", port=port, reason=reason_of(error))
+                log.info("localhost_ports_not_relayed", reason=reason_of(error))
+        chains = []
+        if self._ports and self._server is not None:
+            numbers = ", ".join(map(written, self._ports))
+            own = self._server.sockets[0].getsockname()[1]
+            redirect = f"ip6 daddr ::1 tcp dport {{ {numbers} }} redirect to :{own}"
+            hook = "type nat hook output priority -100"
+            chains = [chain("output", hook, f"{IS_KEPT} accept", redirect)]
+        if chains != self._chains:
+            self._chains = chains
+            await self._write(chains)
+
+    async def check(self) -> None:
+        """Write the rules again if another program has changed them."""
+        if self._chains:
+            await self._write(self._chains)
 
     async def close(self) -> None:
-        """Listen on nothing, and end all connections."""
-        await self.serve({})
+        """Relay nothing, and end all connections."""
+        await self.serve_ranges(())
+        if self._server is not None:
+            self._server.close()
+        self._server = self._chains = None
         for connection in self._connections:
             connection.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)
 
-    async def _listen(self, port: int) -> None:
-        async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            if len(self._connections) >= CONNECTIONS_MAX:
-                writer.transport.abort()
-                return
-            target = self._targets.get(port) or ("127.0.0.1", port)
-            connection = asyncio.create_task(_relay(reader, writer, target))
-            self._connections.add(connection)
-            connection.add_done_callback(self._connections.discard)
+    async def _write(self, chains: list[Chain]) -> None:
+        def write() -> None:
+            if not self._table.has(chains):
+                with closing_soon(open_nft()) as nft:
+                    self._table.write(nft, chains)
 
+        try:
+            await uncancelled(in_new_thread(write))
+        except (OSError, NftError) as error:
+            log.warning("localhost_ports_not_relayed", reason=reason_of(error))
+
+    async def _listen(self) -> None:
         listener = socket.socket(socket.AF_INET6, socket.SOCK_STREAM)
         try:
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-            listener.bind(("::1", port))
-            self._servers[port] = await asyncio.start_server(
-                accept, sock=listener, limit=_CHUNK_BYTES, backlog=_WAITING_MAX
+            mark_as_relay(listener)
+            listener.bind(("::1", 0))
+            self._server = await asyncio.start_server(
+                self._accept, sock=listener, limit=_CHUNK_BYTES, backlog=_WAITING_MAX
             )
         except BaseException:
             listener.close()
             raise
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        target = self._target_of(writer)
+        if target is None or len(self._connections) >= CONNECTIONS_MAX:
+            writer.transport.abort()
+            return
+        connection = asyncio.create_task(_relay(reader, writer, target))
+        self._connections.add(connection)
+        connection.add_done_callback(self._connections.discard)
+
+    def _target_of(self, writer: asyncio.StreamWriter) -> tuple[str, int] | None:
+        """Return where a connection leads; None if it did not ask for a published port."""
+        try:
+            asked = writer.get_extra_info("socket").getsockopt(
+                socket.IPPROTO_IPV6, _ORIGINAL_DESTINATION, _ADDRESS_BYTES
+            )
+        except OSError:
+            return None
+        number = int.from_bytes(asked[2:4], "big")
+        for span in self._direct:
+            if number in span.numbers:
+                return (span.backends6 or span.backends)[0], span.port(number).target_port
+        return ("127.0.0.1", number) if any(number in span for span in self._ports) else None
 
 
 async def _relay(

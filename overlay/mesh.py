@@ -21,16 +21,20 @@ from overlay.links import (
     accept_detours,
     allow_ipv6,
     delete_links,
-    forget_backends,
+    forget_mesh_flows,
+    forget_untranslated,
     has_ipv6,
     read_entries,
     underlay_mtu,
     wait_for_ipv6,
 )
 from overlay.mesh_rules import Key, PortRoute
-from overlay.neighbours import OVERHEAD_BYTES
+from overlay.neighbours import IPV6_MTU_MIN, OVERHEAD_BYTES
 from overlay.netlink import NetlinkError, NetlinkSocket
 from overlay.nft import Nft
+from overlay.ports import range_rules
+from overlay.ports.range_rules import MeshRanges
+from overlay.ports.ranges import numbers_of, written
 from overlay.probing import Way
 from overlay.sharing import ports_of_others
 from overlay.state import NetworkState, StateChanges
@@ -68,6 +72,7 @@ class Mesh:
         self._nft = nft
         self._home = home
         self._routes: dict[Key, PortRoute] = {}
+        self._ranges: MeshRanges = {}
         self._peers: dict[NodeID, OverlayPeer] = {}
         # Published ports that another daemon on this node has.
         self._left: frozenset[Key] = frozenset()
@@ -82,7 +87,7 @@ class Mesh:
         if not self._is_in(state):
             self.remove()
         elif self._is_known and is_same_port and self._peers == state.peers:
-            self._change_ports(self._routes_of(state))
+            self._change_ports(*self._routes_of(state))
         else:
             self.repair(state)
 
@@ -95,7 +100,8 @@ class Mesh:
         self._port = state.data_path_port
         netns.enter_namespace(self._home)
         with NetlinkSocket() as route:
-            is_new = self._ensure_link(route, own)
+            mtu = _tunnel_mtu(route, own, state.peers)
+            is_new = self._ensure_link(route, own, max(mtu, IPV6_MTU_MIN))
             (body,) = route.request(rt.get_link(self._instance.mesh_link))
             index = rt.parse_link(body).index
             desired = self._entries(state.peers)
@@ -107,15 +113,18 @@ class Mesh:
         if is_new:
             # The chain on the link went with a former one.
             self._nft.run(mesh_rules.delete_text(self._instance))
-        wanted = self._routes_of(state)
+        wanted, ranges = self._routes_of(state)
         self._nft.run(
-            mesh_rules.table_text(self._instance)
+            mesh_rules.table_text(self._instance, mtu)
             + mesh_rules.peers_text(self._instance, state.peers.values())
         )
         chains = mesh_rules.port_chains(self._instance, self._nft.list_json("list chains ip"))
+        self._set_ranges(ranges)
         for text in mesh_rules.restated(self._instance, chains, wanted):
             self._nft.run(text)
-        self._routes = wanted
+        # Flows may have begun while the rules were missing.
+        self._redirect_flows(wanted, ranges, are_all_new=True)
+        self._routes, self._ranges = wanted, ranges
         self._peers = dict(state.peers)
         self._is_known = True
 
@@ -151,6 +160,12 @@ class Mesh:
             KernelDifference(kind="port", subject=f"{port}/{protocol}")
             for port, protocol in mesh_rules.missing_chains(chains, self._routes)
         ]
+        table = range_rules.mesh_table(self._instance)
+        if not table.has(range_rules.mesh_chains(self._instance, self._ranges)):
+            found += [
+                KernelDifference(kind="port", subject=f"{written(numbers)}/{protocol}")
+                for protocol, numbers in self._ranges
+            ]
         return way, found
 
     def _inspect_link(self, state: NetworkState) -> tuple[Way | None, list[KernelDifference]]:
@@ -167,33 +182,46 @@ class Mesh:
             if not link.is_up:
                 return None, [KernelDifference(kind="device", subject=name)]
             present = read_entries(route, link.index)
+            mtu = min(link.mtu, _tunnel_mtu(route, state.peers[self._node_id], state.peers))
         found = differences.of_entries(present, self._entries(state.peers))
         peers = {
             peer.node_id: ipaddress.ip_address(peer.address).packed
             for peer in forwarding.reachable(state.peers, self._node_id)
             if peer.mesh_address
         }
-        return Way(namespace=None, device=name, mtu=link.mtu, peers=peers), found
+        return Way(namespace=None, device=name, mtu=mtu, peers=peers), found
 
-    def _routes_of(self, state: NetworkState) -> dict[Key, PortRoute]:
+    def _routes_of(self, state: NetworkState) -> tuple[dict[Key, PortRoute], MeshRanges]:
         """Return the routes of ports, without ports that another daemon on this node has published.
 
         When the other daemon does not publish a port any more, the rules change and `repair` is
         called.
         """
         wanted = mesh_rules.routes(state.ports, state.peers, self._node_id)
-        held = ports_of_others(self._instance, self._nft)
+        netns.enter_namespace(self._home)
         left = {
             key: other
-            for key in wanted
-            if (other := held.get((key[1], key[0]))) is not None
+            for (protocol, number), other in ports_of_others(self._instance, self._nft).items()
+            if (key := (number, protocol)) in wanted
             # Two that began at the same moment both have it: the first by name keeps it.
-            and (key not in self._routes or other.suffix < self._instance.suffix)
+            and (not self._has(key) or other.suffix < self._instance.suffix)
         }
-        for key in sorted(left.keys() - self._left):
-            log.warning("port_left_to_other_daemon", port=key, instance=left[key].table)
+        new = numbers_of((protocol, number) for number, protocol in left.keys() - self._left)
+        for protocol, spans in sorted(new.items()):
+            for span in spans:
+                table = left[span[0], protocol].table
+                log.warning(
+                    "port_left_to_other_daemon", port=(written(span), protocol), instance=table
+                )
         self._left = frozenset(left)
-        return {key: route for key, route in wanted.items() if key not in left}
+        for key in left:
+            del wanted[key]
+        return range_rules.split_routes(wanted)
+
+    def _has(self, key: Key) -> bool:
+        return key in self._routes or any(
+            protocol == key[1] and key[0] in numbers for protocol, numbers in self._ranges
+        )
 
     def _is_in(self, state: NetworkState) -> bool:
         """Tell whether any port is published in the mesh."""
@@ -214,26 +242,51 @@ class Mesh:
                 if error.errno not in {errno.ENOENT, errno.EAFNOSUPPORT}:
                     raise error
         self._nft.run(mesh_rules.delete_text(self._instance))
-        self._routes, self._peers = {}, {}
+        self._set_ranges({})
+        self._routes, self._ranges, self._peers = {}, {}, {}
         self._is_known = True
 
-    def _change_ports(self, wanted: dict[Key, PortRoute]) -> None:
-        if wanted == self._routes:
+    def _change_ports(self, wanted: dict[Key, PortRoute], ranges: MeshRanges) -> None:
+        if (wanted, ranges) == (self._routes, self._ranges):
             return
         self._is_known = False
-        for text in mesh_rules.port_changes(self._instance, self._routes, wanted):
+        current = self._routes
+        if ranges != self._ranges:
+            # A port that moves between a range and the single ones has a rule at all times.
+            current = self._routes | wanted
+            for text in mesh_rules.port_changes(self._instance, self._routes, current):
+                self._nft.run(text)
+            self._set_ranges(ranges)
+        for text in mesh_rules.port_changes(self._instance, current, wanted):
             self._nft.run(text)
-        deserted = mesh_rules.deserted(self._routes, wanted)
-        if deserted:
-            netns.enter_namespace(self._home)
-            forget_backends(deserted)
-        self._routes = wanted
+        self._redirect_flows(wanted, ranges, are_all_new=False)
+        self._routes, self._ranges = wanted, ranges
         self._is_known = True
 
-    def _ensure_link(self, route: NetlinkSocket, own: OverlayPeer) -> bool:
+    def _set_ranges(self, ranges: MeshRanges) -> None:
+        chains = range_rules.mesh_chains(self._instance, ranges)
+        range_rules.mesh_table(self._instance).ensure(self._nft, chains)
+
+    def _redirect_flows(
+        self, wanted: Mapping[Key, PortRoute], ranges: MeshRanges, *, are_all_new: bool
+    ) -> None:
+        """Forget UDP flows that would stay, for as long as their clients send, where no task is."""
+        before = range_rules.udp_routes(self._routes, self._ranges)
+        after = range_rules.udp_routes(wanted, ranges)
+        if deserted := range_rules.deserted(before, after):
+            forget_mesh_flows(deserted)
+        begun = {
+            number
+            for numbers, route in after.items()
+            if route.others and (are_all_new or before.get(numbers) != route)
+            for number in numbers
+        }
+        if begun:
+            forget_untranslated(begun)
+
+    def _ensure_link(self, route: NetlinkSocket, own: OverlayPeer, mtu: int) -> bool:
         """Create the link unless a right one exists; tell whether it was created."""
         local = ipaddress.ip_address(own.address)
-        mtu = underlay_mtu(route, local) - OVERHEAD_BYTES[local.version]
         interface = ipaddress.IPv4Interface((own.mesh_address, mesh_network(self._port).prefixlen))
         alias = f"swarm mesh {interface} {mtu}"
         try:
@@ -244,9 +297,14 @@ class Mesh:
         else:
             link = rt.parse_link(body)
             is_right = (
-                link.alias == alias and link.is_up and neighbours.is_using_port(link, self._port)
+                link.alias.startswith(f"swarm mesh {interface} ")
+                and link.is_up
+                and link.mtu >= IPV6_MTU_MIN
+                and neighbours.is_using_port(link, self._port)
             )
             if is_right and neighbours.is_sending_from(link, local):
+                if link.mtu != mtu:
+                    route.request(rt.set_mtu(link.index, mtu), rt.set_alias(link.name, alias))
                 return False
             delete_links(route, [self._instance.mesh_link])
         route.request(
@@ -278,6 +336,13 @@ class Mesh:
                 entries |= dict.fromkeys(_keys(address), mac)
                 entries[mac] = ipaddress.ip_address(peer.address).packed
         return entries
+
+
+def _tunnel_mtu(route: NetlinkSocket, own: OverlayPeer, peers: Mapping[NodeID, OverlayPeer]) -> int:
+    """Return the largest packet that reaches every node without being fragmented."""
+    local = ipaddress.ip_address(own.address)
+    mtus = [underlay_mtu(route, local), *(peer.mtu for peer in peers.values() if peer.mtu)]
+    return min(mtus) - OVERHEAD_BYTES[local.version]
 
 
 def _configure(name: str) -> bool:

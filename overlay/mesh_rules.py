@@ -28,8 +28,9 @@ import msgspec
 
 from overlay.instance import Instance
 from overlay.names import ipv6_of, mac_of
+from overlay.neighbours import IPV6_MTU_MIN
 from overlay.rtnetlink import IPAddress
-from overlay.rules import TO_THE_NODE
+from overlay.rules import IS_KEPT, MASQUERADE_MARK, TO_THE_NODE
 from proto.ids import NodeID
 from proto.networks import MeshPort, OverlayPeer
 
@@ -43,6 +44,7 @@ _LIMITS = "limits"
 
 Key = tuple[int, str]
 _FAMILIES = ("ip", "ip6")
+_TCP_HEADER_BYTES = {"ip": 40, "ip6": 60}
 
 
 class PortRoute(msgspec.Struct, frozen=True):
@@ -64,7 +66,15 @@ def routes(
     ports: Mapping[Key, MeshPort], peers: Mapping[NodeID, OverlayPeer], own: NodeID
 ) -> dict[Key, PortRoute]:
     """Compute the route of every published port from this node."""
-    return {key: _route(port, peers, own) for key, port in ports.items()}
+    # The ports of a service share one route.
+    known: dict[tuple[object, ...], PortRoute] = {}
+    found: dict[Key, PortRoute] = {}
+    for key, port in ports.items():
+        kind = (port.weights, port.source, port.address)
+        if kind not in known:
+            known[kind] = _route(port, peers, own)
+        found[key] = known[kind]
+    return found
 
 
 def _route(port: MeshPort, peers: Mapping[NodeID, OverlayPeer], own: NodeID) -> PortRoute:
@@ -81,10 +91,11 @@ def _route(port: MeshPort, peers: Mapping[NodeID, OverlayPeer], own: NodeID) -> 
     )
 
 
-def table_text(instance: Instance) -> str:
+def table_text(instance: Instance, mtu: int = 0) -> str:
     """Write the transaction that creates the tables, whatever exists of them.
 
-    The link `swmesh` has to exist. Sets and maps keep what they hold.
+    The link `swmesh` has to exist. Sets and maps keep what they hold. `mtu` is the largest packet
+    that fits into the tunnels between the nodes; 0 if that is the link's MTU.
     """
     lines: list[str] = []
     for family, address in zip(_FAMILIES, ("ipv4_addr", "ipv6_addr"), strict=True):
@@ -100,7 +111,7 @@ def table_text(instance: Instance) -> str:
             f"add map {table} zones {{ typeof ether saddr : ct zone; }}",
             f"add map {table} marks {{ type ether_addr : mark; }}",
         ]
-        for chain, (hook, rules) in _chains(instance, family).items():
+        for chain, (hook, rules) in _chains(instance, family, mtu).items():
             lines += _chain(instance, family, chain, hook, rules)
     is_marked = _is_marked(instance)
     lines += [
@@ -277,14 +288,11 @@ def delete_text(instance: Instance) -> str:
     )
 
 
-_MASQUERADE = "0x4d000000"
-
-
 def _is_marked(instance: Instance) -> str:
     return f"and {MARK_MASK:#x} == {instance.mark:#x}"
 
 
-def _chains(instance: Instance, family: str) -> dict[str, tuple[str, tuple[str, ...]]]:
+def _chains(instance: Instance, family: str, mtu: int) -> dict[str, tuple[str, tuple[str, ...]]]:
     """Write each chain's hook and rules; one without a hook comes before those that jump to it.
 
     They come before the NAT bridge's own: what has a destination by then those leave alone.
@@ -308,10 +316,13 @@ def _chains(instance: Instance, family: str) -> dict[str, tuple[str, tuple[str, 
         "type filter hook prerouting priority 200",
         (f'iifname "{link}" meta mark set 0', mark_reply),
     )
+    kept = f"{IS_KEPT} accept"
+    # The link's own MTU is never below what IPv6 needs, although the tunnel's may be.
+    sizes = ("rt mtu", *([str(mtu - _TCP_HEADER_BYTES[family])] if 0 < mtu < IPV6_MTU_MIN else []))
     return {
         **({"routing": routing} if is_ipv6 else {}),
         # No hook of its own: each one costs every packet, and this concerns first ones only.
-        _LIMITS: ("", refuse),
+        _LIMITS: ("", (kept, *refuse)),
         "raw": (
             "type filter hook prerouting priority -300",
             (
@@ -322,8 +333,9 @@ def _chains(instance: Instance, family: str) -> dict[str, tuple[str, tuple[str, 
         "marks": (
             "type filter hook prerouting priority -150",
             (
+                kept,
                 f'iifname "{link}" ct state new ct mark set ether saddr map @marks',
-                f"{is_masqueraded} ct mark set {_MASQUERADE}",
+                f"{is_masqueraded} ct mark set {MASQUERADE_MARK:#x}",
                 f'iifname != "{link}" ct state new jump {_LIMITS}',
                 *([] if is_ipv6 else [mark_reply]),
             ),
@@ -337,18 +349,19 @@ def _chains(instance: Instance, family: str) -> dict[str, tuple[str, tuple[str, 
         ),
         "prerouting": (
             "type nat hook prerouting priority -101",
-            (f'iifname != "{link}" {lookup} vmap @{_PORTS}',),
+            (kept, f'iifname != "{link}" {lookup} vmap @{_PORTS}'),
         ),
-        "output": ("type nat hook output priority -101", (f"{lookup} vmap @{_PORTS}",)),
+        "output": ("type nat hook output priority -101", (kept, f"{lookup} vmap @{_PORTS}")),
         "input": (
             "type filter hook input priority 10",
-            (f"{not_taken} meta l4proto tcp reject with tcp reset", f"{not_taken} reject"),
+            (kept, f"{not_taken} meta l4proto tcp reject with tcp reset", f"{not_taken} reject"),
         ),
         "forward": (
             "type filter hook forward priority -10",
-            (
-                f'oifname "{link}" tcp flags syn tcp option maxseg size set rt mtu',
-                f'iifname "{link}" tcp flags syn tcp option maxseg size set rt mtu',
+            tuple(
+                f'{way}ifname "{link}" tcp flags syn tcp option maxseg size set {size}'
+                for way in "oi"
+                for size in sizes
             ),
         ),
         "postrouting": (
@@ -356,7 +369,7 @@ def _chains(instance: Instance, family: str) -> dict[str, tuple[str, tuple[str, 
             (
                 f'oifname "{link}" fib saddr type local masquerade',
                 f'oifname "{link}" {family} saddr . {family} daddr @selves masquerade',
-                f"ct mark {_MASQUERADE} masquerade",
+                f"ct mark and {MARK_MASK:#x} == {MASQUERADE_MARK:#x} masquerade",
             ),
         ),
     }

@@ -27,6 +27,8 @@ from overlay.rtnetlink import (
 
 # What VXLAN adds to a packet, by the IP version between the nodes.
 OVERHEAD_BYTES = {4: 50, 6: 70}
+# Source: RFC 8200 sec. 5. The kernel turns IPv6 off on a link with a smaller MTU.
+IPV6_MTU_MIN = 1280
 
 _RTM_NEWNEIGH, _RTM_DELNEIGH, _RTM_GETNEIGH = 28, 29, 30
 _NDMSG = struct.Struct("=BxxxiHBB")

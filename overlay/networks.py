@@ -30,6 +30,8 @@ from overlay.members import ConnectedContainer
 from overlay.netns import in_new_thread, uncancelled
 from overlay.nft import Nft, open_nft
 from overlay.node import CHECK_SECONDS, DEFAULT_RUN
+from overlay.ports.kept import KeptPorts
+from overlay.ports.ranges import numbers_of
 from overlay.probes import receptions
 from overlay.probing import probe
 from overlay.rtnetlink import Interface, IPAddress
@@ -78,7 +80,9 @@ class OverlayNetworks(Overlays):
         self._home: int | None = None
         self._lock = asyncio.Lock()
         self._updated = asyncio.Condition()
-        self._localhost = LocalhostRelay()
+        self._localhost = LocalhostRelay(instance.mesh_table)
+        self._kept = KeptPorts(instance.mesh_table)
+        self._published: dict[str, list[range]] | None = None
         self._leaving: list[ContainerID] = []
         self._deserted: dict[Tracker, frozenset[IPAddress]] = {}
         self._has_deserted = asyncio.Event()
@@ -133,18 +137,29 @@ class OverlayNetworks(Overlays):
         """
         async with self._lock:
             fabric = self._started()
+            await self._follow_ports(fabric.state, update)
             work = self._kernel("change overlay networks", lambda: fabric.follow(update))
             try:
                 deserted = await work
             finally:
                 async with self._updated:
                     self._updated.notify_all()
-            published = fabric.state.ports
-            await self._localhost.serve({port: None for port, kind in published if kind == "tcp"})
         for tracker, addresses in deserted.items():
             self._deserted[tracker] = self._deserted.get(tracker, frozenset()) | addresses
             self._has_deserted.set()
         log.debug("overlay_networks_updated", version=update.version)
+
+    async def _follow_ports(self, state: NetworkState, update: NetworkUpdate) -> None:
+        """Prepare for the mesh's ports as they are after an update, before its rules exist."""
+        keys = {(port.published_port, port.protocol) for port in update.ports}
+        if not update.is_complete:
+            is_same = not update.removed_ports and keys <= state.ports.keys()
+            if is_same and self._published is not None:
+                return
+            keys |= state.ports.keys() - set(update.removed_ports)
+        self._published = numbers_of((protocol, number) for number, protocol in keys)
+        await self._kept.follow(self._published)
+        await self._localhost.serve_ranges(self._published.get("tcp", ()))
 
     @override
     async def examine(self, examination: NetworkExamination) -> NetworkReports:
@@ -269,6 +284,8 @@ class OverlayNetworks(Overlays):
             task.cancel()
         await asyncio.gather(*self._upkeep, return_exceptions=True)
         self._upkeep = []
+        self._published = None
+        await self._kept.close()
         await self._localhost.close()
         async with self._lock:
             if self._nft is not None:
@@ -287,6 +304,7 @@ class OverlayNetworks(Overlays):
         async with self._lock:
             fabric = self._fabric or self._open()
             await self._kernel("remove overlay networks", fabric.destroy)
+            await self._kept.destroy()
         await self.close()
         log.info("overlay_networks_destroyed")
 
@@ -333,6 +351,7 @@ class OverlayNetworks(Overlays):
             try:
                 async with self._lock:
                     cost = await self._kernel("repair overlay networks", check)
+                    await self._localhost.check()
             except SwarmError as error:
                 log.warning("overlay_networks_not_repaired", reason=reason_of(error))
             else:

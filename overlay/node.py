@@ -14,7 +14,7 @@ import functools
 import ipaddress
 import os
 import threading
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -37,6 +37,8 @@ from overlay.netlink import NetlinkSocket
 from overlay.netns import in_new_thread, uncancelled
 from overlay.nft import Nft, NftError, closing_soon, open_nft
 from overlay.observed import Observed
+from overlay.ports import range_rules, ranges, return_path
+from overlay.ports.kept import KeptPorts
 from overlay.sharing import refuse_held, refuse_same_mark
 from proto.errors import (
     ConflictError,
@@ -116,13 +118,17 @@ class BridgeNetwork(NodeNetwork):
         # Whether `isolation_rules` keeps the bridge's ports apart, and why it cannot.
         self._is_filtered = False
         self._filter_error = ""
-        self._localhost = LocalhostRelay()
+        self._return_error = ""
+        self._localhost = LocalhostRelay(instance.table)
+        self._kept = KeptPorts(instance.table)
+        # The ranges of ports in force; `_table` has the single ones.
+        self._ranges: tuple[ranges.PortRange, ...] = ()
         # What was told for IPv6 last (see `ipv6_rules.changes`); "" when nobody knows what holds.
         self._ports6: tuple[str, dict[rules.Key, PublishedPort]] = "", {}
         # What was asked for last, and what has to be in force. They differ while `publish` waits
         # for a check, which must not take the difference for a change by another program.
-        self._asked: dict[rules.Key, PublishedPort] = {}
-        self._wanted: dict[rules.Key, PublishedPort] = {}
+        self._asked = ranges.Ports()
+        self._wanted = ranges.Ports()
         self._publish_lock = asyncio.Lock()
         # The containers of the next removal, and that removal.
         self._detaching: list[ContainerID] = []
@@ -183,8 +189,9 @@ class BridgeNetwork(NodeNetwork):
         self._pool = pool
         pool.check()
         self._note_backends()
-        self._wanted = self._table.ports
-        await self._localhost.serve(rules.relayed(self._wanted))
+        self._wanted = self._in_force()
+        await self._kept.follow(self._wanted.numbers())
+        await self._localhost.serve_ranges(*self._wanted.relayed())
         self._upkeep = asyncio.create_task(self._check_for_ever())
         opened = asyncio.Event()
         self._opening = asyncio.create_task(self._keep_firewalls_open(opened))
@@ -287,7 +294,7 @@ class BridgeNetwork(NodeNetwork):
         self._started_pool()
         nft = self._nft
         assert nft is not None
-        new = ports - self._table.ports.keys()
+        new = ports - self._in_force().all_keys()
         if new:
             await self._kernel("look for ports", lambda: refuse_held(self._instance, nft, new))
 
@@ -304,25 +311,26 @@ class BridgeNetwork(NodeNetwork):
             NftError: the kernel refused; the former ports are in force, or some of both.
         """
         self._started_pool()
-        self._asked = rules.check_ports(ports)
+        self._asked = ranges.grouped(ports)
         async with self._publish_lock:
             wanted = self._wanted = self._asked
-            begun = rules.begun_udp_ports(self._table.ports, wanted)
-            is_in_force = wanted == self._table.ports and not self._table.stray
-            if not is_in_force:
-                await self._put_into_force(wanted)
-            await self._localhost.serve(rules.relayed(wanted))
-            if is_in_force:
+            if wanted == self._in_force() and not self._table.stray:
                 return
+            new = ranges.widened(wanted, self._in_force())
+            await self._kept.follow(wanted.numbers())
+            await self._put_into_force(wanted, new)
+            await self._localhost.serve_ranges(*wanted.relayed())
             self._note_backends()
+            begun = {number for protocol, number in new if protocol == "udp"}
             if begun:
                 await self._forget(lambda: links.forget_untranslated(begun))
-        log.info("ports_published", count=len(wanted))
+        log.info("ports_published", count=len(ports))
 
     @override
     async def close(self) -> None:
         """Close sockets. Links, namespaces and rules stay: containers keep their network."""
         await self._stop_checks()
+        await self._kept.close()
         await self._localhost.close()
         if self._nft is not None:
             # It waits for a command that is running, and the event loop must not.
@@ -345,6 +353,7 @@ class BridgeNetwork(NodeNetwork):
         await self._stop_checks()
         if self._nft is None:
             self._nft = open_nft()
+        await self._kept.destroy()
         await self._kernel("remove the node's network", self._destroy)
         await self.close()
         log.info("node_network_destroyed")
@@ -424,8 +433,24 @@ class BridgeNetwork(NodeNetwork):
         if not self._instance.opens_firewalls:
             for chain in rules.forward_obstacles(self._nft.list_json("list chains")):
                 log.warning("forward_chain_drops", chain=chain, remedy=rules.forward_remedy(chain))
+        self._ranges = range_rules.read(range_rules.bridge_table(self._instance))
+        self._serve_all_clients(links.observe(self._instance, self._run, self._table))
         self._table = _read_table(self._instance, self._nft)
         return plan, gateway
+
+    def _serve_all_clients(self, observed: Observed) -> None:
+        """Prepare for unusual clients; after a failure all others are served nevertheless."""
+        assert self._nft is not None
+        try:
+            links.keep_half_closed()
+            return_path.ensure(self._instance, self._nft, observed.links)
+        except (OSError, NftError) as error:
+            if reason_of(error) != self._return_error:
+                log.warning("return_path_not_set", reason=reason_of(error))
+            self._return_error = reason_of(error)
+
+    def _in_force(self) -> ranges.Ports:
+        return ranges.Ports(self._table.ports, self._ranges)
 
     def _ensure_ipv6(
         self, gateway: ipaddress.IPv4Interface, ports: dict[rules.Key, PublishedPort]
@@ -447,7 +472,16 @@ class BridgeNetwork(NodeNetwork):
                 self._nft.run(one)
         self._ports6 = marker, ports
 
-    def _apply_ports(self, wanted: dict[rules.Key, PublishedPort]) -> None:
+    def _apply_ports(self, wanted: ranges.Ports) -> None:
+        assert self._nft is not None
+        if wanted.ranges != self._ranges:
+            # A port that moves between a range and the single ones has a rule at all times.
+            self._apply_singles(self._table.ports | wanted.singles)
+            range_rules.ensure(self._instance, self._nft, wanted.ranges, self._ranges)
+            self._ranges = wanted.ranges
+        self._apply_singles(wanted.singles)
+
+    def _apply_singles(self, wanted: dict[rules.Key, PublishedPort]) -> None:
         assert self._nft is not None
         assert self._pool is not None
         assert self.gateway is not None
@@ -475,23 +509,22 @@ class BridgeNetwork(NodeNetwork):
             raise
         self._table = rules.TableState(exists=True, ports=wanted)
 
-    async def _put_into_force(self, wanted: dict[rules.Key, PublishedPort]) -> None:
+    async def _put_into_force(
+        self, wanted: ranges.Ports, new: Mapping[PortKey, PublishedPort | ranges.PortRange]
+    ) -> None:
         """Publish exactly these ports, unless another daemon has one of the new ones.
 
         Two that begin at the same moment both find the port free, and then, when both have it, that
         they are not alone: whoever notices gives it up.
         """
-        former = self._table.ports
-        new = frozenset(
-            key for key, port in wanted.items() if rules.is_wider(port, former.get(key))
-        )
+        former = self._in_force()
 
         def apply() -> None:
             assert self._nft is not None
-            refuse_held(self._instance, self._nft, new, wanted)
+            refuse_held(self._instance, self._nft, new, new)
             self._apply_ports(wanted)
             try:
-                refuse_held(self._instance, self._nft, new, wanted)
+                refuse_held(self._instance, self._nft, new, new)
             except ConflictError:
                 self._apply_ports(former)
                 raise
@@ -500,6 +533,7 @@ class BridgeNetwork(NodeNetwork):
             await self._kernel("publish ports", apply)
         except ConflictError:
             self._wanted = former
+            await self._kept.follow(former.numbers())
             raise
 
     async def _check_for_ever(self) -> None:
@@ -510,6 +544,8 @@ class BridgeNetwork(NodeNetwork):
                 async with self._publish_lock:
                     repair = functools.partial(self._repair, frozenset(self._attached))
                     lost, switched = await self._kernel("repair the node's network", repair)
+                    await self._localhost.serve_ranges(*self._in_force().relayed())
+                    await self._localhost.check()
                 for container_id in switched:
                     await self._rewire(container_id, "isolate", links.change_isolation)
                 for container_id in lost:
@@ -539,12 +575,18 @@ class BridgeNetwork(NodeNetwork):
             links.carry_out(operation, self._instance, self._run, self._nft)
         if plan.operations:
             self._bridge_index = links.bridge_index(self._instance)
-        if self._wanted != self._table.ports or self._table.stray:
+        are_ranges_repaired = self._generation != generation and range_rules.ensure(
+            self._instance, self._nft, self._ranges
+        )
+        if self._wanted != self._in_force() or self._table.stray or are_ranges_repaired:
             log.warning("ports_repaired")
             self._repairs += 1
             self._apply_ports(self._wanted)
+            if udp := {number for kind, number in self._wanted.all_keys() if kind == "udp"}:
+                links.forget_untranslated(udp)
         if self._generation != generation or plan.operations:
-            self._ensure_ipv6(gateway, self._wanted)
+            self._ensure_ipv6(gateway, self._wanted.singles)
+        self._serve_all_clients(observed)
         # What was repaired just now is read once more by the next check.
         self._generation = generation
         switched = diff.wrongly_isolated(observed, is_filtered=self._is_filtered)
@@ -596,6 +638,8 @@ class BridgeNetwork(NodeNetwork):
             links.carry_out(operation, self._instance, self._run, self._nft)
         if rules.has_table(self._instance, self._nft.list_json("list tables bridge")):
             self._nft.run(isolation_rules.delete_text(self._instance))
+        range_rules.bridge_table(self._instance).write(self._nft, ())
+        return_path.remove(self._instance, self._nft)
         self._is_filtered = False
         self._openings.remove()
         if self._subnet is not None:
@@ -666,6 +710,7 @@ class BridgeNetwork(NodeNetwork):
     def _note_backends(self) -> None:
         for port in self._table.ports.values():
             self._once_published.update(one for place in port.places for one in place.backends)
+        self._once_published.update(backend for span in self._ranges for backend in span.backends)
 
     def _started_pool(self) -> AddressPool:
         if self._pool is None:

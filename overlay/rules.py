@@ -74,14 +74,21 @@ class TableState(msgspec.Struct, frozen=True, kw_only=True):
     stray: frozenset[Key] = frozenset()
 
 
-_NAME_SERVERS = ("127.0.0.53", "127.0.0.54", "127.0.1.1")
-TO_THE_NODE = f"ip daddr != {{ {', '.join(_NAME_SERVERS)} }} fib daddr type local"
+NAME_SERVERS = ("127.0.0.53", "127.0.0.54", "127.0.1.1")
+TO_THE_NODE = f"ip daddr != {{ {', '.join(NAME_SERVERS)} }} fib daddr type local"
 """Matches IPv4 packets to addresses of the node at which published ports answer.
 
 Those of the node's own name server are left out: a published port 53 would take it from the node,
 and from the containers, whose queries for names outside are forwarded to it. Source:
 systemd-resolved.service(8); Debian's dnsmasq under NetworkManager.
 """
+
+KEPT_MARK = 0x4B000000
+"""The conntrack mark of connections to a program of the node; see `overlay.ports.kept`."""
+IS_KEPT = f"ct mark {KEPT_MARK:#x}"
+
+MASQUERADE_MARK = 0x4D000000
+"""The first byte of the conntrack mark of connections whose task is not to see the client."""
 
 
 def base(instance: Instance, pool: ipaddress.IPv4Network) -> Base:
@@ -90,6 +97,7 @@ def base(instance: Instance, pool: ipaddress.IPv4Network) -> Base:
     lookup = f"{TO_THE_NODE} meta l4proto . th dport vmap @{_PORTS}"
     # The port comes first, since for almost all connections that is the end of it.
     refused = f"ct state new meta l4proto . th dport @{_REFUSED} {TO_THE_NODE}"
+    kept = f"{IS_KEPT} accept"
     rules = {
         "raw": [
             # The bridge routes 127.0.0.0/8 (route_localnet): nobody may come in with it.
@@ -98,9 +106,10 @@ def base(instance: Instance, pool: ipaddress.IPv4Network) -> Base:
             # Strict reverse path filtering, whatever the host's rp_filter settings are.
             f'iifname "{bridge}" ip saddr != {pool} fib saddr . iif oif missing drop',
         ],
-        "prerouting": [lookup],
-        "output": [lookup],
+        "prerouting": [kept, lookup],
+        "output": [kept, lookup],
         "input": [
+            kept,
             f"{refused} meta l4proto tcp reject with tcp reset",
             f"{refused} reject",
         ],

@@ -6,7 +6,8 @@ held also while its daemon is being restarted. The first daemon that publishes a
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import functools
+from collections.abc import Collection, Mapping, Sequence
 from types import MappingProxyType
 
 import msgspec
@@ -16,7 +17,10 @@ from overlay.api import PublishedPort
 from overlay.instance import Instance, described, others_of
 from overlay.links import owner_of
 from overlay.nft import Nft, NftError
+from overlay.ports import range_rules
+from overlay.ports.ranges import PortRange, keys_of
 from proto.errors import ConflictError
+from proto.objects import are_addresses_apart
 
 
 def refuse_same_mark(own: Instance, nft: Nft) -> None:
@@ -49,6 +53,7 @@ def ports_of_others(own: Instance, nft: Nft) -> dict[rules.Key, Instance]:
     tables = _tables(nft, "ip")
     found: dict[rules.Key, Instance] = {}
     for other in others_of(own, tables):
+        found |= dict.fromkeys(keys_of(range_rules.held_by(other)), other)
         for table, command in (
             (other.table, rules.published_by(other)),
             (other.mesh_table, mesh_rules.published_by(other)),
@@ -77,23 +82,36 @@ def _ports_of_swarms(own: Instance, nft: Nft) -> dict[rules.Key, str]:
     return found
 
 
-def _is_apart(port: PublishedPort | None, holder: Instance, key: rules.Key, nft: Nft) -> bool:
-    """Tell whether a port and that of another daemon answer at different addresses of the node."""
+def _is_apart(
+    port: PublishedPort | PortRange | None,
+    holder: Instance,
+    key: rules.Key,
+    nft: Nft,
+    ranges: Sequence[PortRange],
+) -> bool:
+    """Tell whether a port and that of another daemon answer at different addresses of the node.
+
+    `ranges` are those of that daemon.
+    """
     if port is None or not port.address:
         return False
-    try:
-        listing = nft.list_json(rules.rules_of_port(holder, key))
-    except NftError:
-        return False  # A port of the mesh has no such rules, and answers at all addresses.
-    other = rules.listed_port(key, listing)
-    return other is not None and rules.are_apart(port, other)
+    places = (port,) if isinstance(port, PortRange) else port.places
+    others = {span.address for span in ranges if span.protocol == key[0] and key[1] in span.numbers}
+    if not others:
+        try:
+            listing = nft.list_json(rules.rules_of_port(holder, key))
+        except NftError:
+            return False  # A port of the mesh has no such rules, and answers at all addresses.
+        other = rules.listed_port(key, listing)
+        others = {""} if other is None else {place.address for place in other.places}
+    return are_addresses_apart({place.address for place in places}, others)
 
 
 def refuse_held(
     own: Instance,
     nft: Nft,
     ports: Collection[rules.Key],
-    wanted: Mapping[rules.Key, PublishedPort] = MappingProxyType({}),
+    wanted: Mapping[rules.Key, PublishedPort | PortRange] = MappingProxyType({}),
 ) -> None:
     """Refuse ports that another daemon has published, or without which the swarm would break.
 
@@ -111,13 +129,14 @@ def refuse_held(
     if not ports:
         return
     needed = _ports_of_swarms(own, nft)
-    for key in sorted(needed.keys() & set(ports)):
+    for key in sorted(key for key in needed if key in ports):
         raise ConflictError(
             f"port {key[1]}/{key[0]} of this node is {needed[key]}; publish a different port"
         )
     held = ports_of_others(own, nft)
-    for key in sorted(held.keys() & set(ports)):
-        if _is_apart(wanted.get(key), held[key], key, nft):
+    ranges_of = functools.cache(range_rules.held_by)
+    for key in sorted(key for key in held if key in ports):
+        if _is_apart(wanted.get(key), held[key], key, nft, ranges_of(held[key])):
             continue
         owner = owner_of(held[key])
         if owner == described(own.directory):

@@ -85,6 +85,23 @@ LINK_MTU_MIN, LINK_MTU_MAX = 1280, 65536
 """Between which sizes a node reports the largest packet of a link: IPv6 needs the least."""
 
 
+class Listener(Stored, frozen=True, order=True):
+    """A port on which a program of a node listens.
+
+    Attributes:
+        address: its only address there; 0.0.0.0 and :: are all of one IP version, "" all of both.
+    """
+
+    protocol: str = "tcp"
+    port: int = 0
+    address: str = ""
+
+    def __str__(self) -> str:
+        """Return a text such as `0.0.0.0:22/tcp`."""
+        host = f"[{self.address}]" if ":" in self.address else self.address or "*"
+        return f"{host}:{self.port}/{self.protocol}"
+
+
 class NodeDescription(Stored, frozen=True):
     """The description of a node, as the node reports it.
 
