@@ -26,6 +26,7 @@ from overlay.neighbours import OVERHEAD_BYTES
 from overlay.nft import Nft
 from overlay.offers import NOTHING, Offer, offer_of, seen_by
 from overlay.placerecords import PlaceRecords
+from overlay.ports.shadows import Shadow
 from overlay.removal import Removals
 from overlay.rtnetlink import IPAddress
 from overlay.state import NetworkState, StateChanges
@@ -147,6 +148,8 @@ class Fabric:
             self._parents.follow(self.state.networks.values())
         self._use_port()
         self._underlay.guard_encrypted(self.state)
+        if changes.networks:
+            self._confine()
         if changes.peers:
             self._underlay.admit_nodes(self.state)
             self._follow_mtu()
@@ -411,6 +414,7 @@ class Fabric:
                 underlay_mtu=self._underlay_mtu,
                 local=local,
                 port=self.state.data_path_port,
+                has_ipv6=any(":" in subnet.cidr for subnet in network.subnets),
             ),
             self._home,
         )
@@ -525,6 +529,21 @@ class Fabric:
             if self._members.is_internal(member)
         }
         self._underlay.confine(confined)
+        self._underlay.hide_clients(
+            [
+                Shadow(
+                    member.attachment.address,
+                    place.interfaces,
+                    self.state.networks[network_id].subnets,
+                    has_source_route=not member.attachment.is_wanted,
+                )
+                for member in self.members.values()
+                for network_id, place in member.places.items()
+                if network_id in self.state.networks
+            ]
+            if self._instance.has_peers
+            else []
+        )
 
     def _use_tunnel(self, name: str) -> int:
         """Connect the node with all others by encrypted tunnels; return the largest packet there.

@@ -5,6 +5,7 @@ Like all of `fabric`, which alone uses it, this blocks and is called once at a t
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from overlay.offers import Offer, seen_by
 from overlay.parents import gateways_of
 from overlay.state import NetworkState
 from proto.ids import ContainerID, NetworkID
+from proto.networks import OverlayNetwork
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -110,6 +112,7 @@ class NetworkMembers:
                 parent=network.parent,
                 gateways=gateways_of(network) if network_id == way_out else (),
                 is_cut_off=not self._parents.has(network),
+                other_subnets=_other_subnets(network, place),
             )
             entrances.append(entrance)
         services: dict[str, tuple[str, ...]] = {}
@@ -191,3 +194,10 @@ class NetworkMembers:
 def client_of(place: names.Place) -> str:
     """Return the text that identifies a container to services with affinity."""
     return str(place.interfaces[0].ip)
+
+
+def _other_subnets(network: OverlayNetwork, place: names.Place) -> tuple[ipaddress.IPv4Network, ...]:
+    """Return the IPv4 subnets of a network that has grown, but for the container's own."""
+    cidrs = [subnet.cidr for subnet in network.subnets if ":" not in subnet.cidr]
+    subnets = map(ipaddress.IPv4Network, cidrs if len(cidrs) > 1 else ())
+    return tuple(subnet for subnet in subnets if subnet != place.interfaces[0].network)

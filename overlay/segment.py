@@ -28,6 +28,7 @@ from overlay.links import (
     add_ipv6,
     delete_links,
     index_of,
+    keep_half_closed,
     links_by_name,
     read_entries,
     rules_generation,
@@ -60,6 +61,8 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
         local: the node's address towards the others; 0.0.0.0 if their routes decide, and then `mtu`
             is not 0.
         port: UDP port of VXLAN.
+        has_ipv6: whether its links need IPv6's minimum MTU, even if VXLAN packets are then
+            fragmented.
     """
 
     network_id: NetworkID
@@ -69,6 +72,7 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
     underlay_mtu: int = 0
     local: rt.IPAddress
     port: int
+    has_ipv6: bool = False
 
 
 class Entrance(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,6 +85,8 @@ class Entrance(msgspec.Struct, frozen=True, kw_only=True):
         gateways: by which the container leaves the network with a parent link; empty if it has
             another way out, or none.
         is_cut_off: whether the parent link is gone, and the container's with it.
+        other_subnets: those of the network in which the container has no address; they are on the
+            same link.
     """
 
     place: names.Place
@@ -89,6 +95,7 @@ class Entrance(msgspec.Struct, frozen=True, kw_only=True):
     parent: ParentLink | None = None
     gateways: tuple[rt.IPAddress, ...] = ()
     is_cut_off: bool = False
+    other_subnets: tuple[ipaddress.IPv4Network, ...] = ()
 
 
 class FoundNetwork(msgspec.Struct, frozen=True, kw_only=True):
@@ -120,6 +127,8 @@ def ensure_segment(segment: Segment, home: int) -> int:
             own = underlay_mtu(host, segment.local)
             mtu = min(own, segment.underlay_mtu or own)
             mtu -= neighbours.OVERHEAD_BYTES[segment.local.version]
+        if segment.has_ipv6:
+            mtu = max(mtu, neighbours.IPV6_MTU_MIN)
         if netns.is_pinned(segment.namespace):
             netns.enter_namespace(segment.namespace)
         else:
@@ -308,9 +317,8 @@ def _ensure_entrance(
     alias = names.endpoint_alias(place)
     netns.enter_namespace(entrance.namespace)
     with NetlinkSocket() as network:
-        present = links_by_name(network)
-        bridge = present[names.NETWORK_BRIDGE].index
-        link, far_end = present.get(outer), links_by_name(inside).get(inner)
+        bridge = index_of(network, names.NETWORK_BRIDGE)
+        link, far_end = _link_named(network, outer), _link_named(inside, inner)
         if link is not None and (link.alias != alias or far_end is None):
             delete_links(network, [outer])
             link = None
@@ -332,6 +340,22 @@ def _ensure_entrance(
                 rt.finish_port(outer, alias, is_isolated=False),
             )
             wait_for_carrier((network, outer), (inside, inner), (network, names.NETWORK_BRIDGE))
+    if entrance.other_subnets:
+        index = index_of(inside, inner)
+        for error in inside.attempt([rt.add_route(net, index) for net in entrance.other_subnets]):
+            # A container with the right to do so may have taken its link down.
+            if error.errno != errno.ENETDOWN:
+                raise error
+
+
+def _link_named(route: NetlinkSocket, name: str) -> rt.Link | None:
+    try:
+        (body,) = route.request(rt.get_link(name))
+    except NetlinkError as error:
+        if error.errno != errno.ENODEV:
+            raise
+        return None
+    return rt.parse_link(body)
 
 
 def _ensure_upon(
@@ -537,6 +561,7 @@ def offer(
     with closing_soon(_Rules()) as rules:
         if present is None:
             rules.compare(desired)
+            keep_half_closed()
         else:
             for transaction in service_rules.changes(present, desired, chains):
                 rules.run(transaction)

@@ -8,6 +8,7 @@ are sent. Like `fabric`, which calls it, everything here blocks.
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterable
 
 import structlog
 
@@ -15,6 +16,8 @@ from overlay import netns, underlay_rules
 from overlay.instance import Instance
 from overlay.links import owner_of
 from overlay.nft import Nft, NftError
+from overlay.ports import shadows
+from overlay.ports.shadows import Shadow
 from overlay.state import NetworkState
 from proto.errors import ConflictError
 
@@ -41,6 +44,8 @@ class Underlay:
         self._confined: dict[str, str] | None = None
         # The VNIs of encrypted networks that the rules know; None: not known.
         self._encrypted: frozenset[int] | None = None
+        # The elements of `shadows` in force, by what they follow from; None: not known.
+        self._shadows: dict[Shadow, tuple[shadows.Element, ...]] | None = None
 
     def adopt(self) -> None:
         """Take over the rules of a former daemon."""
@@ -69,7 +74,7 @@ class Underlay:
         text = "" if self._port is None else underlay_rules.delete_text(self._instance)
         self._nft.run(text + self._table_text(state))
         self._port = port
-        self._confined = self._encrypted = None
+        self._confined = self._encrypted = self._shadows = None
         return True
 
     def restate(self, state: NetworkState) -> None:
@@ -77,7 +82,7 @@ class Underlay:
 
         `confine` and `guard_encrypted` are to be called afterwards.
         """
-        self._confined = self._encrypted = None
+        self._confined = self._encrypted = self._shadows = None
         self._nft.run(self._table_text(state))
 
     def admit_nodes(self, state: NetworkState) -> None:
@@ -101,6 +106,15 @@ class Underlay:
             self._confined = None  # Not known, should the kernel refuse.
             self._nft.run(underlay_rules.confined_text(self._instance, sorted(confined.values())))
             self._check_sources(confined)
+
+    def hide_clients(self, wanted: Iterable[Shadow]) -> None:
+        """Masquerade exactly the clients to which containers cannot reply; see `shadows`."""
+        former, self._shadows = self._shadows, None  # Not known, should the kernel refuse.
+        known = former or {}
+        elements = {shadow: known.get(shadow) or shadow.elements() for shadow in wanted}
+        if text := shadows.changes(self._instance, former, elements):
+            self._nft.run(text)
+        self._shadows = elements
 
     def remove(self) -> None:
         """Remove all rules."""

@@ -21,6 +21,7 @@ import msgspec
 
 from overlay.instance import Instance, others_of
 from overlay.names import ipv6_of
+from overlay.ports import shadows
 from overlay.rtnetlink import IPAddress
 from proto.networks import tunnel_ports
 
@@ -55,6 +56,7 @@ def table_text(instance: Instance, port: int) -> str:
         f"add set inet {instance.overlay_table} nodes{suffix} {{ type {kind}; }}"
         for _, suffix, kind in _FAMILIES
     ]
+    lines += shadows.sets(instance)
     between_nodes = [
         f"{family} daddr @nodes{suffix} {family} saddr @nodes{suffix}"
         for family, suffix, _ in _FAMILIES
@@ -101,6 +103,7 @@ def table_text(instance: Instance, port: int) -> str:
         "postrouting": [
             f'oifname "{instance.any_bridge}" ip daddr @{_CONFINED} masquerade',
             f'oifname "{instance.any_bridge}" ip6 daddr @{_CONFINED}6 masquerade',
+            *shadows.RULES,
         ],
     }
     for chain, hook in _HOOKS.items():

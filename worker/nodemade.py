@@ -12,6 +12,8 @@ Without such settings a node has no part of the network, and containers cannot j
 
 from __future__ import annotations
 
+import hashlib
+import ipaddress
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
@@ -27,6 +29,8 @@ from proto.objects import Network
 from worker.addressing import JoinedNetwork, PlaceRequest, made_from, placed, seen_as
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+_SPREAD_ADDRESSES_MIN = 2**32
 
 
 class _Known(msgspec.Struct):
@@ -125,7 +129,8 @@ class NodeMadeNetworks:
             request = PlaceRequest(
                 network.spec.name,
                 address=next((one for one in wanted if ":" not in one), ""),
-                address6=next((one for one in wanted if ":" in one), ""),
+                address6=next((one for one in wanted if ":" in one), "")
+                or _spread_ipv6(network, container_id),
             )
             found = places[container_id] = placed(network, request, (), taken)
         return NetworkPlace(network_id=network_id, addresses=found.addresses)
@@ -236,3 +241,19 @@ class NodeMadeNetworks:
                 await asyncio.to_thread(replace_file, self._file, data)
             except OSError as error:
                 raise RuntimeFailedError(f"cannot write {self._file}: {error.strerror}") from error
+
+
+def _spread_ipv6(network: Network, container_id: ContainerID) -> str:
+    """Derive an IPv6 address from a container's ID, as other nodes may use the same range.
+
+    Returns:
+        "" if the network has no range that is large enough to make a collision improbable.
+    """
+    for subnet in network.subnets:
+        area = ipaddress.ip_network(subnet.ip_range or subnet.subnet)
+        if ":" in subnet.subnet and area.num_addresses >= _SPREAD_ADDRESSES_MIN:
+            number = int.from_bytes(hashlib.sha256(container_id.encode()).digest(), "big")
+            # The lower half is left to routers and to addresses that users choose.
+            half = area.num_addresses // 2
+            return str(area[half + number % half])
+    return ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Mapping, Sequence
 from typing import TypeGuard
 
@@ -83,7 +84,13 @@ def endpoint_to_json(place: ContainerPlace, network: Network) -> Json:
     members: Json = {"NetworkID": network.id, "EndpointID": place.endpoint_id}
     members |= {"MacAddress": place.mac, "Gateway": "", "IPAddress": "", "IPPrefixLen": 0}
     members |= {"IPv6Gateway": "", "GlobalIPv6Address": "", "GlobalIPv6PrefixLen": 0}
-    gateways = {":" in subnet.subnet: subnet.gateway for subnet in network.subnets}
+    gateways = {":" in subnet.subnet: subnet.gateway for subnet in reversed(network.subnets)}
+    gateways |= {
+        False: subnet.gateway
+        for subnet in network.subnets[1:]
+        if any(str(ipaddress.ip_interface(a).network) == subnet.subnet for a in place.addresses[:1])
+        and ":" not in subnet.subnet
+    }
     for text in place.addresses:
         address, _, length = text.partition("/")
         if ":" in address:

@@ -11,15 +11,16 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from manager.allocator.fixed import holder_of, kept_addresses
-from manager.store import View
+from manager.allocator.growth import grow, obstacle
+from manager.store import Transaction, View
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.fixed_addresses import IPAddress
-from proto.ids import ServiceID
+from proto.ids import NetworkID, ServiceID
 from proto.objects import Network, NetworkAddresses, SubnetConfig
 
 _HASH_BYTES = 8
@@ -79,13 +80,19 @@ class AddressAllocator:
     """Allocates addresses during one transaction, or one pass of the orchestrator.
 
     It remembers the addresses that it has allocated, because the view does not have them yet.
+    In a transaction, a full network gains a subnet if it can (see `growth`).
+
+    Attributes:
+        growing: the full networks that could not grow only because the view is no transaction.
     """
 
     def __init__(self, view: View) -> None:
         """Allocate addresses that no task or service in `view` has."""
         self._view = view
         self._given: set[tuple[str, str]] = set()
-        self._ranges: dict[str, tuple[Range, ...]] = {}
+        self._ranges: dict[tuple[str, str], Range] = {}
+        self._exhausted: set[tuple[str, Range]] = set()
+        self.growing: set[NetworkID] = set()
         self._kept: dict[str, dict[IPAddress, ServiceID]] = {}
         # The error message for each full network. A large one takes long to search, so it is
         # searched only once.
@@ -107,7 +114,7 @@ class AddressAllocator:
         wanted: Iterable[str] = (),
         service_id: str = "",
     ) -> NetworkAddresses:
-        """Allocate an address in each subnet of a network.
+        """Allocate an address of each IP version that a network has.
 
         Args:
             network: the network, which must not be one that is being removed.
@@ -122,28 +129,38 @@ class AddressAllocator:
         """
         if network.id in self._full and not wanted:
             raise ResourceExhaustedError(self._full[network.id])
-        ranges = self._ranges.get(network.id)
-        if ranges is None:
-            ranges = self._ranges[network.id] = tuple(map(range_of, network.subnets))
         found = tuple(
-            self._wanted(network, one, wanted, service_id) or self._find(network, one, owner)
-            for one in ranges
+            self._wanted(network, ranges, wanted, service_id) or self._find(network, ranges, owner)
+            for ranges in self._ranges_of(network)
         )
         self._given |= {(network.id, address) for address in found}
         return NetworkAddresses(network_id=network.id, addresses=found)
 
+    def _ranges_of(self, network: Network) -> list[list[Range]]:
+        """Return the addresses of a network's subnets, by IP version."""
+        found: dict[bool, list[Range]] = {}
+        # It may have grown since the caller read it.
+        for config in (self._view.networks.get(network.id) or network).subnets:
+            key = (network.id, config.subnet)
+            if key not in self._ranges:
+                self._ranges[key] = range_of(config)
+            found.setdefault(self._ranges[key].is_ipv4, []).append(self._ranges[key])
+        return list(found.values())
+
     def _wanted(
-        self, network: Network, addresses: Range, wanted: Iterable[str], service_id: str
+        self, network: Network, ranges: Sequence[Range], wanted: Iterable[str], service_id: str
     ) -> str:
-        """Return the wanted address that is in a subnet; "" if none is."""
+        """Return the wanted address of the subnets' IP version; "" if there is none."""
         for text in wanted:
             address = ipaddress.ip_address(text)
-            if (address.version == 4) is not addresses.is_ipv4:  # noqa: PLR2004 -- the same
+            if (address.version == 4) is not ranges[0].is_ipv4:  # noqa: PLR2004 -- the same
                 continue
-            whole = ipaddress.ip_network(addresses.text(addresses.first), strict=False)
-            if address not in whole:
+            subnets = {ipaddress.ip_network(r.text(r.first), strict=False): r for r in ranges}
+            addresses = next((subnets[whole] for whole in subnets if address in whole), None)
+            if addresses is None:
                 raise InvalidError(
-                    f"{address} is not in the subnet {whole} of network {network.spec.name}"
+                    f"{address} is not in the subnet {' or '.join(map(str, subnets))} of network "
+                    f"{network.spec.name}"
                 )
             found = addresses.text(int(address))
             holder = holder_of(self._view, network.id, found)
@@ -156,7 +173,25 @@ class AddressAllocator:
             return found
         return ""
 
-    def _find(self, network: Network, addresses: Range, owner: str) -> str:
+    def _find(self, network: Network, ranges: Sequence[Range], owner: str) -> str:
+        # The newest subnet has the most room.
+        for addresses in reversed(ranges):
+            if (network.id, addresses) not in self._exhausted:
+                if found := self._free_in(network, addresses, owner):
+                    return found
+                self._exhausted.add((network.id, addresses))
+        remedy = "use a network with a larger --subnet"
+        if ranges[0].is_ipv4:
+            remedy = obstacle(self._view, self._view.networks.get(network.id) or network)
+        if not remedy and isinstance(self._view, Transaction) and grow(self._view, network.id):
+            return self._find(network, self._ranges_of(network)[0], owner)
+        if not remedy:
+            self.growing.add(network.id)
+            remedy = "wait until it has gained another subnet"
+        reason = self._full[network.id] = self._explain(network, ranges, remedy)
+        raise ResourceExhaustedError(reason)
+
+    def _free_in(self, network: Network, addresses: Range, owner: str) -> str:
         count = addresses.last - addresses.first + 1
         digest = hashlib.blake2b(owner.encode(), digest_size=_HASH_BYTES).digest()
         start = int.from_bytes(digest, "big") % count
@@ -168,8 +203,7 @@ class AddressAllocator:
             text = addresses.text(number)
             if (network.id, text) not in self._given and not self._is_taken(network, text):
                 return text
-        reason = self._full[network.id] = self._explain(network, addresses)
-        raise ResourceExhaustedError(reason)
+        return ""
 
     def _is_taken(self, network: Network, address: str) -> bool:
         key = (network.id, address)
@@ -179,7 +213,7 @@ class AddressAllocator:
             or self._view.nodes.count("address", key)
         )
 
-    def _explain(self, network: Network, addresses: Range) -> str:
+    def _explain(self, network: Network, ranges: Sequence[Range], remedy: str) -> str:
         tasks = self._view.tasks.count("address", (network.id, ""))
         services = self._view.services.count("address", (network.id, ""))
         alone = sum(
@@ -190,13 +224,15 @@ class AddressAllocator:
         others = f", {_count(alone, 'standalone container')}" if alone else ""
         if fixed := len(self._kept_on(network)):
             others += f", {_count(fixed, 'fixed address', 'es')} reserved for services"
-        kept = sum(addresses.first <= number <= addresses.last for number in addresses.reserved)
-        total = addresses.last - addresses.first + 1 - kept
-        gateway = network.subnets[0 if addresses.is_ipv4 else -1].gateway
+        total = sum(
+            r.last - r.first + 1 - sum(r.first <= number <= r.last for number in r.reserved)
+            for r in ranges
+        )
+        gateway = network.subnets[0 if ranges[0].is_ipv4 else -1].gateway
         return (
             f"network {network.spec.name} has no free IP address: all {total} are used, by "
             f"{_count(tasks, 'task')}{others} and {_count(services, 'service')} ({gateway} is the "
-            "gateway); remove some of them, or use a network with a larger --subnet"
+            f"gateway); remove some of them, or {remedy}"
         )
 
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from manager.allocator.collisions import IPNetwork, occupied_network, overlap
@@ -189,6 +190,17 @@ def allocate_subnets(
     return tuple(chosen)
 
 
+def free_subnets(view: View) -> Iterator[ipaddress.IPv4Network]:
+    """Return the free subnets of the address pool, in the order in which networks get them."""
+    cluster = view.require_cluster()
+    occupied: list[IPNetwork] = [mesh_network(cluster.data_path_port)]
+    occupied += [network for network, _ in _occupied(view, counts_removed=True)]
+    routed = _routed(view)
+    while part := _free_part(cluster, [*occupied, *routed]) or _free_part(cluster, occupied):
+        occupied.append(part)
+        yield part
+
+
 def parse_subnet(text: str) -> IPNetwork:
     """Read a subnet as a user typed it.
 
@@ -306,9 +318,17 @@ def _free_local_part(
 
 def network_capacity(network: Network) -> int:
     """Return how many addresses a network has for tasks and services."""
-    return min(_capacity(config) for config in network.subnets)
+    by_version: Counter[bool] = Counter()
+    for config in network.subnets:
+        by_version[":" in config.subnet] += _capacity(config)
+    return min(by_version.values())
 
 
 def _capacity(config: SubnetConfig) -> int:
-    network = ipaddress.ip_network(config.ip_range or config.subnet)
-    return max(network.num_addresses - 3, 0)
+    subnet = ipaddress.ip_network(config.subnet)
+    part = ipaddress.ip_network(config.ip_range or config.subnet)
+    reserved = {subnet.network_address, *map(ipaddress.ip_address, config.reserved.values())}
+    reserved.add(ipaddress.ip_address(config.gateway))
+    if isinstance(subnet, ipaddress.IPv4Network):
+        reserved.add(subnet.broadcast_address)
+    return part.num_addresses - sum(address in part for address in reserved)

@@ -24,6 +24,7 @@ import structlog
 
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
+from manager.allocator.growth import grow
 from manager.orchestrator.dependencies import (
     Dependents,
     HeardNodes,
@@ -426,7 +427,7 @@ class Orchestrator:
         obstacle = obstacle_of(view, service_id, times.now, partial(self._heard.has, now=began))
         update_obstacle = update_obstacle_of(view, service_id)
         self._dependents.set(service_id, obstacle or update_obstacle)
-        nodes = self._nodes_of(view)
+        nodes, addresses = self._nodes_of(view), AddressAllocator(view)
         plan = step(
             state_of(view, service_id, None if kept is None else kept.tasks),
             nodes=nodes,
@@ -434,7 +435,7 @@ class Orchestrator:
             history_limit=history_limit_of(view),
             now=times.now,
             rng=self._rng,
-            addresses=partial(allocate_places, view, AddressAllocator(view)),
+            addresses=partial(allocate_places, view, addresses),
             obstacle=obstacle,
             update_obstacle=update_obstacle,
             times=times,
@@ -455,7 +456,10 @@ class Orchestrator:
                 self._dirty[service_id] = None
                 return
             _log_plan(service_id, part)
-        if plan.is_partial:
+        for network_id in sorted(addresses.growing):
+            if await self._store.update_without_barrier(partial(grow, network_id=network_id)):
+                log.info("network_gained_subnet", network_id=network_id)
+        if plan.is_partial or addresses.growing:
             self._dirty[service_id] = None
         else:
             is_in_vain = kept is not None and not (plan.created or plan.updated or plan.deleted)

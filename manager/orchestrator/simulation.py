@@ -25,6 +25,7 @@ import msgspec
 
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
+from manager.allocator.growth import grow
 from manager.orchestrator.dependencies import Dependents, obstacle_of, update_obstacle_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
@@ -205,6 +206,7 @@ class Simulation:
         obstacle = obstacle_of(view, service_id, self._now)
         update_obstacle = update_obstacle_of(view, service_id)
         self._dependents.set(service_id, obstacle or update_obstacle)
+        addresses = AddressAllocator(view)
         plan = step(
             state_of(view, service_id),
             nodes=self._nodes,
@@ -212,7 +214,7 @@ class Simulation:
             history_limit=history_limit_of(view),
             now=self._now,
             rng=self._rng,
-            addresses=partial(allocate_places, view, AddressAllocator(view)),
+            addresses=partial(allocate_places, view, addresses),
             obstacle=obstacle,
             update_obstacle=update_obstacle,
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
@@ -231,6 +233,11 @@ class Simulation:
             assert is_stored  # Nobody else changes this state.
             self.view = tx.to_view()
             self._follow(part)
+        for network_id in sorted(addresses.growing):
+            tx = Transaction(self.view, self._now)
+            grow(tx, network_id)
+            self.view = tx.to_view()
+            self._dirty[service_id] = None
         if not plan.is_empty:
             self._mark_dependents(service_id)
 

@@ -72,9 +72,9 @@ def chains(instance: Instance, ranges: Collection[ipaddress.IPv4Network]) -> lis
         return []
     is_routed_away = (
         f"ct state new ct status dnat ip saddr {{ {', '.join(map(str, ranges))} }} "
-        'iifname != "swmesh*" fib saddr . iif oif missing'
+        "fib saddr . iif oif missing"
     )
-    # The mesh's mark for masquerading has to survive.
+    # The mesh's marks have to survive: that for masquerading, and those of its own way back.
     both = MASQUERADE_MARK | 1
     return [
         chain(
@@ -83,7 +83,7 @@ def chains(instance: Instance, ranges: Collection[ipaddress.IPv4Network]) -> lis
             f"ct direction reply ct mark {{ {_RETURN_MARK:#x}, {both:#x} }} "
             f"meta mark set {_packet_mark(instance):#x}",
             f"{is_routed_away} ct mark {MASQUERADE_MARK:#x} ct mark set {both:#x}",
-            f"{is_routed_away} ct mark != {both:#x} ct mark set {_RETURN_MARK:#x}",
+            f"{is_routed_away} ct mark 0 ct mark set {_RETURN_MARK:#x}",
         )
     ]
 
