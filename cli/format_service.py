@@ -10,6 +10,7 @@ from typing import Any
 from cli.views import Listing, Row
 from gotext.durations import format_duration, human_duration, parse_instant
 from gotext.units import NANO, binary_size
+from proto.choices import PUBLISH_ADDRESS
 from proto.errors import InvalidError
 from proto.references import parse_reference
 
@@ -60,7 +61,10 @@ def service_rows(services: Iterable[Mapping[str, Any]], now: float = 0.0) -> lis
             "Replicas": replicas(service),
             "_Replicas": replicas(service) + _next_try(service, now),
             "Image": shown_image(_container(service).get("Image", "")),
-            "Ports": published(_list(service.get("Endpoint"), "Ports")),
+            "Ports": published(
+                _list(service.get("Endpoint"), "Ports"),
+                PUBLISH_ADDRESS.of(service["Spec"].get("Labels") or {}),
+            ),
         }
         for service in ordered
     ]
@@ -109,10 +113,10 @@ def _next_try(service: Mapping[str, Any], now: float) -> str:
     return f" restarting, next try {datetime.fromtimestamp(at).astimezone():%H:%M:%S}"
 
 
-def published(ports: Sequence[Mapping[str, Any]]) -> str:
+def published(ports: Sequence[Mapping[str, Any]], address: str = "") -> str:
     """Write the ports of the routing mesh, with consecutive ones as a range.
 
-    Example: "*:8080-8081->80-81/tcp".
+    Example: "*:8080-8081->80-81/tcp". If they answer at one `address` only, that replaces the "*".
     """
     wanted = sorted(
         (port["Protocol"], port.get("PublishedPort", 0), port["TargetPort"])
@@ -132,7 +136,7 @@ def published(ports: Sequence[Mapping[str, Any]]) -> str:
                 continue
         ranges.append([protocol, outer, outer, inner, inner])
     return ", ".join(
-        f"*:{_range(first, last)}->{_range(inner, end)}/{protocol}"
+        f"{address or '*'}:{_range(first, last)}->{_range(inner, end)}/{protocol}"
         for protocol, first, last, inner, end in ranges
     )
 

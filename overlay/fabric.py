@@ -535,14 +535,16 @@ class Fabric:
                     member.attachment.address,
                     place.interfaces,
                     self.state.networks[network_id].subnets,
-                    has_source_route=not member.attachment.is_wanted,
+                    has_source_route=not (
+                        member.attachment.is_wanted or member.attachment.is_managed
+                    ),
                 )
                 for member in self.members.values()
                 for network_id, place in member.places.items()
                 if network_id in self.state.networks
+                and member.attachment.address
+                and self.state.networks[network_id].parent is None
             ]
-            if self._instance.has_peers
-            else []
         )
 
     def _use_tunnel(self, name: str) -> int:

@@ -15,7 +15,7 @@ import msgspec
 from overlay import differences, forwarding, names, netns, segment, underlay_rules
 from overlay.instance import Instance
 from overlay.links import underlay_mtu
-from overlay.neighbours import OVERHEAD_BYTES
+from overlay.neighbours import IPV6_MTU_MIN, OVERHEAD_BYTES
 from overlay.netlink import NetlinkSocket
 from overlay.nft import Nft
 from overlay.probing import Way
@@ -64,9 +64,13 @@ class NetworkInspection(msgspec.Struct, frozen=True, kw_only=True):
     def report(self, network: OverlayNetwork, receptions: tuple[Reception, ...]) -> NetworkReport:
         """Put the result together with what the node has received."""
         tunnel = TUNNEL_BYTES if network.is_encrypted else 0
+        mtu = 0 if self.way is None else self.way.mtu
+        if mtu == IPV6_MTU_MIN and any(":" in subnet.cidr for subnet in network.subnets):
+            # IPv6 allows no less, so these packets are fragmented on purpose.
+            mtu = min(mtu, self.underlay_mtu - OVERHEAD_BYTES[self.version] - tunnel)
         return NetworkReport(
             network_id=network.id,
-            mtu=0 if self.way is None else self.way.mtu,
+            mtu=mtu,
             underlay_mtu=self.underlay_mtu,
             overhead=OVERHEAD_BYTES[self.version] + tunnel,
             peers=len(receptions),

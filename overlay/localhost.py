@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import zlib
 from collections.abc import Mapping, Sequence
 
 import structlog
@@ -30,6 +31,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 CONNECTIONS_MAX = 256
 _CHUNK_BYTES = 1 << 16
 _WAITING_MAX = 64
+# Above the ports that the kernel and `docker run` hand out.
+_OWN_PORTS = range(61_000, 65_536)
 # Source: linux/netfilter_ipv6/ip6_tables.h; the answer is a `sockaddr_in6`.
 _ORIGINAL_DESTINATION, _ADDRESS_BYTES = 80, 28
 
@@ -87,14 +90,18 @@ class LocalhostRelay:
             await self._write(self._chains)
 
     async def close(self) -> None:
-        """Relay nothing, and end all connections."""
-        await self.serve_ranges(())
+        """End all connections. The rules stay, and lead to the next daemon's socket."""
         if self._server is not None:
             self._server.close()
         self._server = self._chains = None
         for connection in self._connections:
             connection.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)
+
+    async def destroy(self) -> None:
+        """End all connections, and remove the rules."""
+        await self.close()
+        await self._write([])
 
     async def _write(self, chains: list[Chain]) -> None:
         def write() -> None:
@@ -111,7 +118,13 @@ class LocalhostRelay:
         listener = socket.socket(socket.AF_INET6, socket.SOCK_STREAM)
         try:
             mark_as_relay(listener)
-            listener.bind(("::1", 0))
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            # The same port after each restart, so that the rules stay as they are.
+            preferred = _OWN_PORTS[zlib.crc32(self._table.name.encode()) % len(_OWN_PORTS)]
+            try:
+                listener.bind(("::1", preferred))
+            except OSError:
+                listener.bind(("::1", 0))
             self._server = await asyncio.start_server(
                 self._accept, sock=listener, limit=_CHUNK_BYTES, backlog=_WAITING_MAX
             )

@@ -196,7 +196,9 @@ def client_of(place: names.Place) -> str:
     return str(place.interfaces[0].ip)
 
 
-def _other_subnets(network: OverlayNetwork, place: names.Place) -> tuple[ipaddress.IPv4Network, ...]:
+def _other_subnets(
+    network: OverlayNetwork, place: names.Place
+) -> tuple[ipaddress.IPv4Network, ...]:
     """Return the IPv4 subnets of a network that has grown, but for the container's own."""
     cidrs = [subnet.cidr for subnet in network.subnets if ":" not in subnet.cidr]
     subnets = map(ipaddress.IPv4Network, cidrs if len(cidrs) > 1 else ())

@@ -151,7 +151,7 @@ class OverlayNetworks(Overlays):
 
     async def _follow_ports(self, state: NetworkState, update: NetworkUpdate) -> None:
         """Prepare for the mesh's ports as they are after an update, before its rules exist."""
-        keys = {(port.published_port, port.protocol) for port in update.ports}
+        keys: set[tuple[int, str]] = {(port.published_port, port.protocol) for port in update.ports}
         if not update.is_complete:
             is_same = not update.removed_ports and keys <= state.ports.keys()
             if is_same and self._published is not None:
@@ -305,6 +305,7 @@ class OverlayNetworks(Overlays):
             fabric = self._fabric or self._open()
             await self._kernel("remove overlay networks", fabric.destroy)
             await self._kept.destroy()
+            await self._localhost.destroy()
         await self.close()
         log.info("overlay_networks_destroyed")
 

@@ -354,6 +354,7 @@ class BridgeNetwork(NodeNetwork):
         if self._nft is None:
             self._nft = open_nft()
         await self._kept.destroy()
+        await self._localhost.destroy()
         await self._kernel("remove the node's network", self._destroy)
         await self.close()
         log.info("node_network_destroyed")

@@ -48,7 +48,7 @@ _IDENTIFIER_ATTEMPTS_MAX = 25
 _IDENTIFIER_PAUSE_SECONDS = 0.02
 # The generation of the rules in a new namespace, raised by every transaction.
 _NO_RULES_YET = 1
-# A routing table of containers that are on a network with a parent link and on a bridge.
+# A routing table of containers, for what they send from their address on the NAT bridge.
 _BRIDGE_ROUTES = 1000
 
 
@@ -258,7 +258,8 @@ def join(
                     _ensure_upon(entrance.parent, entrance, inside, (own, home), container)
             if interface is None:
                 return
-            if not is_internal and any(entrance.parent for entrance in entrances):
+            has_parent = any(entrance.parent for entrance in entrances)
+            if not is_internal and (has_parent or not attachment.is_wanted):
                 _answer_by_bridge(inside, interface, attachment)
             if is_moved:
                 wait_for_ipv6(inside, interface)
@@ -298,14 +299,18 @@ def _answer_by_bridge(
 ) -> None:
     """Have answers from the address on the NAT bridge leave by it, whoever they are for.
 
-    A network with a parent link may have another way to them. By that, they would come from
-    another address than the published port that was asked.
+    A client's address may lie in the subnet of one of the container's networks. Answers by that
+    network would be lost, or come from another address than the published port that was asked.
     """
-    index = next(one.index for one in links_by_name(inside).values() if one.mac == attachment.mac)
     gateway = ipaddress.IPv4Address(attachment.gateway)
-    inside.request(rt.add_default_route(gateway, index, _BRIDGE_ROUTES))
-    for error in inside.attempt([rt.add_source_rule(interface.ip, _BRIDGE_ROUTES)]):
-        if error.errno != errno.EEXIST:
+    requests = [
+        rt.add_default_route(gateway, link.index, _BRIDGE_ROUTES)
+        for link in links_by_name(inside).values()
+        if link.mac == attachment.mac and link.is_up
+    ]
+    for error in inside.attempt([*requests, rt.add_source_rule(interface.ip, _BRIDGE_ROUTES)]):
+        # A container with the right to do so may have removed its route to the gateway.
+        if error.errno not in {errno.EEXIST, errno.ENETUNREACH}:
             raise error
 
 

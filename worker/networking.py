@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from functools import partial
 from types import MappingProxyType
 from typing import Any, Protocol, TypeVar
 
@@ -21,10 +20,9 @@ import msgspec
 import structlog
 from typing_extensions import override
 
-from disk import jobthread
 from disk.steps import BlockingSteps
 from overlay.api import Attachment, NodeNetwork, Overlays, PortKey, PublishedPort
-from overlay.arp import answered
+from overlay.arp import Claim
 from overlay.macvlan import own_addresses
 from proto.errors import NotFoundError, RuntimeFailedError, UnavailableError
 from proto.examination import (
@@ -188,6 +186,8 @@ class Networking(ContainerNetworks):
         self._joined: set[ContainerID] = set()
         # The containers that are on another bridge.
         self._guests: set[ContainerID] = set()
+        # The addresses outside that this node answers for until their containers do.
+        self._claims: dict[ContainerID, list[Claim]] = {}
         self._bridged: set[ContainerID] = set()
         self._is_started = False
         self._steps = BlockingSteps("the kernel")
@@ -313,6 +313,7 @@ class Networking(ContainerNetworks):
         self._joined.add(container_id)
         if places:
             await self._overlays.join(attachment, places)
+            self._release_claims(container_id)
         if self._resolver is None or not has_resolver:
             return attachment
         known = self._overlays.state.networks
@@ -358,8 +359,9 @@ class Networking(ContainerNetworks):
             while True:
                 chosen[one] = own.place(container_id, one, wanted.get(one, ()), occupied)
                 addresses = [text.partition("/")[0] for text in chosen[one].addresses]
-                ask = partial(answered, own.parent_of(one), addresses)
-                found = await jobthread.begin(ask) if is_new else frozenset()
+                claim = Claim(own.parent_of(one), addresses if is_new else ())
+                self._claims.setdefault(container_id, []).append(claim)
+                found = await claim.probe()
                 if not found:
                     break
                 occupied |= found
@@ -399,7 +401,12 @@ class Networking(ContainerNetworks):
             lambda: self._detach(container_id),
         )
 
+    def _release_claims(self, container_id: ContainerID) -> None:
+        for claim in self._claims.pop(container_id, ()):
+            claim.release()
+
     async def _detach(self, container_id: ContainerID) -> None:
+        self._release_claims(container_id)
         if container_id in self._joined and self._overlays is not None:
             if self._resolver is not None:
                 await self._resolver.detach(container_id)
@@ -476,6 +483,8 @@ class Networking(ContainerNetworks):
             log.warning("networks_not_closed", reason=error.message)
 
     async def _close(self) -> None:
+        for container_id in list(self._claims):
+            self._release_claims(container_id)
         overlays, resolver = self._overlays, self._resolver
         self._overlays = self._resolver = None
         self._is_started = False

@@ -12,9 +12,9 @@ Without such settings a node has no part of the network, and containers cannot j
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import ipaddress
-import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 

@@ -84,20 +84,15 @@ def endpoint_to_json(place: ContainerPlace, network: Network) -> Json:
     members: Json = {"NetworkID": network.id, "EndpointID": place.endpoint_id}
     members |= {"MacAddress": place.mac, "Gateway": "", "IPAddress": "", "IPPrefixLen": 0}
     members |= {"IPv6Gateway": "", "GlobalIPv6Address": "", "GlobalIPv6PrefixLen": 0}
-    gateways = {":" in subnet.subnet: subnet.gateway for subnet in reversed(network.subnets)}
-    gateways |= {
-        False: subnet.gateway
-        for subnet in network.subnets[1:]
-        if any(str(ipaddress.ip_interface(a).network) == subnet.subnet for a in place.addresses[:1])
-        and ":" not in subnet.subnet
-    }
+    gateways = {subnet.subnet: subnet.gateway for subnet in network.subnets}
     for text in place.addresses:
         address, _, length = text.partition("/")
+        gateway = gateways.get(str(ipaddress.ip_interface(text).network), "")
         if ":" in address:
-            members["IPv6Gateway"] = gateways.get(True, "")
+            members["IPv6Gateway"] = gateway
             members |= {"GlobalIPv6Address": address, "GlobalIPv6PrefixLen": int(length)}
         else:
-            members["Gateway"] = gateways.get(False, "")
+            members["Gateway"] = gateway
             members |= {"IPAddress": address, "IPPrefixLen": int(length)}
     return members
 

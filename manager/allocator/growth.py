@@ -29,7 +29,7 @@ from proto.objects import (
     SubnetConfig,
 )
 from proto.subnets import completed_subnet
-from scheduler.place import eligible_nodes
+from scheduler.place import eligible
 
 GROWTH_LEVEL = 5
 """The feature level from which a version of swarmd knows networks with several IPv4 subnets."""
@@ -90,7 +90,9 @@ def check_capacity(view: View, specs: Iterable[ServiceSpec], removed: Collection
         network = view.networks.get(network_id)
         assert network is not None
         present = [service.spec for service in view.services.find("network", network_id)]
-        staying = (spec for spec in present if spec.name not in changed and spec.name not in removed)
+        staying = (
+            spec for spec in present if spec.name not in changed and spec.name not in removed
+        )
         total = needed[network_id] + _demand(view, staying)[network_id]
         if total <= _demand(view, present)[network_id]:
             continue
@@ -132,7 +134,7 @@ def _task_count(view: View, spec: ServiceSpec) -> int:
         return spec.mode.replicas
     if isinstance(spec.mode, ReplicatedJobMode):
         return min(spec.mode.max_concurrent, spec.mode.total_completions)
-    return len(eligible_nodes(spec.task, view.nodes))
+    return len(eligible(spec.task, view.nodes))
 
 
 def _ipv4_count(network: Network) -> int:

@@ -84,7 +84,7 @@ def changes(
     before = {element for shadow in known if shadow not in wanted for element in known[shadow]}
     after = {element for shadow in wanted if shadow not in known for element in wanted[shadow]}
     for verb, elements in (("delete", before - after), ("add", after - before)):
-        for name in _TYPES:
-            if texts := sorted(text for owner, text in elements if owner == name):
-                lines.append(f"{verb} element {table} {name} {{ {', '.join(texts)} }}")
+        for name in sorted({owner for owner, _ in elements}):
+            texts = sorted(text for owner, text in elements if owner == name)
+            lines.append(f"{verb} element {table} {name} {{ {', '.join(texts)} }}")
     return "".join(f"{line}\n" for line in lines)

@@ -12,6 +12,7 @@ import struct
 from collections.abc import Sequence
 
 import msgspec
+from typing_extensions import override
 
 from overlay import rtnetlink as rt
 from overlay.conntrack import NETLINK_NETFILTER
@@ -59,6 +60,7 @@ class Table(msgspec.Struct, frozen=True):
     family: str
     name: str
 
+    @override
     def __str__(self) -> str:
         """Return the family and the name, as commands have them."""
         return f"{self.family} {self.name}"

@@ -96,6 +96,7 @@ class Listener(Stored, frozen=True, order=True):
     port: int = 0
     address: str = ""
 
+    @override
     def __str__(self) -> str:
         """Return a text such as `0.0.0.0:22/tcp`."""
         host = f"[{self.address}]" if ":" in self.address else self.address or "*"

@@ -237,18 +237,17 @@ def test_port_without_backend_refuses_at_once(on_node: OnNode, *, is_known: bool
     on_node(scenario)
 
 
-def test_port_without_backend_hides_a_process_of_the_node(on_node: OnNode) -> None:
-    """A published port is the cluster's, even while a process of the node listens on it."""
+def test_process_of_the_node_keeps_a_published_port(on_node: OnNode) -> None:
+    """Whether or not the port has a backend."""
 
     async def scenario(lab: Any) -> None:
         network, (web,) = await started(lab, 1)
         async with lab.tcp_server(None, 8080, "process"), lab.tcp_server(web, 80, "web"):
             assert (await lab.ask(lab.client_namespace, lab.node, 8080)).server == "process"
             await network.publish((port(8080, "tcp", 80, web),))
-            assert (await lab.ask(lab.client_namespace, lab.node, 8080)).server == "web"
+            assert (await lab.ask(lab.client_namespace, lab.node, 8080)).server == "process"
             await network.publish((port(8080, "tcp", 80),))
-            with pytest.raises(ConnectionRefusedError):
-                await lab.ask(lab.client_namespace, lab.node, 8080)
+            assert (await lab.ask(lab.client_namespace, lab.node, 8080)).server == "process"
             await network.publish(())
             assert (await lab.ask(lab.client_namespace, lab.node, 8080)).server == "process"
 
@@ -364,7 +363,7 @@ def test_udp_client_is_translated_once_its_port_is_published(on_node: OnNode) ->
         async with lab.udp_server(web, 53, "web"):
             async with lab.udp_server(None, 5353, "process"):
                 before = await lab.ask_udp(where, lab.node, 5353, source_port=40000)
-                await network.publish((port(5353, "udp", 53, web),))
+            await network.publish((port(5353, "udp", 53, web),))
             after = await lab.ask_udp(where, lab.node, 5353, source_port=40000)
 
         assert (before.server, after.server) == ("process", "web")
