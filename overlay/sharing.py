@@ -31,8 +31,16 @@ def refuse_same_mark(own: Instance, nft: Nft) -> None:
         NftError: the kernel refused.
         OSError: the same.
     """
-    for other in others_of(own, _tables(nft, "ip")):
-        if other.mark == own.mark:
+    if not own.has_peers:
+        return  # Only the routing mesh depends on a mark of its own.
+    others = others_of(own, _tables(nft, "ip"))
+    without_mesh = {
+        sibling.suffix
+        for daemon in (own, *others)
+        for sibling in (daemon.of_bridge(), daemon.of_networks())
+    }
+    for other in others:
+        if other.mark == own.mark and other.suffix not in without_mesh:
             raise ConflictError(
                 f"{owner_of(other)} on this node uses the same packet mark; start this daemon "
                 "with another --instance"
