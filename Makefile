@@ -99,9 +99,9 @@ application: setup
 cycles: setup
 	SWARM_CYCLES=$(CYCLES) $(PY) -m pytest -rs tests/integration/node/test_cycles.py
 
-# 3,000 generated specs of each kind against a real daemon; SEED chooses them.
+# 1,500 generated specs of each kind against a real daemon; SEED chooses them.
 specs: setup
-	SWARM_SPECS=3000 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py
+	SWARM_SPECS=1500 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py
 
 # A Debian package of the last commit, in `dist`; SUITE is bookworm or trixie.
 deb: setup

@@ -33,7 +33,7 @@ from engine.requests import (
     body_bytes,
     once_per_request,
 )
-from engine.takeover import Answered, detached
+from engine.takeover import Answered, detached, keeping_early_input
 from engine.uploads import upload_of
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import container_id_of
@@ -110,7 +110,7 @@ async def _converse(request: web.Request, task: Task) -> web.StreamResponse:
     headers |= call.voucher(backend_of(request).node_id)
     lines = [f"{request.method} {request.rel_url.raw_path_qs} HTTP/1.1"]
     lines += [f"{name}: {value}" for name, value in headers.items()]
-    head = "\r\n".join([*lines, "", ""]).encode()
+    head = keeping_early_input("\r\n".join([*lines, "", ""]).encode())
     connection = await backend_of(request).connect_node(task)
 
     def note_status(answer: bytes) -> None:

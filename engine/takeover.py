@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import fcntl
 import os
+import re
 import select
 import socket
 import struct
@@ -27,6 +28,19 @@ _LOOK_SECONDS_MIN, _LOOK_SECONDS_MAX = 0.0002, 0.5
 _COUNT = struct.Struct("i")
 _PART_SECONDS_MAX = 2.0
 _PASSED_BYTES = 1 << 16
+_TCP_UPGRADE = re.compile(rb"\r\nupgrade:[ \t]*tcp[ \t]*(?=\r\n|\Z)", re.IGNORECASE)
+
+
+def keeping_early_input(data: bytes) -> bytes:
+    """Change the first data of a connection so that aiohttp keeps the input after its request.
+
+    A client may send input without waiting for the response to `Upgrade: tcp`. aiohttp's parser
+    drops such input for any upgrade but `websocket`; a POST is never taken for a WebSocket.
+    """
+    if not data.startswith(b"POST "):
+        return data
+    head, end, rest = data.partition(b"\r\n\r\n")
+    return _TCP_UPGRADE.sub(b"\r\nUpgrade: websocket", head) + end + rest
 
 
 class Conversation:

@@ -30,6 +30,7 @@ from engine.listening import listen_on
 from engine.requests import BACKEND, CALLER, CLIENT, CLOCK, PEERS
 from engine.serverlog import SERVER_LOGGER
 from engine.servernames import ServerNames
+from engine.takeover import keeping_early_input
 from manager.authority.root import create_root
 from pki.identity import Credentials
 from proto.address import join_port
@@ -68,6 +69,7 @@ class _TlsConnection(asyncio.Protocol):
         self._accepted = accepted
         self._ended = ended
         self._transport: asyncio.Transport | None = None
+        self._has_data = False
 
     @property
     def is_made(self) -> bool:
@@ -90,7 +92,8 @@ class _TlsConnection(asyncio.Protocol):
 
     @override
     def data_received(self, data: bytes) -> None:
-        self.handler.data_received(data)
+        self.handler.data_received(data if self._has_data else keeping_early_input(data))
+        self._has_data = True
 
     @override
     def eof_received(self) -> None:

@@ -23,6 +23,7 @@ from typing_extensions import override
 from engine.chunks import ChunkedBody
 from engine.directsocket import DirectSocket
 from engine.gate.route import Route
+from engine.takeover import keeping_early_input
 from proto.errors import InvalidError
 from proto.waiting import closing
 from worker.images.work import Reader, StreamReader
@@ -32,9 +33,6 @@ UPLOAD_PAUSE_SECONDS_MAX = 300.0
 UPLOAD_PIECE_BYTES = 256 * 1024
 
 _HEAD_END = b"\r\n\r\n"
-# aiohttp's parser drops what follows a request for any upgrade but this one; see `takeover`.
-_TCP_UPGRADE = re.compile(rb"(?im)^upgrade:[ \t]*tcp[ \t]*(?=\r$|\Z)")
-_KEPT_UPGRADE = b"Upgrade: websocket"
 _CHUNKED = rb"\?[^ ]* HTTP/1\.1\r\n(?:.*\r\n)?transfer-encoding: *chunked(?:\r\n|$)"
 
 
@@ -217,9 +215,7 @@ class _FirstData(asyncio.Protocol):
             transport.pause_reading()
             self._kept[self._protocol] = DirectBody(self._protocol, transport, rest)
             data = head + end
-        elif head.startswith(b"POST "):
-            data = _TCP_UPGRADE.sub(_KEPT_UPGRADE, head) + end + rest
-        self._protocol.data_received(data)
+        self._protocol.data_received(keeping_early_input(data))
 
     @override
     def eof_received(self) -> None:

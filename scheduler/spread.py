@@ -100,12 +100,13 @@ def _rank(group: RankedNodes[N] | RankedGroups[N]) -> Rank:
 
 def grouped(nodes: Iterable[tuple[N, tuple[str, ...]]]) -> RankedNodes[N] | RankedGroups[N]:
     """Group nodes by their values for each preference, all of them as many, the first outermost."""
-    of_value: dict[str, list[tuple[N, tuple[str, ...]]]] = {}
-    undivided: list[N] = []
-    for node, values in nodes:
-        if values:
-            of_value.setdefault(values[0], []).append((node, values[1:]))
-        else:
-            undivided.append(node)
-    groups = [grouped(some) for some in of_value.values()]
-    return RankedGroups(groups) if groups else RankedNodes(undivided)
+    members = list(nodes)
+    # A preference that does not divide the nodes needs no level. So the depth of the tree, and of
+    # the recursion, is below the number of nodes, however many preferences there are.
+    for level in range(len(members[0][1]) if members else 0):
+        if any(values[level] != members[0][1][level] for _, values in members):
+            of_value: dict[str, list[tuple[N, tuple[str, ...]]]] = {}
+            for node, values in members:
+                of_value.setdefault(values[level], []).append((node, values[level + 1 :]))
+            return RankedGroups([grouped(some) for some in of_value.values()])
+    return RankedNodes(node for node, _ in members)

@@ -19,6 +19,7 @@ from proto.validation import texts
 from proto.validation.fields import ENTRIES_MAX, Field, Rule, check_fields
 from proto.validation.mounts import MOUNTS_MAX, check_mount
 
+PREFERENCES_MAX = 1_000
 _OWNER_END = 2**32 - 1
 
 
@@ -71,7 +72,11 @@ SERVICE_FIELDS = (
     _container("Ulimits", "ulimits"),
     Field("TaskTemplate.Resources", "task.resources"),
     Field("TaskTemplate.Placement.Constraints", "task.placement.constraints"),
-    Field("TaskTemplate.Placement.Preferences", "task.placement.spread_preferences"),
+    Field(
+        "TaskTemplate.Placement.Preferences",
+        "task.placement.spread_preferences",
+        entries_max=PREFERENCES_MAX,
+    ),
     Field("TaskTemplate.Placement.Platforms", "task.placement.platforms"),
     Field("TaskTemplate.LogDriver.Name", "task.log_driver.name"),
     Field("TaskTemplate.LogDriver.Options", "task.log_driver.options", check_log_option),

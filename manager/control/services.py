@@ -81,8 +81,12 @@ class ServiceControl:
         return changes.status_of(self._store.view(), service)
 
     def check(self, spec: ServiceSpec) -> None:
-        """Raise what `create` would about a spec itself; other objects are not looked at."""
-        check_service_spec(spec)
+        """Raise what `create` would about a spec itself; other objects are not looked at.
+
+        Values that a stored service of this name already has are accepted, as in an update.
+        """
+        stored = next(iter(self._store.view().services.find("name", spec.name)), None)
+        check_service_spec(spec, stored.spec if stored is not None else None)
         refuse_unsupported(spec)
         refuse_disallowed(self._store.view(), spec)
 

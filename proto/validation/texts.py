@@ -91,15 +91,20 @@ def check_hosts_line(text: str) -> None:
     match text.split():
         case [address, _, *_]:
             if address != HOST_GATEWAY:
-                check_address(address)
+                check_address(without_brackets(address))
         case _:
             raise InvalidError(f"{quoted(text)} is not an IP address followed by host names")
 
 
+def without_brackets(address: str) -> str:
+    """Return the address of an extra host, which Compose files may have in brackets."""
+    return address[1:-1] if address.startswith("[") and address.endswith("]") else address
+
+
 def split_extra_host(text: str) -> tuple[str, str]:
-    """Split a container's `NAME:ADDRESS` for /etc/hosts; an IPv6 address may be in brackets."""
+    """Split a container's `NAME:ADDRESS` for /etc/hosts."""
     name, _, address = text.partition(":")
-    return name, address[1:-1] if address.startswith("[") and address.endswith("]") else address
+    return name, without_brackets(address)
 
 
 def check_extra_host(text: str) -> None:

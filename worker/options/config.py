@@ -199,7 +199,7 @@ def hosts_of(lines: Sequence[str], node_address: str) -> tuple[str, ...]:
     """Return lines `ADDRESS NAME…` for /etc/hosts, with the node's address for `host-gateway`."""
     split = [line.partition(" ") for line in lines]
     return tuple(
-        f"{node_address if address == HOST_GATEWAY else address} {names}"
+        f"{node_address if address == HOST_GATEWAY else texts.without_brackets(address)} {names}"
         for address, _, names in split
     )
 

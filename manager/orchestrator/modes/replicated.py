@@ -145,9 +145,15 @@ def _most_crowded(draft: Draft, running: Mapping[Slot, NodeID], count: int) -> l
         ranked.append((on_node[node_id], slot))
     assert draft.service is not None
     spec = draft.service.spec.task
-    for level in range(len(spec.placement.spread_preferences), 0, -1):
-        nodes = draft.nodes.by_id
-        groups = {one: groups_of(spec, nodes[one])[:level] for one in on_node if one in nodes}
+    levels = len(spec.placement.spread_preferences)
+    nodes = draft.nodes.by_id if levels else {}
+    values = {node_id: groups_of(spec, nodes[node_id]) for node_id in on_node if node_id in nodes}
+    group_count = -1
+    for level in range(levels, 0, -1):
+        groups = {node_id: of_node[:level] for node_id, of_node in values.items()}
+        former_count, group_count = group_count, len(set(groups.values()))
+        if group_count == former_count:
+            continue  # The same groups again would not change the order.
         in_group: Counter[tuple[str, ...]] = Counter()
         for number, item in enumerate(sorted(ranked)):
             group = groups.get(running[item[-1]], ())

@@ -58,7 +58,7 @@ def client(common_node):
     )
     node.docker("service", "rm", "probe")
     lines = node.host.log.read_bytes()[logged:].decode(errors="replace").splitlines()
-    assert [line[:4000] for line in lines if "Traceback" in line] == []
+    assert [f"{line[:200]} … {line[-900:]}" for line in lines if "Traceback" in line] == []
 
 
 def container_of(node, service):
@@ -97,12 +97,21 @@ def has_outcome(client, service_id):
     return False
 
 
+def update(client, path, change):
+    """Change a service's stored spec, which must be accepted again."""
+    stored = client.json("GET", path)
+    change(stored["Spec"])
+    client.json("POST", f"{path}/update?version={stored['Version']['Index']}", stored["Spec"])
+
+
 @pytest.mark.capability("validation of specs")
 def test_services(client):
-    """Accepted specs can also be listed, scaled and removed."""
+    """Accepted specs can also be listed, updated, scaled and removed."""
 
     def base(number):
-        container = {"Image": "bb:1", "Args": ["sleep", "1000"], "Init": True}
+        # Some tasks fail, so that the restart policy is used.
+        command = ["sleep", "1000"] if number % 3 else ["false"]
+        container = {"Image": "bb:1", "Args": command, "Init": True}
         return {"Name": f"odd-{number}", "TaskTemplate": {"ContainerSpec": container}}
 
     for first in range(0, COUNT, BATCH):
@@ -114,9 +123,10 @@ def test_services(client):
         client.json("GET", "/containers/json?all=1")
         for created, _ in services:
             path = f"/services/{created['ID']}"
-            stored = client.json("GET", path)
-            spec = {**stored["Spec"], "Mode": {"Replicated": {"Replicas": 0}}}
-            client.json("POST", f"{path}/update?version={stored['Version']['Index']}", spec)
+            update(client, path, lambda spec: spec["TaskTemplate"].update(ForceUpdate=7))
+        for created, _ in services:
+            path = f"/services/{created['ID']}"
+            update(client, path, lambda spec: spec.update(Mode={"Replicated": {"Replicas": 0}}))
             client.json("DELETE", path)
 
 

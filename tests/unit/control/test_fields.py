@@ -117,7 +117,9 @@ def test_unusual_values_that_work_are_accepted():
         security_opt=("label=level:s0:c0,c3", "label:disable"),
     )
     assert check_fields(CONTAINER_FIELDS, StandaloneSpec(host=host)) is None
-    spec = service(hosts=("10.0.0.1\ta b", "host-gateway node"), args=("a\nb", "x" * 131_071))
+    spec = service(
+        hosts=("10.0.0.1\ta b", "host-gateway node", "[::1] six"), args=("a\nb", "x" * 131_071)
+    )
     assert check_service_spec(spec) is None
 
 
@@ -140,6 +142,7 @@ async def test_stored_spec_that_breaks_new_rules_scales_changes_and_rolls_back(c
         return replace(old, task=replace(old.task, container=container))
 
     await store.update(store_unchecked)
+    control.services.check(old)
     assert (await update(replace(old, mode=ReplicatedMode(replicas=3)))).mode.replicas == 3
     await update(with_hosts("db:10.0.0.1", "10.0.0.2 cache"))
     with pytest.raises(InvalidError, match="Hosts"):
