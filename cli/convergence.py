@@ -1,9 +1,9 @@
 """Decides what `service create`, `update`, `scale` and `rollback` show while tasks start. Pure.
 
 `Convergence.observe` takes the state that the manager reports, and returns the lines to show and
-whether to go on watching. A service has converged when all its tasks run. The command waits until
-they have run for the monitoring period of the update. If the update pauses, the command ends with
-an error, unless a step of the update was to end with a pause.
+whether to go on watching. A service has converged when all its tasks run, or have exited with 0 and
+are not restarted. The command then waits for the monitoring period of the update. If the update
+pauses, the command ends with an error, unless a step of the update was to end with a pause.
 """
 
 from __future__ import annotations
@@ -173,7 +173,7 @@ class Convergence:
         tasks = latest_by(view.tasks, "Slot", view.active_nodes, goal)
         for slot in tasks:
             self._slots.setdefault(slot, len(self._slots) + 1)
-        done = sum(_counts(task, goal) for task in tasks.values())
+        done = sum(_counts(task, goal, view) for task in tasks.values())
         lines.append(self._overall(done, wanted, "job progress" if goal == _COMPLETE else ""))
         if wanted <= BARS_MAX and not self._is_settled:
             slots = {number: slot for slot, number in self._slots.items()}
@@ -198,7 +198,7 @@ class Convergence:
             lines.append(Line("overall progress", "waiting for new tasks"))
             return False
         active = {node: task for node, task in tasks.items() if node in view.active_nodes}
-        done = sum(_counts(task, goal) for task in active.values())
+        done = sum(_counts(task, goal, view) for task in active.values())
         lines.append(self._overall(done, len(tasks), ""))
         if len(tasks) <= BARS_MAX and not self._is_settled:
             errors = _last_errors(view.tasks, "NodeID")
@@ -286,9 +286,15 @@ def _rank(task: Mapping[str, Any], goal: int) -> tuple[bool, int, int]:
     return (not finished_job, _number(task.get("DesiredState")), state)
 
 
-def _counts(task: Mapping[str, Any], goal: int) -> bool:
+def may_complete(service: Mapping[str, Any]) -> bool:
+    """Tell whether a task of a service has done its work when it exits with 0."""
+    policy = service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
+    return "JobStatus" in service or policy.get("Condition") in {"none", "on-failure"}
+
+
+def _counts(task: Mapping[str, Any], goal: int, view: ServiceSnapshot) -> bool:
     state = _number(task["Status"].get("State"))
-    if goal == _COMPLETE:
+    if goal == _COMPLETE or (state == _COMPLETE and may_complete(view.service)):
         return state == _COMPLETE
     return state == _RUNNING and _number(task.get("DesiredState")) <= _RUNNING
 

@@ -6,13 +6,18 @@ A few failures are usual: many programs end until the database that they need is
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from cli.convergence import ServiceSnapshot
+from cli.convergence import ServiceSnapshot, may_complete
 
 FAILURES_MAX = 4
 _FAILED = frozenset({"failed", "rejected"})
+_EXITS = (
+    "its tasks exit with 0 and are restarted: for a one-off task, set the restart condition to "
+    "on-failure"
+)
 _ROLLED_BACK = frozenset({"rollback_started", "rollback_paused", "rollback_completed"})
 
 
@@ -30,19 +35,54 @@ class Failures:
         That is so when one slot has had `FAILURES_MAX` tasks that failed, or as many as the restart
         policy allows, since the first look.
         """
-        failed = [task for task in view.tasks if task["Status"].get("State") in _FAILED]
+        ends = _FAILED if may_complete(view.service) else _FAILED | {"complete"}
+        failed = [task for task in view.tasks if task["Status"].get("State") in ends]
         if self._earlier is None:
             self._earlier = frozenset(task["ID"] for task in failed)
+        if reason := _given_up(view, failed):
+            return reason
         limit = _limit(view)
         for task in failed:
             if task["ID"] in self._earlier:
                 continue
-            slot = task.get("Slot", 0)
-            seen = self._seen.setdefault((slot, "" if slot else task.get("NodeID", "")), set())
+            seen = self._seen.setdefault(_slot(task), set())
             seen.add(task["ID"])
             if len(seen) >= limit:
-                return str(task["Status"].get("Err") or task["Status"]["State"])
+                return _reason(task)
         return ""
+
+
+def _slot(task: Mapping[str, Any]) -> tuple[int, str]:
+    number = task.get("Slot", 0)
+    return number, "" if number else task.get("NodeID", "")
+
+
+def _reason(task: Mapping[str, Any]) -> str:
+    if task["Status"]["State"] == "complete":
+        return _EXITS
+    return str(task["Status"].get("Err") or task["Status"]["State"])
+
+
+def _given_up(view: ServiceSnapshot, failed: list[Mapping[str, Any]]) -> str:
+    """Return why a slot has used up its restarts, even before the first look; "" if none has."""
+    policy = view.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
+    restarts = 0 if policy.get("Condition") == "none" else policy.get("MaxAttempts") or None
+    # A job has its own rule, and a slot with a window is restarted when that has passed.
+    if restarts is None or (restarts and policy.get("Window")) or "JobStatus" in view.service:
+        return ""
+    failed_ids = {task["ID"] for task in failed}
+    alive = {
+        _slot(task)
+        for task in view.tasks
+        if task.get("DesiredState") != "shutdown"
+        or (task["ID"] not in failed_ids and task["Status"].get("State") == "complete")
+    }
+    replicas = (view.service["Spec"].get("Mode", {}).get("Replicated") or {}).get("Replicas")
+    if replicas is not None and len(alive) >= replicas:
+        return ""
+    counts = Counter(map(_slot, failed))
+    lost = (task for task in failed if _slot(task) not in alive and counts[_slot(task)] > restarts)
+    return next(map(_reason, lost), "")
 
 
 def update_began(service: Mapping[str, Any] | None) -> str:

@@ -1,4 +1,4 @@
-"""Turns the kept versions of a service into rows. Pure."""
+"""Turns the kept versions of a service, and the revisions of a stack, into rows. Pure."""
 
 from __future__ import annotations
 
@@ -26,6 +26,32 @@ VIEW = Listing(
     },
     columns=("ID", "CreatedAt", "Image", "Tasks", "Present", "Changes"),
 )
+STACK_VIEW = Listing(
+    headers={
+        "ID": "REVISION",
+        "CreatedAt": "CREATED",
+        "User": "USER",
+        "Services": "SERVICES",
+        "Description": "DESCRIPTION",
+        "Changes": "CHANGES",
+    },
+    columns=("ID", "CreatedAt", "User", "Services", "Description", "Changes"),
+)
+
+
+def revision_rows(revisions: Sequence[Mapping[str, Any]], now: float) -> list[Row]:
+    """Return a row for each revision of a stack."""
+    return [
+        {
+            "ID": revision["Revision"],
+            "CreatedAt": _ago(revision["CreatedAt"], now),
+            "User": revision["User"],
+            "Services": revision["ServiceCount"],
+            "Description": revision["Description"],
+            "Changes": revision["Summary"],
+        }
+        for revision in revisions
+    ]
 
 
 def history_rows(versions: Sequence[Mapping[str, Any]], now: float) -> list[Row]:

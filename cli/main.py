@@ -37,6 +37,7 @@ _EXPLAIN = "commands.explain"
 _VOLUME = "commands.volume"
 _FILE = "commands.file"
 _STACK = "commands.stack"
+_REVISIONS = "commands.stack_revisions"
 
 TABLES: dict[str, dict[str, Entry]] = {
     "swarm": {
@@ -186,6 +187,9 @@ TABLES: dict[str, dict[str, Entry]] = {
     "stack": {
         "config": Entry(_STACK, "CONFIG", "Output the final configuration, after merges"),
         "deploy": Entry(_STACK, "DEPLOY", "Deploy a new stack or update an existing stack"),
+        "diff": Entry(_REVISIONS, "DIFF", "Show what has changed in a stack since a revision"),
+        "history": Entry(_REVISIONS, "HISTORY", "List the revisions of a stack"),
+        "rollback": Entry(_REVISIONS, "ROLLBACK", "Roll a stack back to an earlier revision"),
         "up": Entry(_STACK, "DEPLOY", "Deploy a new stack or update an existing one", hidden=True),
         "ls": Entry(_STACK, "LIST", "List stacks"),
         "list": Entry(_STACK, "LIST", "List stacks", hidden=True),

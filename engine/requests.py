@@ -67,6 +67,7 @@ ATTEMPT: web.RequestKey[Attempt] = web.RequestKey("attempt", Attempt)
 STALE: web.RequestKey[bool] = web.RequestKey("stale", bool)
 
 _DECODED: web.RequestKey[dict[object, Any]] = web.RequestKey("decoded")
+_LARGE_BODY: web.RequestKey[bytes] = web.RequestKey("large_body", bytes)
 
 # A larger spec of a service could not be stored anyway: an entry of the log has 1.5 MiB at most.
 BODY_BYTES_MAX = 4 * 1024 * 1024
@@ -172,11 +173,29 @@ async def body_bytes(request: web.Request) -> bytes:
     Raises:
         InvalidError: the body does not arrive in time.
     """
+    if _LARGE_BODY in request:
+        return request[_LARGE_BODY]
     if request.content.is_eof():
         return await request.read()  # Everything is there, as with most requests.
+    return await _in_time(request.read())
+
+
+async def read_large_body(request: web.Request, bytes_max: int) -> None:
+    """Read a body that may be larger than `BODY_BYTES_MAX`, for `body_bytes` to return.
+
+    Raises:
+        HTTPRequestEntityTooLarge: it is larger than `bytes_max`.
+        InvalidError: it does not arrive in time.
+    """
+    if (request.content_length or 0) > bytes_max:
+        raise web.HTTPRequestEntityTooLarge(bytes_max)
+    request[_LARGE_BODY] = await _in_time(request.clone(client_max_size=bytes_max).read())
+
+
+async def _in_time(reading: Awaitable[bytes]) -> bytes:
     try:
         async with asyncio.timeout(BODY_SECONDS_MAX):
-            return await request.read()
+            return await reading
     except TimeoutError:
         raise InvalidError(
             f"the request body did not arrive within {BODY_SECONDS_MAX:.0f} s"
@@ -204,7 +223,7 @@ async def json_body(request: web.Request) -> Any:
         )
     if not body:
         return {}
-    if _NULL.search(body):
+    if b"\\u0000" in body and _NULL.search(body):
         raise InvalidError(f"the request body {NO_NULL}")
     try:
         return decode_json(body, object)
@@ -262,7 +281,12 @@ def registry_auth(request: web.Request) -> RegistryAuth | None:
     Raises:
         InvalidError: the header is not base64 of a JSON object.
     """
-    text = request.headers.get("X-Registry-Auth", "").strip()
+    return registry_auth_in(request.headers.get("X-Registry-Auth", ""))
+
+
+def registry_auth_in(value: str) -> RegistryAuth | None:
+    """Read a value of the header X-Registry-Auth; see `registry_auth`."""
+    text = value.strip()
     if not text:
         return None
     padded = text + "=" * (-len(text) % 4)

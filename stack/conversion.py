@@ -17,6 +17,7 @@ from proto.errors import InvalidError
 from proto.fixed_addresses import IPV4_OPTION, IPV6_OPTION
 from proto.names import NAMESPACE_LABEL
 from proto.references import parse_reference, with_tag
+from proto.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
 from proto.text import whole_number
 from stack.capabilities import effective_capabilities
 from stack.dependencies import dependencies_label, in_order
@@ -25,7 +26,6 @@ from stack.keys import CHOICE_KEYS
 from stack.loading import Manifest
 from stack.ports import common_address
 
-IMAGE_LABEL = "com.docker.stack.image"
 NODE_NETWORKS = frozenset({"host", "none", "bridge"})
 DEFAULT_NETWORK = "default"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -12,14 +13,12 @@ HIDDEN = frozenset({"Data"})
 
 _PLACEMENT = ("TaskTemplate", "Placement")
 _FORCED = ("TaskTemplate", "ForceUpdate")
+_REPLICAS = ("Mode", "Replicated", "Replicas")
+_SET_WHEN_ZERO = frozenset({"Replicas", "Init", "StopGracePeriod", "Parallelism"})
+"""Fields for which 0 or false is not the same as leaving them out."""
 
-_UNSAID: Mapping[tuple[str, ...], int | None] = {
-    ("TaskTemplate", "Runtime"): None,
-    _FORCED: None,
-    ("Mode", "Replicated", "Replicas"): 1,
-}
-"""Fields that managers add to a spec. None means that any value is ignored, otherwise only this
-one."""
+_UNSAID = (("TaskTemplate", "Runtime"), _FORCED)
+"""Fields that managers add to a spec."""
 
 Path = tuple[str, ...]
 
@@ -27,10 +26,11 @@ Path = tuple[str, ...]
 def changes_of(former: Mapping[str, Any], wanted: Mapping[str, Any]) -> dict[Path, tuple[Any, Any]]:
     """Return the fields that differ, with the old and the new value; None means a missing one."""
     before, after = dict(_fields(former)), dict(_fields(wanted))
-    for side in (before, after):
-        for path, value in _UNSAID.items():
-            if path in side and value in {None, side[path]}:
-                del side[path]
+    for side, spec in ((before, former), (after, wanted)):
+        for path in _UNSAID:
+            side.pop(path, None)
+        if "Replicated" in spec.get("Mode", ()):
+            side.setdefault(_REPLICAS, 1)
     return {
         path: (before.get(path), after.get(path))
         for path in sorted(before.keys() | after.keys())
@@ -63,9 +63,12 @@ def _fields(value: Any, path: Path = ()) -> Iterator[tuple[Path, Any]]:
         for key, item in value.items():
             yield from _fields(item, (*path, str(key)))
     elif isinstance(value, list):
+        names: Counter[str] = Counter()
         for i, item in enumerate(value):
-            yield from _fields(item, (*path, _name_of(item, i)))
-    elif value:
+            name = _name_of(item, i)
+            names[name] += 1
+            yield from _fields(item, (*path, name if names[name] == 1 else f"{name}#{names[name]}"))
+    elif value or (value is not None and path[-1] in _SET_WHEN_ZERO):
         yield path, value
 
 
@@ -80,4 +83,4 @@ def _name_of(item: Any, number: int) -> str:
 
 
 def _shown(value: Any) -> str:
-    return quoted(value) if isinstance(value, str) else str(value)
+    return quoted(value) if isinstance(value, str) else str(value).lower()

@@ -50,6 +50,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         read: returns the text of a file, given its absolute path; raises `OSError`.
         profiles: the active profiles. Services that only have other profiles are omitted.
         expands: whether `$NAME` in the files stands for a variable.
+        note_compose_file: is told the name and the text of each compose file that is read.
     """
 
     directory: str
@@ -59,6 +60,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     profiles: frozenset[str] = frozenset()
     expands: bool = True
     has_dotenv: bool = True
+    note_compose_file: Callable[[str, str], None] = lambda _name, _text: None
 
 
 class _Services(NamedTuple):
@@ -147,6 +149,7 @@ class _Loader:
 
     def file(self, name: str, text: str) -> Manifest:
         """Return the manifest of one file, including the files that it includes."""
+        self._settings.note_compose_file(name, text)
         document = read_document(text, name)
         top = Spot(document.positions)
         if not isinstance(document.value, dict):
@@ -287,7 +290,9 @@ class _Loader:
         path = self._absolute(file)
         if path not in self._bases:
             name = self._name_of(path)
-            document = read_document(self._text(path, spot), name)
+            text = self._text(path, spot)
+            self._settings.note_compose_file(name, text)
+            document = read_document(text, name)
             top = Spot(document.positions)
             if not isinstance(document.value, dict):
                 raise top.wrong("must be a mapping with the key services")

@@ -1,4 +1,4 @@
-"""The commands of `swarm stack`. Those that read compose files are in `stack_deploy`.
+"""The commands of `swarm stack`. Those that read compose files are loaded when they run.
 
 Reading takes 80 ms to load, which neither `stack ls` nor the completion of a name can afford.
 """
@@ -29,7 +29,7 @@ def _deploy(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _config(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    from cli.commands.stack_deploy import config  # noqa: PLC0415 -- see the top
+    from cli.commands.stack_files import config  # noqa: PLC0415 -- see the top
 
     config(console, flags)
 
@@ -126,23 +126,28 @@ _ENV_FILE = Flag(
     "env-file", "string", 'Environment file for variable interpolation, or "none" (default ".env")'
 )
 _PROFILE = Flag("profile", "strings", "Enable the services of a profile", many=True)
+DEPLOYING = (
+    Flag("detach", "", "Exit immediately instead of waiting (default true)", "d"),
+    Flag("dry-run", "", "Show what would change; exit with status 2 if there are changes"),
+    Flag("quiet", "", "Suppress progress output", "q"),
+    Flag(
+        "wait", "", "Wait until all tasks are running, or report failures; same as --detach=false"
+    ),
+)
+"""The flags that a deployment and a rollback share."""
+WITH_REGISTRY_AUTH = Flag(
+    "with-registry-auth", "", "Send registry authentication details to Swarm agents"
+)
 DEPLOY = Spec(
     _deploy,
     (
         _FILES,
         _ENV_FILE,
         _PROFILE,
-        Flag("detach", "", "Exit immediately instead of waiting (default true)", "d"),
-        Flag("dry-run", "", "Show what would change; exit with status 2 if there are changes"),
+        *DEPLOYING,
         Flag("prune", "", "Prune services that are no longer referenced"),
-        Flag("quiet", "", "Suppress progress output", "q"),
-        Flag(
-            "wait",
-            "",
-            "Wait until all tasks are running, or report failures; same as --detach=false",
-        ),
         Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
-        Flag("with-registry-auth", "", "Send registry authentication details to Swarm agents"),
+        WITH_REGISTRY_AUTH,
     ),
     "[OPTIONS] STACK",
     least=1,

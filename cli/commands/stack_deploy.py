@@ -1,363 +1,51 @@
-"""`swarm stack deploy` and `swarm stack config`."""
+"""`swarm stack deploy`: the client resolves files and variables, and the leader does the rest."""
 
 from __future__ import annotations
 
-import base64
-import os
-from collections.abc import Iterable, Iterator, Mapping
-from pathlib import Path
-from typing import Any
+from http import HTTPStatus
 
-from cli.autoscale import keep_replicas
-from cli.commands import common
-from cli.commands.service import put_service
-from cli.commands.service_create import (
-    NO_DIGEST_WARNING,
-    RegistryAnswers,
-    pin,
-    registry_headers,
+from cli.commands.stack_files import LoadedStack, check, config, load_stack
+from cli.commands.stack_objects import checked_name
+from cli.commands.stack_plan import (
+    CHANGES_EXIT_CODE,
+    await_if_asked,
+    report_dry_run,
+    report_plan,
+    send_plan,
+    stack_path,
 )
-from cli.commands.stack_objects import checked_name, remove_one, stack_filter
-from cli.commands.stack_wait import await_stack
-from cli.contentfile import STDIN, given_text, read_content, read_text
+from cli.commands.stack_request import (
+    ALWAYS,
+    CHANGED,
+    KEPT_VERSION_WARNING,
+    NEVER,
+    SECTIONS,
+    deployment_request,
+    unresolved_warning,
+)
 from cli.errors import CommandError, DaemonError
-from cli.failures import update_began
 from cli.flags import Flags
 from cli.program import Console
-from cli.servicespec import at
-from cli.transport import quoted
-from proto.choices import has_swap
-from proto.text import system_reason
-from stack.conversion import IMAGE_LABEL, NODE_NETWORKS, Conversion, Wanted
-from stack.difference import changes_of, lines_of, restarts_tasks
-from stack.dotenv import read_dotenv
+from stack.conversion import Conversion
 from stack.hostaccess import allowable
-from stack.loading import DOT_ENV, LoadSettings, Manifest, load
-from stack.printing import to_yaml
-from stack.variables import Variables
 from stack.warnings import warnings_of
 
-SECTIONS = ("secrets", "configs")
-CHANGES_EXIT_CODE = 2
-ALWAYS, CHANGED, NEVER = "always", "changed", "never"
-KEPT_VERSION_WARNING = """\
-image {image} could not be accessed on a registry to look for
-a newer version. Service {name} keeps its current version.
-"""
+__all__ = [
+    "ALWAYS",
+    "CHANGED",
+    "CHANGES_EXIT_CODE",
+    "KEPT_VERSION_WARNING",
+    "NEVER",
+    "SECTIONS",
+    "check",
+    "config",
+    "deploy",
+]
 
-
-def _variables(flags: Flags, directory: str) -> Variables:
-    """Read the file of variables: that of --env-file, or `.env` where there is one."""
-    wanted = flags.text("env-file")
-    path = wanted or str(Path(directory) / DOT_ENV)
-    if wanted == "none" or (not wanted and not Path(path).exists()):
-        return Variables(os.environ)
-    return Variables(os.environ, read_dotenv(given_text(path), os.environ, path))
-
-
-def _manifest(console: Console, flags: Flags) -> tuple[Manifest, Variables]:
-    """Read the files that the flags name; return the variables as well."""
-    paths = [path for given in flags.many("compose-file") for path in given.split(",")]
-    if not paths:
-        raise CommandError("specify a Compose file (with --compose-file)")
-    directory = str(Path.cwd() if paths[0] == STDIN else Path(paths[0]).absolute().parent)
-    variables = _variables(flags, directory)
-    settings = LoadSettings(
-        directory=directory,
-        home=str(Path.home()),
-        variables=variables,
-        read=read_text,
-        profiles=frozenset(flags.many("profile")),
-        expands=not flags.is_on("skip-interpolation"),
-        has_dotenv=flags.text("env-file") != "none",
-    )
-    manifest = load([(path, given_text(path)) for path in paths], settings)
-    if variables.used:
-        source = flags.text("env-file") or DOT_ENV
-        console.warn(f"Variables from {source}: {', '.join(sorted(variables.used))}\n")
-    return manifest, variables
-
-
-def config(console: Console, flags: Flags) -> None:
-    """Write what the files amount to, and warn about what `deploy` would refuse."""
-    manifest, _ = _manifest(console, flags)
-    is_expanded = not flags.is_on("skip-interpolation")
-    console.write(to_yaml(manifest, is_expanded=is_expanded))
-    if is_expanded:
-        for fault in Conversion("stack", manifest).faults():
-            console.warn(fault)
-
-
-def check(console: Console, flags: Flags, stack: str) -> None:
-    """Refuse files that no cluster would take, without asking one."""
-    manifest, _ = _manifest(console, flags)
-    if faults := list(Conversion(checked_name(stack), manifest).faults()):
-        raise CommandError("\n".join(faults))
-
-
-class _Deployment:
-    """Brings a cluster to where a manifest wants it, one object after the other."""
-
-    def __init__(
-        self,
-        console: Console,
-        flags: Flags,
-        stack: str,
-        manifest: Manifest,
-        variables: Mapping[str, str],
-    ) -> None:
-        self._console = console
-        self._flags = flags
-        self._stack = stack
-        self._manifest = manifest
-        self._variables = variables
-        self.allowed: list[str] = []
-        if allowable(manifest["services"].values()):
-            cluster = console.engine.get("/swarm")["Spec"]
-            self.allowed = (cluster.get("Orchestration") or {}).get("Allowed") or []
-        self._conversion = Conversion(stack, manifest, self.allowed)
-        self.services: dict[str, str] = {}
-        self._answers = RegistryAnswers(console)
-
-    def run(self) -> None:
-        """Deploy; what is already as it should be is left alone."""
-        # Everything is converted before anything is made: a fault in the file changes nothing.
-        files = {section: self._conversion.files(section) for section in SECTIONS}
-        self._conversion.services({section: {} for section in SECTIONS})
-        networks = self._conversion.networks()
-        contents = {
-            section: dict(self._contents(section, found)) for section, found in files.items()
-        }
-        self._check_external(networks)
-        if self._flags.is_on("prune"):
-            self._prune()
-        self._create_networks(networks)
-        identifiers = {
-            section: self._create_files(section, contents[section], files[section].values())
-            for section in files
-        }
-        # Read now: a new content of a secret has changed the services that have it.
-        known = {one["Spec"]["Name"]: one for one in self._existing("/services")}
-        for name, body in self._conversion.services(identifiers).items():
-            self._deploy_service(name, body, known.get(name))
-
-    def differences(self) -> Iterator[str]:
-        """Yield what `run` would change, without changing anything."""
-        networks, ids = self._conversion.networks(), {}
-        self._check_external(networks)
-        for network in self._console.engine.get("/networks"):
-            ids[network["Name"]] = network["Id"]
-        for wanted in networks:
-            if wanted.name not in ids:
-                yield f"network {wanted.name}: will be created"
-        services = {one["Spec"]["Name"]: one["Spec"] for one in self._existing("/services")}
-        identifiers: dict[str, dict[str, str]] = {}
-        yield from self._file_differences(identifiers, services)
-        found = self._conversion.services(identifiers)
-        for name, body in found.items():
-            yield from self._service_differences(name, services.get(name), body, ids)
-        if self._flags.is_on("prune"):
-            yield from (
-                f"service {name}: will be removed"
-                for name in sorted(services.keys() - found.keys())
-            )
-
-    def _file_differences(
-        self, identifiers: dict[str, dict[str, str]], services: Mapping[str, Any]
-    ) -> Iterator[str]:
-        """Yield the changes of secrets and configs; add the IDs of those that exist, by name."""
-        changed: set[str] = set()
-        for section in SECTIONS:
-            noun, files = section.removesuffix("s"), self._conversion.files(section)
-            known = {file["Spec"]["Name"]: file for file in self._console.engine.get(f"/{section}")}
-            identifiers[section] = {name: file["ID"] for name, file in known.items()}
-            for name, data in self._contents(section, files):
-                kept = known.get(name)
-                if kept is None:
-                    yield f"{noun} {name}: will be created"
-                elif not self._has_content(section, kept, data):
-                    changed.add(kept["ID"])
-                    yield f"{noun} {name}: will be updated"
-        for name, service in services.items():
-            if changed.intersection(_files_of(service)):
-                effect = "will keep running" if has_swap(service["Labels"]) else "will be replaced"
-                yield f"service {name}: will get the new content, its tasks {effect}"
-
-    def _has_content(self, section: str, file: Mapping[str, Any], data: bytes) -> bool:
-        """Tell whether a secret or config has a content; only managers know that of a secret."""
-        body = {"Name": file["Spec"]["Name"], "Data": _encoded(data)}
-        path = f"/{section}/{file['ID']}/update"
-        answer = self._console.engine.post(path, body, query={"compare": "true"})
-        return bool(answer["IsSame"])
-
-    def _service_differences(
-        self, name: str, former: dict[str, Any] | None, body: dict[str, Any], ids: dict[str, str]
-    ) -> Iterator[str]:
-        if former is None:
-            yield f"service {name}: will be created"
-            return
-        task = body["TaskTemplate"]
-        for network in task.get("Networks", ()):
-            network["Target"] = ids.get(network["Target"], network["Target"])
-        self._settle_image(body, former, registry_headers(self._flags, _image_of(body)))
-        keep_replicas(body, former)
-        changes = changes_of(former, body)
-        if changes:
-            effect = (
-                "its tasks will be replaced"
-                if restarts_tasks(changes)
-                else "its tasks will keep running"
-            )
-            yield f"service {name}: will be updated, {effect}"
-            yield from (f"  {line}" for line in lines_of(changes))
-
-    def _existing(self, path: str) -> list[Any]:
-        found: list[Any] = self._console.engine.get(path, stack_filter(self._stack))
-        return found
-
-    def _check_external(self, networks: Iterable[Wanted]) -> None:
-        for network in networks:
-            if network.body is not None or network.name in NODE_NETWORKS:
-                continue
-            try:
-                found = self._console.engine.get(
-                    f"/networks/{quoted(network.name)}", {"scope": "swarm"}
-                )
-            except DaemonError as error:
-                if not error.is_not_found:
-                    raise
-                raise CommandError(
-                    f'network "{network.name}" is declared as external, but could not be found. '
-                    "You need to create a swarm-scoped network before the stack is deployed"
-                ) from error
-            if found["Scope"] != "swarm":
-                raise CommandError(
-                    f'network "{network.name}" is declared as external, but it is not in the right '
-                    f'scope: "{found["Scope"]}" instead of "swarm"'
-                )
-
-    def _prune(self) -> None:
-        wanted = {self._conversion.scoped(name) for name in self._manifest["services"]}
-        for service in self._existing("/services"):
-            if service["Spec"]["Name"] not in wanted:
-                remove_one(self._console, "service", service["Spec"]["Name"], service["ID"])
-
-    def _create_networks(self, networks: Iterable[Wanted]) -> None:
-        known = {network["Name"] for network in self._existing("/networks")}
-        for network in networks:
-            if network.body is not None and network.name not in known:
-                self._console.line(f"Creating network {network.name}")
-                self._console.flush()
-                answer = self._console.engine.post("/networks/create", network.body)
-                common.print_warnings(self._console, answer)
-
-    def _contents(
-        self, section: str, files: Mapping[str, tuple[Wanted, dict[str, Any]]]
-    ) -> Iterator[tuple[str, bytes]]:
-        """Read the files of secrets or configs; their contents are on no command line."""
-        for wanted, item in files.values():
-            if wanted.body is None or "driver" in item:
-                continue
-            if "content" in item:
-                yield wanted.name, item["content"].encode()
-            elif "environment" in item:
-                yield wanted.name, self._variables[item["environment"]].encode()
-            else:
-                try:
-                    yield wanted.name, read_content(item["file"])
-                except OSError as error:
-                    reason = system_reason(error)
-                    raise CommandError(
-                        f"{section.removesuffix('s')} {wanted.name}: open {item['file']}: {reason}"
-                    ) from error
-
-    def _create_files(
-        self,
-        section: str,
-        contents: Mapping[str, bytes],
-        files: Iterable[tuple[Wanted, dict[str, Any]]],
-    ) -> dict[str, str]:
-        """Make secrets or configs, or bring them up to date; return the IDs of all, by name."""
-        noun = section.removesuffix("s")
-        known = {file["Spec"]["Name"]: file for file in self._console.engine.get(f"/{section}")}
-        found = {name: file["ID"] for name, file in known.items()}
-        for wanted, _ in files:
-            if wanted.body is None:
-                continue
-            body = dict(wanted.body)
-            if wanted.name in contents:
-                body["Data"] = _encoded(contents[wanted.name])
-            file = known.get(wanted.name)
-            if file is None:
-                self._console.line(f"Creating {noun} {wanted.name}")
-                self._console.flush()
-                found[wanted.name] = self._console.engine.post(f"/{section}/create", body)["ID"]
-            else:
-                version = {"version": str(file["Version"]["Index"])}
-                self._console.engine.post(f"/{section}/{file['ID']}/update", body, query=version)
-        return found
-
-    def _deploy_service(
-        self, name: str, body: dict[str, Any], existing: dict[str, Any] | None
-    ) -> None:
-        headers = registry_headers(self._flags, _image_of(body))
-        former = {} if existing is None else existing["Spec"]
-        self._settle_image(body, former, headers)
-        if existing is None:
-            self._console.line(f"Creating service {name}")
-            answer = self._console.engine.post("/services/create", body, headers=headers)
-        else:
-            self._console.line(f"Updating service {name} (id: {existing['ID']})")
-            # Whoever forced an update once does not want another one with each deployment.
-            forced = former["TaskTemplate"].get("ForceUpdate", 0)
-            body["TaskTemplate"]["ForceUpdate"] = forced
-            keep_replicas(body, former)
-            answer = put_service(self._console, existing, body, headers=headers)
-        self.services[name] = update_began(existing)
-        self._console.flush()
-        common.print_warnings(self._console, answer)
-
-    def _settle_image(
-        self, body: dict[str, Any], former: Mapping[str, Any], headers: dict[str, str]
-    ) -> None:
-        """Choose the version of a service's image: the registry's, or else that which it has.
-
-        A registry that is away, or wants credentials that this deployment does not send, must not
-        replace the tasks of a service whose image is the same.
-        """
-        image = _image_of(body)
-        label = body["Labels"][IMAGE_LABEL]
-        is_same_image = former.get("Labels", {}).get(IMAGE_LABEL) == label
-        resolve = self._flags.text("resolve-image") or ALWAYS
-        is_asked = resolve == ALWAYS or (resolve == CHANGED and not is_same_image)
-        if is_asked and pin(body, image, headers, self._answers):
-            return
-        kept = _image_of(former) if is_same_image else image
-        if is_asked and kept != image:
-            name = body["Name"]
-            self._console.warn(KEPT_VERSION_WARNING.format(image=image, name=name))
-        elif is_asked:
-            self._console.warn(NO_DIGEST_WARNING.format(image=image))
-        if is_same_image:
-            body["TaskTemplate"]["ContainerSpec"]["Image"] = kept
-            platforms = former["TaskTemplate"].get("Placement", {}).get("Platforms")
-            if platforms:
-                at(body, "TaskTemplate", "Placement")["Platforms"] = platforms
-
-
-def _image_of(spec: Mapping[str, Any]) -> str:
-    return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
-
-
-def _files_of(spec: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the IDs of the secrets and configs of a service."""
-    container = spec["TaskTemplate"]["ContainerSpec"]
-    yield from (one["SecretID"] for one in container.get("Secrets") or ())
-    yield from (one["ConfigID"] for one in container.get("Configs") or ())
-
-
-def _encoded(data: bytes) -> str:
-    return base64.b64encode(data).decode()
+STEPWISE_WARNING = (
+    "warning: this cluster does not support atomic deployments yet, so a failure may leave the "
+    "stack half deployed, and no revision is recorded: upgrade swarmd on all managers"
+)
 
 
 def deploy(console: Console, flags: Flags, stack: str) -> None:
@@ -365,17 +53,50 @@ def deploy(console: Console, flags: Flags, stack: str) -> None:
     checked_name(stack)
     if flags.text("resolve-image") not in {"", ALWAYS, CHANGED, NEVER}:
         raise CommandError(f"Invalid option {flags.text('resolve-image')} for flag --resolve-image")
-    manifest, variables = _manifest(console, flags)
-    deployment = _Deployment(console, flags, stack, manifest, variables)
-    for warning in warnings_of(manifest, deployment.allowed):
+    loaded = load_stack(console, flags)
+    allowed: list[str] = []
+    if allowable(loaded.manifest["services"].values()):
+        cluster = console.engine.get("/swarm")["Spec"]
+        allowed = (cluster.get("Orchestration") or {}).get("Allowed") or []
+    conversion = Conversion(stack, loaded.manifest, allowed)
+    for warning in warnings_of(loaded.manifest, allowed):
         console.warn(warning)
+    if not _has_atomic_deployments(console, stack):
+        console.warn(STEPWISE_WARNING)
+        _deploy_stepwise(console, flags, stack, loaded, conversion)
+        return
+    body, unresolved = deployment_request(console, flags, stack, loaded, conversion)
+    plan = send_plan(console, flags, stack_path(stack, "deploy"), body)
+    warnings = [
+        unresolved_warning(service["Name"], unresolved[service["Name"]], service["Image"])
+        for service in plan["Services"]
+        if service["Name"] in unresolved
+    ]
+    for warning in dict.fromkeys(warnings):
+        console.warn(warning)
+    report_plan(console, flags, stack, plan)
+
+
+def _has_atomic_deployments(console: Console, stack: str) -> bool:
+    """Ask before the stack is sent: an older daemon would close the connection on a large one."""
+    try:
+        console.engine.get(stack_path(stack, "revisions"))
+    except DaemonError as error:
+        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
+            raise
+        return False
+    return True
+
+
+def _deploy_stepwise(
+    console: Console, flags: Flags, stack: str, loaded: LoadedStack, conversion: Conversion
+) -> None:
+    from cli.commands.stack_stepwise import StepwiseDeployment  # noqa: PLC0415 -- rarely needed
+
+    deployment = StepwiseDeployment(console, flags, stack, loaded, conversion)
     if flags.is_on("dry-run"):
         lines = list(deployment.differences())
-        console.write("".join(f"{line}\n" for line in lines))
-        console.flush()
-        if lines:
-            raise CommandError("", CHANGES_EXIT_CODE)
+        report_dry_run(console, lines, has_changes=bool(lines))
         return
     deployment.run()
-    if flags.is_on("wait") or not flags.get("detach", True):
-        await_stack(console, stack, deployment.services, quiet=flags.is_on("quiet"))
+    await_if_asked(console, flags, stack, deployment.services)

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
 from cli.transport import filters
+from proto.errors import InvalidError
 from proto.names import NAMESPACE_LABEL
-
-_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+from proto.stacks import check_stack_name
 
 
 def stack_filter(name: str, **more: Sequence[str]) -> dict[str, str | None]:
@@ -24,8 +23,10 @@ def checked_name(name: str) -> str:
     Raises:
         CommandError: it is not.
     """
-    if not _NAME.fullmatch(name):
-        raise CommandError(f"invalid stack name: {name!r}: use letters, digits, '_', '.' and '-'")
+    try:
+        check_stack_name(name)
+    except InvalidError as error:
+        raise CommandError(error.message) from None
     return name
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Mapping
+from typing import Any
 
 from cli.commands import common
 from cli.commands.stack_objects import stack_filter
@@ -85,8 +87,11 @@ def _observe(console: Console, stack: str, watches: dict[str, _Watch]) -> None:
     tasks = console.engine.get("/tasks", stack_filter(stack, **common.UP_TO_DATE))
     active = common.active_nodes(console)
     found = {service["Spec"]["Name"]: service for service in services}
+    by_service: defaultdict[str, list[Any]] = defaultdict(list)
+    for task in tasks:
+        by_service[task["ServiceID"]].append(task)
     for name, watch in watches.items():
         if name not in found:
             raise CommandError(f"service {name} was removed during the deployment")
-        own = [task for task in tasks if task["ServiceID"] == found[name]["ID"]]
+        own = by_service[found[name]["ID"]]
         watch.observe(ServiceSnapshot(found[name], own, active), console.monotonic)

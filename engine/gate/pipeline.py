@@ -20,7 +20,7 @@ from engine.gate.table import DECLARED, add_routes
 from engine.gate.targets import Scope
 from engine.middleware import check_address, errors_as_json, linearized
 from engine.relay import sent_to_node, task_elsewhere
-from engine.requests import api_version_of, body_bytes
+from engine.requests import BODY_BYTES_MAX, api_version_of, body_bytes, read_large_body
 from proto.errors import DeniedError, InvariantViolationError
 
 _UNFILTERED = "the handler of a list has not used the visibility filter"
@@ -106,6 +106,9 @@ async def _read_body(request: web.Request, route: Route) -> None:
     """Read the whole body, so that the policy and the handler see the same bytes."""
     limit = route.body.bytes_max
     assert limit is not None
+    if limit > BODY_BYTES_MAX:
+        await read_large_body(request, limit)
+        return
     size = request.content_length
     # A body that has a length and has arrived, as most have, can wait for its decoder.
     if size is None or (size <= limit and not request.content.is_eof()):

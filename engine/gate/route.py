@@ -19,6 +19,8 @@ from proto.errors import InvariantViolationError
 _ACTION = re.compile(r"[a-z]+\.[a-z]+(-[a-z]+)*")
 _PARAMETER_PATTERN = re.compile(r"\{(\w+):[^}]*\}")
 _FIXED_PARAMETER = re.compile(r"\{\w+:(\w+)\}")
+BUFFERED_BYTES_MAX = 32 * 1024 * 1024
+"""The largest body that a route may have read into memory."""
 _READS = frozenset({"GET", "HEAD"})
 
 
@@ -144,7 +146,7 @@ class Route(msgspec.Struct, frozen=True):
             "a relayed route names an existing container": self.place is not Place.TASK_NODE
             or self.resource.scope is Scope.EXISTING,
             "a larger body must be streamed": self.body.is_streamed
-            or (limit is not None and limit <= BODY_BYTES_MAX),
+            or (limit is not None and limit <= BUFFERED_BYTES_MAX),
             "an upload is not forwarded to the leader": not self.body.is_streamed
             or self.place is not Place.LEADER,
             "a route of our own has a doc": "/v1" not in self.path or self.doc is not None,

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from manager.control.clients import ClientControl
 from manager.control.cluster import ClusterControl
@@ -24,6 +26,9 @@ from pki.identity import CredentialsSource
 from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
 from proto.objects import Config, Secret
+
+if TYPE_CHECKING:
+    from manager.control.stacks.control import StackControl
 
 
 class Control:
@@ -77,6 +82,14 @@ class Control:
         self.tasks = TaskControl(store)
         self.secrets = FileControl(store, rng, Secret)
         self.configs = FileControl(store, rng, Config)
+        self._rng = rng
+
+    @cached_property
+    def stacks(self) -> StackControl:
+        """The deployments and revisions of stacks; their code is loaded at the first use."""
+        from manager.control.stacks.control import StackControl  # noqa: PLC0415 -- see above
+
+        return StackControl(self._store, self._rng, self.networks)
 
     def suppose(self, what: Supposition) -> tuple[View, tuple[NodeID, ...]]:
         """Return the state that changes would lead to, and the nodes that die; see `supposed`."""

@@ -56,7 +56,7 @@ from proto.references import registry_of
 from proto.restarts import is_replaced, restart_delay_seconds
 from proto.schedules import is_in_progress
 from proto.states import TaskState
-from proto.updates import UPDATE_PAUSED_AS_ASKED
+from proto.updates import UPDATE_FAILED
 from scheduler import Difference, difference_of, differs_in_contents, eligible, must_be_replaced
 
 _FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})
@@ -207,7 +207,7 @@ def deployed(former: Service, service: Service) -> Service:
         if file_id in known or (has_new_template and before.get(file_id, number) != number)
     }
     status = service.update_status
-    has_failed = status and status.state.is_paused and UPDATE_PAUSED_AS_ASKED not in status.message
+    has_failed = status and status.state.is_paused and status.message.startswith(UPDATE_FAILED)
     if has_failed and service.spec_version != former.spec_version:
         status = None
     return msgspec.structs.replace(service, deployed_contents=contents, update_status=status)

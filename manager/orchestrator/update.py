@@ -35,7 +35,15 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.holdups import draining_slots, stuck_tasks
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from proto.choices import UPDATE_TIMEOUT, VOLUME_WRITERS, has_canary
-from proto.objects import NANOSECONDS, Service, Task, UpdateConfig, UpdateState, UpdateStatus
+from proto.objects import (
+    NANOSECONDS,
+    RestartCondition,
+    Service,
+    Task,
+    UpdateConfig,
+    UpdateState,
+    UpdateStatus,
+)
 from proto.restarts import is_replaced, restart_delay_seconds
 from proto.states import TaskState
 from proto.updates import UPDATE_IN_PROGRESS, UPDATE_RESUMED
@@ -452,6 +460,9 @@ def is_failure(draft: Draft, task: Task) -> bool:
     assert service is not None
     if not _is_of_this_update(draft, task) or not draft.is_present(task):
         return False
+    is_one_off = service.spec.task.restart.condition is not RestartCondition.ANY
+    if is_one_off and task.status.state is TaskState.COMPLETE:
+        return False  # Such as a migration: it is meant to exit with 0.
     lived = task.status.timestamp - task.status.running_at
     monitor = config_of(service).monitor_ns / NANOSECONDS
     return not task.status.running_at or lived <= monitor

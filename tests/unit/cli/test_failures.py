@@ -66,3 +66,19 @@ def test_a_service_that_is_rolled_back_has_failed(state: str, *, is_failure: boo
     assert rollback_reason(service, "") == ("task x failed" if is_failure else "")
     assert not rollback_reason(service, update_began(service))
     assert not rollback_reason({}, update_began(None))
+
+
+def test_a_slot_without_restarts_left_fails_at_the_first_look():
+    """Nothing would ever run, so waiting would not end."""
+    snapshot = view(("old", "failed", 1), Condition="none")
+    snapshot.tasks[0]["DesiredState"] = "shutdown"
+    assert Failures().observe(snapshot) == "old is bad"
+
+
+def test_tasks_that_exit_with_0_fail_only_a_service_that_restarts_them():
+    """Such a service never converges."""
+    tasks = [(str(i), "complete", 1) for i in range(4)]
+    for condition, is_failure in (("any", True), ("on-failure", False)):
+        failures = Failures()
+        failures.observe(view(Condition=condition))
+        assert ("exit with 0" in failures.observe(view(*tasks, Condition=condition))) == is_failure

@@ -218,10 +218,13 @@ def test_a_voucher_carries_any_name_and_rejects_what_it_cannot_read():
             voucher_in(header)
 
 
+NEWER = ("/openapi/", "/stacks/")
+
+
 def test_released_names_of_path_lists_follow_the_table():
     """Routes also unpack as the triples that they were."""
     assert {"/join/v1/root", "/join/v1/certificate"} == access.JOIN_PATHS
-    assert len(quorum.STALE_ROUTES - {"/openapi/v1"}) == 26
+    assert len({path for path in quorum.STALE_ROUTES if not path.startswith(NEWER)}) == 26
     assert quorum.RELAYED_STALE_ROUTE in quorum.STALE_ROUTES
     assert len(relaylistener.RELAYED) == 15
     assert ("PUT", "/containers/{name}/archive") in relaylistener.RELAYED

@@ -1,0 +1,106 @@
+"""Builds the request by which the leader deploys a whole stack."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from cli.commands.service_create import NO_DIGEST_WARNING, RegistryAnswers, pin, registry_headers
+from cli.commands.stack_files import LoadedStack, file_contents
+from cli.commands.stack_objects import stack_filter
+from cli.errors import CommandError
+from cli.flags import Flags
+from cli.program import Console
+from proto.stacks import DEPLOYMENT_BYTES_MAX, IMAGE_LABEL
+from stack.conversion import NODE_NETWORKS, Body, Conversion
+
+SECTIONS = ("secrets", "configs")
+ALWAYS, CHANGED, NEVER = "always", "changed", "never"
+KEPT_VERSION_WARNING = """\
+image {image} could not be accessed on a registry to look for
+a newer version. Service {name} keeps its current version.
+"""
+
+
+def is_resolved(flags: Flags, *, is_same_image: bool) -> bool:
+    """Tell whether --resolve-image wants the registry asked for a service's digest."""
+    resolve = flags.text("resolve-image") or ALWAYS
+    return resolve == ALWAYS or (resolve == CHANGED and not is_same_image)
+
+
+def unresolved_warning(service: str, wanted: str, deployed: str) -> str:
+    """Return the warning for an image whose registry gave no digest."""
+    if deployed != wanted:
+        return KEPT_VERSION_WARNING.format(image=wanted, name=service)
+    return NO_DIGEST_WARNING.format(image=wanted)
+
+
+def deployment_request(
+    console: Console, flags: Flags, stack: str, loaded: LoadedStack, conversion: Conversion
+) -> tuple[Body, dict[str, str]]:
+    """Return the request, and by service the images for which a registry gave no digest.
+
+    Raises:
+        SwarmError: a file cannot be read or converted, or the stack is too large.
+    """
+    networks = conversion.networks()
+    specs = conversion.services({section: {} for section in SECTIONS})
+    body: Body = {
+        "Networks": _distinct(network.body for network in networks if network.body),
+        "ExternalNetworks": [
+            network.name
+            for network in networks
+            if network.body is None and network.name not in NODE_NETWORKS
+        ],
+        "Secrets": _files("secrets", loaded, conversion),
+        "Configs": _files("configs", loaded, conversion),
+        "ComposeFiles": loaded.texts,
+        "Prune": flags.is_on("prune"),
+    }
+    body["Services"], unresolved = _services(console, flags, stack, specs)
+    size = len(json.dumps(body))
+    if size > DEPLOYMENT_BYTES_MAX:
+        raise CommandError(
+            f"stack {stack} has {size} bytes with its secrets and configs, the limit is "
+            f"{DEPLOYMENT_BYTES_MAX}: create large ones separately and declare them as external"
+        )
+    return body, unresolved
+
+
+def _distinct(specs: Iterable[Body]) -> list[Body]:
+    """Drop repetitions, as when two keys of a file name one object."""
+    return list({json.dumps(spec, sort_keys=True): spec for spec in specs}.values())
+
+
+def _files(section: str, loaded: LoadedStack, conversion: Conversion) -> list[Body]:
+    files = conversion.files(section)
+    contents = file_contents(section, files, loaded.variables)
+    return [
+        spec | {"Data": base64.b64encode(contents.get(spec["Name"], b"")).decode()}
+        for spec in _distinct(wanted.body for wanted, _ in files.values() if wanted.body)
+    ]
+
+
+def _services(
+    console: Console, flags: Flags, stack: str, specs: Mapping[str, Body]
+) -> tuple[list[Body], dict[str, str]]:
+    """Pin images. A registry that is away must not replace the tasks of an unchanged service."""
+    known: dict[str, Any] = {}
+    if flags.text("resolve-image") == CHANGED:
+        for service in console.engine.get("/services", stack_filter(stack)):
+            known[service["Spec"]["Name"]] = service["Spec"]["Labels"].get(IMAGE_LABEL)
+    answers, services, unresolved = RegistryAnswers(console), [], {}
+    headers: dict[str, dict[str, str]] = {}
+    for name, spec in specs.items():
+        image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
+        if image not in headers:
+            headers[image] = registry_headers(flags, image)
+        is_asked = is_resolved(flags, is_same_image=known.get(name) == spec["Labels"][IMAGE_LABEL])
+        is_pinned = is_asked and pin(spec, image, headers[image], answers)
+        if is_asked and not is_pinned:
+            unresolved[name] = image
+        auth = headers[image].get("X-Registry-Auth", "")
+        services.append({"Spec": spec, "RegistryAuth": auth, "KeepImage": not is_pinned})
+    return services, unresolved

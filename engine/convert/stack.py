@@ -1,0 +1,120 @@
+"""The JSON of the routes /stacks/v1. Specs are as in Docker's API. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+from typing_extensions import override
+
+Spec = dict[str, Any]
+
+
+class WireService(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """A service of a deployment. Its spec names networks, secrets and configs by name.
+
+    `RegistryAuth` is a value of the header X-Registry-Auth; without it the stored credentials stay.
+    With `KeepImage` a service keeps its digest if its label com.docker.stack.image is unchanged.
+    """
+
+    spec: Spec
+    registry_auth: str = ""
+    keep_image: bool = False
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the credentials."""
+        return "WireService(hidden)"
+
+
+class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """A whole stack. Each spec needs the label com.docker.stack.namespace with the stack's name."""
+
+    networks: list[Spec] = []
+    external_networks: list[str] = []
+    secrets: list[Spec] = []
+    configs: list[Spec] = []
+    services: list[WireService] = []
+    compose_files: dict[str, str] = {}
+    prune: bool = False
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the secrets."""
+        return "WireDeployment(hidden)"
+
+
+class WireRollback(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """Values of the header X-Registry-Auth, by the names of the services that get them."""
+
+    registry_auths: dict[str, str] = {}
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the credentials."""
+        return "WireRollback(hidden)"
+
+
+class WireChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    """A change of one object. The action `run` is that of an unchanged job which runs again.
+
+    `Details` has a line for each changed field, and for a config the difference of its content.
+    `NewContents` names the secrets and configs of a service whose contents change.
+    """
+
+    kind: Literal["network", "secret", "config", "service"]
+    name: str
+    action: Literal["create", "update", "remove", "run"]
+    replaces_tasks: bool = False
+    new_contents: list[str] = []
+    details: list[str] = []
+
+
+class WireDeployed(msgspec.Struct, frozen=True, rename="pascal"):
+    """A service of a deployment, with the start of the last update that it had before."""
+
+    name: str
+    id: str = msgspec.field(name="ID")
+    image: str
+    earlier_update: str
+
+
+class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
+    """What a deployment has changed, or in a dry run would change.
+
+    `Revision` is the stack's newest afterwards, and `Restores` the one that a rollback returns to.
+    """
+
+    revision: int
+    restores: int
+    changes: list[WireChange]
+    services: list[WireDeployed]
+    warnings: list[str]
+
+
+class WireDifference(msgspec.Struct, frozen=True, rename="pascal"):
+    """The changes from a revision to the present state of its stack."""
+
+    revision: int
+    changes: list[WireChange]
+
+
+class WireRevision(msgspec.Struct, frozen=True, rename="pascal"):
+    """A revision in a stack's history."""
+
+    revision: int
+    created_at: str
+    user: str
+    description: str
+    summary: str
+    service_count: int
+
+
+class WireRevisionDetails(WireRevision, frozen=True, rename="pascal"):
+    """A revision with its compose files and specs; contents of secrets and configs are left out."""
+
+    compose_files: dict[str, str]
+    networks: list[Spec]
+    secrets: list[Spec]
+    configs: list[Spec]
+    services: list[Spec]

@@ -1,0 +1,220 @@
+"""The routes /stacks/v1: atomic deployments and revisions. Docker's API has no stacks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+from aiohttp import web
+
+from engine.attempts import Kind
+from engine.convert.service import service_spec_to_json
+from engine.convert.stack import (
+    WireDeployment,
+    WireDifference,
+    WirePlan,
+    WireRevision,
+    WireRevisionDetails,
+    WireRollback,
+)
+from engine.gate.call import principal_of
+from engine.gate.policy import Resource
+from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.targets import in_path
+from engine.requests import (
+    asked_of,
+    attempt_of,
+    backend_of,
+    flag,
+    json_response,
+    once_per_request,
+    registry_auth_in,
+)
+from engine.schema.write import to_json
+from engine.timestamps import rfc3339
+from proto.errors import InvalidError
+from proto.names import NAMESPACE_LABEL
+from proto.objects import StackRevision
+from proto.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
+from proto.text import printable, whole_number
+
+if TYPE_CHECKING:
+    from manager.control.stacks.request import Deployment
+    from manager.control.stacks.revisions import Origin
+
+# ruff: noqa: PLC0415 -- A cluster without stacks loads none of their code.
+
+
+async def _lookup(_request: web.Request, name: str) -> Resource:
+    return Resource("stack", name, name, {NAMESPACE_LABEL: name})
+
+
+STACK = in_path("stack", "name", _lookup, pins=False, is_exact=True)
+
+
+def _name(request: web.Request) -> str:
+    check_stack_name(request.match_info["name"])
+    return request.match_info["name"]
+
+
+def _number(text: str) -> int:
+    """Read the number of a revision; 0 if none is given."""
+    number = whole_number(text) if text else 0
+    if number is None or (text and not number):
+        raise InvalidError(f"invalid revision {printable(text, 40)}: use a number from the history")
+    return number
+
+
+def _origin(request: web.Request) -> Origin:
+    from manager.control.stacks.revisions import Origin
+
+    return Origin(principal_of(request).name, attempt_of(request).object_id)
+
+
+@once_per_request
+async def _deployment_in(request: web.Request) -> Deployment:
+    from engine.stackplan import deployment_of
+
+    return await deployment_of(_name(request), await asked_of(request, WireDeployment))
+
+
+@once_per_request
+async def _rollback_in(request: web.Request) -> WireRollback:
+    return await asked_of(request, WireRollback)
+
+
+async def deploy(request: web.Request) -> web.StreamResponse:
+    """Deploy a stack as one change."""
+    from engine.stackplan import plan_of
+
+    stacks = backend_of(request).control().stacks
+    deployment, is_dry_run = await _deployment_in(request), flag(request, "dryRun")
+    outcome = await stacks.deploy(deployment, _origin(request), is_dry_run=is_dry_run)
+    return json_response(await plan_of(outcome))
+
+
+async def roll_back(request: web.Request) -> web.StreamResponse:
+    """Deploy an earlier revision again."""
+    from engine.stackplan import plan_of
+
+    stacks = backend_of(request).control().stacks
+    auths = (await _rollback_in(request)).registry_auths
+    outcome = await stacks.roll_back(
+        _name(request),
+        _number(request.query.get("revision", "")),
+        {name: registry_auth_in(value) for name, value in auths.items()},
+        _origin(request),
+        is_dry_run=flag(request, "dryRun"),
+    )
+    return json_response(await plan_of(outcome))
+
+
+def _revision_to_json(row: StackRevision) -> WireRevision:
+    created_at = rfc3339(row.created_at)
+    return WireRevision(
+        row.number, created_at, row.user, row.description, row.summary, row.service_count
+    )
+
+
+async def history(request: web.Request) -> web.StreamResponse:
+    """List the revisions of a stack."""
+    rows = backend_of(request).control().stacks.history(_name(request))
+    return json_response([_revision_to_json(row) for row in rows])
+
+
+async def inspect(request: web.Request) -> web.StreamResponse:
+    """Describe a revision."""
+    number = _number(request.match_info["revision"])
+    row, state = backend_of(request).control().stacks.revision(_name(request), number)
+    details = WireRevisionDetails(
+        **msgspec.structs.asdict(_revision_to_json(row)),
+        compose_files=dict(state.compose_files),
+        networks=[to_json(spec) for _, spec in sorted(state.networks.items())],
+        secrets=[to_json(file.spec) for _, file in sorted(state.secrets.items())],
+        configs=[to_json(file.spec) for _, file in sorted(state.configs.items())],
+        services=[service_spec_to_json(spec) for _, spec in sorted(state.services.items())],
+    )
+    return json_response(details)
+
+
+async def diff(request: web.Request) -> web.StreamResponse:
+    """Say what has changed since a revision."""
+    from engine.stackplan import described
+
+    number = _number(request.query.get("revision", ""))
+    found = backend_of(request).control().stacks.compare(_name(request), number)
+    changes = await described(found.old, found.new, found.view, found.view)
+    return json_response(WireDifference(found.revision, changes))
+
+
+_DRY_RUN = {"dryRun": "With 1, return the plan and change nothing."}
+_REVISION = {"revision": "The revision's number; by default the one before the newest."}
+ROUTES = (
+    Route(
+        "POST",
+        "/stacks/v1/{name}/deploy",
+        deploy,
+        "stack.deploy",
+        STACK,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(_deployment_in, DEPLOYMENT_BYTES_MAX),
+        audited_query=("dryRun",),
+        doc=Doc(
+            "Deploy a stack: all of it, or nothing and an error with all problems.",
+            query=_DRY_RUN,
+            request=WireDeployment,
+            response=WirePlan,
+        ),
+    ),
+    Route(
+        "POST",
+        "/stacks/v1/{name}/rollback",
+        roll_back,
+        "stack.rollback",
+        STACK,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(_rollback_in),
+        audited_query=("revision", "dryRun"),
+        doc=Doc(
+            "Deploy an earlier revision of a stack again, as a new revision.",
+            query=_REVISION | _DRY_RUN,
+            request=WireRollback,
+            response=WirePlan,
+        ),
+    ),
+    Route(
+        "GET",
+        "/stacks/v1/{name}/revisions",
+        history,
+        "stack.inspect",
+        STACK,
+        consistency=Consistency.FRESH,
+        doc=Doc("List the revisions of a stack, the newest first.", response=list[WireRevision]),
+    ),
+    Route(
+        "GET",
+        "/stacks/v1/{name}/revisions/{revision}",
+        inspect,
+        "stack.inspect",
+        STACK,
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            "Return a revision with its compose files and specs.", response=WireRevisionDetails
+        ),
+    ),
+    Route(
+        "GET",
+        "/stacks/v1/{name}/diff",
+        diff,
+        "stack.inspect",
+        STACK,
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            "List the changes from a revision to the present state of the stack.",
+            query=_REVISION,
+            response=WireDifference,
+        ),
+    ),
+)

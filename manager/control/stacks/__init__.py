@@ -1,0 +1,1 @@
+"""Deploys stacks as one transaction, and keeps their revisions."""

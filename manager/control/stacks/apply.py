@@ -1,0 +1,293 @@
+"""Makes all changes of a deployment in one transaction. Pure apart from the transaction.
+
+A dry run is the same function on a transaction that is never proposed, so it finds the same
+problems and the same changes. Problems are collected, so that the user learns all of them at once.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterable
+from typing import NamedTuple, TypeVar
+
+import msgspec
+
+from manager.allocator.endpoints import network_of, with_network_ids
+from manager.allocator.growth import check_capacity
+from manager.allocator.networks import create_network
+from manager.control import service_changes
+from manager.control.advice import warnings_about
+from manager.control.contents import (
+    content_of,
+    give_contents,
+    is_borrowed,
+    keep_content,
+    set_content,
+)
+from manager.control.file_references import with_file_ids
+from manager.control.files import KINDS, check_file_spec
+from manager.control.networks import check_network_spec, note_on
+from manager.control.registry_auth import AuthSource
+from manager.control.services import delete_service, write_update
+from manager.control.stacks import obstacles
+from manager.control.stacks.request import Deployment, WantedService, refuse
+from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
+from manager.store import Transaction, View
+from manager.store.privileges import refuse_disallowed
+from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError, SwarmError
+from proto.ids import NetworkID, ServiceID, new_id
+from proto.names import NAMESPACE_LABEL
+from proto.objects import Config, File, FileSpec, NetworkSpec, Secret, Service, ServiceSpec, is_job
+from proto.schedules import schedule_of
+from proto.text import printable
+
+F = TypeVar("F", Secret, Config)
+replace = msgspec.structs.replace
+
+
+class Applied(NamedTuple):
+    """What a deployment has done, besides what the states of its stack show.
+
+    Attributes:
+        followers: the services of other stacks, or of none, that get new contents of its files.
+    """
+
+    followers: list[ServiceID]
+    warnings: list[str]
+
+
+def apply_deployment(
+    tx: Transaction, deployment: Deployment, checks: SpecChecks, rng: random.Random
+) -> Applied:
+    """Create, update and remove the objects of a stack.
+
+    Raises:
+        InvalidError: with all problems. The transaction must then be discarded.
+    """
+    return _Application(tx, deployment, checks, rng).run()
+
+
+def service_named(view: View, name: str) -> Service | None:
+    """Return the service with a name, in any case."""
+    return next(view.services.find("name", name), None)
+
+
+class _Application:
+    def __init__(
+        self, tx: Transaction, deployment: Deployment, checks: SpecChecks, rng: random.Random
+    ) -> None:
+        self._tx = tx
+        self._deployment = deployment
+        self._stack = deployment.stack
+        self._checks = checks
+        self._rng = rng
+        self._problems: list[str] = []
+        self._warnings = list(deployment.warnings)
+        # The kinds and names of objects with problems. Their users are not reported as well.
+        self._failed: set[tuple[str, str]] = set()
+        self._contents: dict[str, int] = {}
+        self._changed_files: list[File] = []
+
+    def run(self) -> Applied:
+        tx, deployment = self._tx, self._deployment
+        specs = [wanted.spec for wanted in deployment.services]
+        own = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
+        self._problems += obstacles.volume_obstacles((row.spec for row in own), specs, self._stack)
+        for name in deployment.external_networks:
+            self._attempt("network", name, self._check_external, name)
+        # A subnet from the pool must not take the place of one that the file names.
+        for network in sorted(deployment.networks, key=lambda spec: not spec.subnets):
+            self._attempt("network", network.name, self._put_network, network)
+        for secret in deployment.secrets:
+            self._attempt("secret", secret.name, self._put_file, Secret, secret)
+        for config in deployment.configs:
+            self._attempt("config", config.name, self._put_file, Config, config)
+        names = {spec.name.lower() for spec in specs}
+        others = [service for service in own if service.spec.name.lower() not in names]
+        pruned = others if deployment.prunes else []
+        self._check_capacity(specs, {service.spec.name for service in pruned})
+        for service in pruned:
+            delete_service(tx, service)
+        self._release_moving_ports(specs)
+        for wanted in sorted(deployment.services, key=_has_dynamic_port):
+            self._attempt("service", wanted.spec.name, self._put_service, wanted)
+        followers = self._update_other_users(names)
+        refuse(self._stack, self._problems)
+        return Applied(followers, self._warnings)
+
+    def _attempt(self, noun: str, name: str, step: Callable[..., str], *arguments: object) -> None:
+        """Run a step for one object, which returns its problem or raises it."""
+        try:
+            problem = step(*arguments)
+        except SwarmError as error:
+            problem = error.message
+        if problem:
+            self._failed.add((noun, name))
+            is_named = problem.startswith((f"{noun} {name}", f'{noun} "{name}"'))
+            self._problems.append(
+                problem if is_named else f"{noun} {printable(name, 100)}: {problem}"
+            )
+
+    def _check_capacity(self, specs: list[ServiceSpec], pruned: set[str]) -> None:
+        """End at once if the tasks cannot all get addresses: each service would report that."""
+        try:
+            check_capacity(self._tx, specs, pruned)
+        except ResourceExhaustedError as error:
+            refuse(self._stack, [*self._problems, error.message])
+        except InvalidError:
+            return  # A service has an invalid constraint, which its own validation reports.
+
+    def _check_external(self, name: str) -> str:
+        try:
+            network_of(self._tx, name)
+        except NotFoundError:
+            return (
+                f'network "{name}" is declared as external, but could not be found. You need to '
+                "create a swarm-scoped network before the stack is deployed"
+            )
+        return ""
+
+    def _put_network(self, spec: NetworkSpec) -> str:
+        tx = self._tx
+        row = next(tx.networks.find("name", spec.name), None)
+        if row is None:
+            check_network_spec(spec)
+            create_network(tx, NetworkID(new_id(self._rng)), spec)
+            self._warnings += filter(None, [note_on(spec)])
+            return ""
+        problem = obstacles.foreign("network", row.spec, self._stack)
+        if problem := problem or obstacles.network_obstacle(tx, row, spec, self._stack):
+            return problem
+        changed = replace(
+            row.spec, labels=spec.labels, is_attachable=spec.is_attachable, options=spec.options
+        )
+        if changed != row.spec:
+            check_network_spec(changed)
+            tx.update(replace(row, spec=changed))
+        return ""
+
+    def _put_file(self, kind: type[F], spec: FileSpec) -> str:
+        tx, noun = self._tx, KINDS[kind].noun
+        check_file_spec(spec, KINDS[kind])
+        stored = replace(spec, data=b"")
+        row = next(tx.table(kind).find("name", spec.name), None)
+        if row is None:
+            row = tx.create(kind(id=new_id(self._rng), spec=stored))
+            keep_content(tx, row.id, row.content, spec.data)
+        elif is_borrowed(tx, noun, row, self._stack, spec.data):
+            self._warnings.append(
+                f"{noun} {spec.name} belongs to stack {row.spec.labels[NAMESPACE_LABEL]}, and is "
+                "used as it is: declare it as external"
+            )
+        elif replace(row.spec, labels=spec.labels) != stored:
+            return (
+                f"{noun} {row.spec.name}: only the labels and the content can be changed: give it "
+                "a new name in the file"
+            )
+        else:
+            row = tx.update(replace(row, spec=stored))
+            if row.is_unfinished or spec.data != content_of(tx, row.id, row.content):
+                row = set_content(tx, row, spec.data)
+                self._changed_files.append(row)
+        self._contents[row.id] = row.content
+        return ""
+
+    def _release_moving_ports(self, specs: Iterable[ServiceSpec]) -> None:
+        """Take ports from services of the stack that give them up to others, whatever the order."""
+        tx = self._tx
+        chosen = {spec.name: _chosen_ports(spec) for spec in specs}
+        claimed = set().union(*chosen.values())
+        for name, ports in chosen.items():
+            service = service_named(tx, name)
+            if service is None or obstacles.foreign("service", service.spec, self._stack):
+                continue
+            # A port that the manager chose is not given up.
+            given_up = (_chosen_ports(service.spec) - ports) & claimed
+            if given_up:
+                kept = tuple(
+                    port
+                    for port in service.endpoint.ports
+                    if (port.protocol, port.published_port) not in given_up
+                )
+                tx.update(replace(service, endpoint=replace(service.endpoint, ports=kept)))
+
+    def _put_service(self, wanted: WantedService) -> str:
+        tx = self._tx
+        service = service_named(tx, wanted.spec.name)
+        former = None if service is None else service.spec
+        if service is not None:
+            problem = obstacles.foreign("service", service.spec, self._stack)
+            if problem := problem or obstacles.mode_obstacle(service, wanted.spec):
+                return problem
+        if not self._deployment.restores and (problem := self._checks.problem(wanted, former)):
+            return problem
+        if self._failed and not self._failed.isdisjoint(_references(wanted.spec)):
+            return ""
+        spec = with_files(tx, merged_spec(wanted, former), self._contents)
+        self._warnings += warnings_about(spec)
+        if service is None:
+            self._create_service(spec, wanted)
+        else:
+            self._update_service(service, spec, wanted)
+        return ""
+
+    def _create_service(self, spec: ServiceSpec, wanted: WantedService) -> None:
+        tx = self._tx
+        refuse_disallowed(tx, spec)
+        auth = None if isinstance(wanted.registry_auth, AuthSource) else wanted.registry_auth
+        service_id = ServiceID(new_id(self._rng))
+        service = service_changes.created(
+            tx, service_id, spec, version=tx.version, registry_auth=auth
+        )
+        tx.create(service)
+        tx.create(service_changes.spec_version_of(service))
+
+    def _update_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:
+        tx, auth = self._tx, wanted.registry_auth
+        spec = with_file_ids(tx, with_network_ids(tx, spec), service.spec)
+        is_same = replace(spec, left_out=service.spec.left_out) == service.spec
+        is_same = is_same and (isinstance(auth, AuthSource) or auth == service.registry_auth)
+        # As in Docker, each deployment runs its jobs again.
+        runs_again = is_job(spec.mode) and schedule_of(spec.labels) is None
+        if is_same and (self._deployment.restores or not runs_again):
+            return
+        refuse_disallowed(tx, spec, service.spec)
+        changed = service_changes.updated(tx, service, spec, version=tx.version, registry_auth=auth)
+        write_update(tx, service_changes.deployed(service, changed))
+
+    def _update_other_users(self, deployed_names: set[str]) -> list[ServiceID]:
+        """Give new contents to services outside the deployment; return those of other stacks."""
+        tx = self._tx
+        numbers = {file.id: file.content for file in self._changed_files}
+        followers = []
+        for service in tx.services if numbers else ():
+            if service.spec.name.lower() in deployed_names:
+                continue
+            try:
+                is_changed = give_contents(tx, service.id, numbers)
+            except SwarmError as error:
+                self._problems.append(f"service {service.spec.name}: {error.message}")
+                continue
+            if is_changed and service.spec.labels.get(NAMESPACE_LABEL) != self._stack:
+                followers.append(service.id)
+        return sorted(followers)
+
+
+def _chosen_ports(spec: ServiceSpec) -> set[tuple[str, int]]:
+    ports = spec.endpoint.ports if spec.endpoint else ()
+    return {(port.protocol, port.published_port) for port in ports if port.published_port}
+
+
+def _has_dynamic_port(wanted: WantedService) -> bool:
+    """Sort such services last, so that they get no number that the file gives to another."""
+    endpoint = wanted.spec.endpoint
+    return endpoint is not None and any(not port.published_port for port in endpoint.ports)
+
+
+def _references(spec: ServiceSpec) -> set[tuple[str, str]]:
+    container = spec.task.container
+    return {
+        *(("network", attachment.target) for attachment in spec.task.networks),
+        *(("secret", secret.secret_name) for secret in container.secrets),
+        *(("config", config.config_name) for config in container.configs),
+    }

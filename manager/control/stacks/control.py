@@ -1,0 +1,211 @@
+"""The operations on stacks. A deployment or a rollback is one transaction."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from manager.control.networks import NetworkControl
+from manager.control.stacks.apply import apply_deployment, service_named
+from manager.control.stacks.request import Deployment, check_deployment
+from manager.control.stacks.revisions import (
+    Origin,
+    record,
+    record_found,
+    restoring,
+    revision_numbered,
+    trim,
+)
+from manager.control.stacks.specs import SpecChecks
+from manager.control.stacks.state import StackState, decode_state, state_of
+from manager.store import Store, Transaction, View
+from manager.store.revisions import has_objects, revisions_of
+from proto.errors import NotImplementedYetError, PreconditionError
+from proto.ids import ServiceID
+from proto.levels import STACK_LEVEL
+from proto.objects import RegistryAuth, StackRevision
+
+CHECKED_PER_TURN = 20
+"""How many services are validated in one turn of the event loop."""
+
+
+class Outcome(NamedTuple):
+    """What a deployment has done, or in a dry run would do.
+
+    Attributes:
+        revision: the number of the stack's newest revision afterwards.
+        restores: the number of the revision that a rollback returns to; otherwise 0.
+        old_view, new_view: the cluster before and after it; `old` and `new` are the stack.
+        services: the names of the deployment's services, in its order.
+        followers: the services of other stacks that get new contents of this one's files.
+    """
+
+    revision: int
+    restores: int
+    old_view: View
+    new_view: View
+    old: StackState
+    new: StackState
+    services: tuple[str, ...]
+    followers: tuple[ServiceID, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+class Comparison(NamedTuple):
+    """A revision's number and state, the stack as it is now, and the view that has both."""
+
+    revision: int
+    old: StackState
+    new: StackState
+    view: View
+
+
+class StackControl:
+    """The operations on stacks. Each raises `NotImplementedYetError` below `STACK_LEVEL`."""
+
+    def __init__(self, store: Store, rng: random.Random, networks: NetworkControl) -> None:
+        """Change stacks in `store`; `rng` draws IDs."""
+        self._store = store
+        self._rng = rng
+        self._networks = networks
+
+    def _view(self) -> View:
+        view = self._store.view()
+        if view.feature_level < STACK_LEVEL:
+            raise NotImplementedYetError(
+                f"atomic deployments and stack revisions require feature level {STACK_LEVEL}, but "
+                f"the cluster has level {view.feature_level}: finish the upgrade first; swarm "
+                "doctor lists the nodes that still need it"
+            )
+        return view
+
+    def history(self, stack: str) -> list[StackRevision]:
+        """Return the revisions of a stack, the newest first."""
+        return revisions_of(self._view(), stack)
+
+    def revision(self, stack: str, number: int) -> tuple[StackRevision, StackState]:
+        """Return a revision with its state; 0 means the one before the newest.
+
+        Raises:
+            PreconditionError: the stack has no such revision.
+        """
+        row = revision_numbered(self._view(), stack, number)
+        return row, decode_state(row.data)
+
+    def compare(self, stack: str, number: int) -> Comparison:
+        """Return a revision and the present; 0 means the one before the newest, or the only one.
+
+        Raises:
+            PreconditionError: the stack has no such revision.
+        """
+        view = self._view()
+        if not has_objects(view, stack):
+            raise PreconditionError(f"nothing found in stack: {stack}")
+        revisions = revisions_of(view, stack)
+        number = number or (revisions[0].number if len(revisions) == 1 else 0)
+        row = revision_numbered(view, stack, number)
+        return Comparison(row.number, decode_state(row.data), state_of(view, stack), view)
+
+    async def deploy(
+        self, deployment: Deployment, origin: Origin, *, is_dry_run: bool = False
+    ) -> Outcome:
+        """Apply a deployment whole, or not at all.
+
+        Raises:
+            InvalidError: the message has all problems; nothing was changed.
+        """
+        view = self._view()
+        check_deployment(deployment)
+        checks = SpecChecks()
+        for count, wanted in enumerate(deployment.services, 1):
+            service = service_named(view, wanted.spec.name)
+            checks.problem(wanted, None if service is None else service.spec)
+            if count % CHECKED_PER_TURN == 0:
+                await asyncio.sleep(0)
+        for network in deployment.networks:
+            if not self._store.view().networks.count("name", network.name):
+                await self._networks.wait_for_removals(network)
+        return await self._run(
+            deployment.stack, lambda _: deployment, checks, origin, is_dry_run=is_dry_run
+        )
+
+    async def roll_back(
+        self,
+        stack: str,
+        number: int,
+        auths: Mapping[str, RegistryAuth | None],
+        origin: Origin,
+        *,
+        is_dry_run: bool = False,
+    ) -> Outcome:
+        """Deploy a revision again, as a new one; 0 means the one before the newest.
+
+        Raises:
+            PreconditionError: the stack has no such revision.
+            InvalidError: it cannot be restored; nothing was changed.
+        """
+        self._view()
+
+        def deployment_in(view: View) -> Deployment:
+            return restoring(view, revision_numbered(view, stack, number), auths)
+
+        return await self._run(stack, deployment_in, SpecChecks(), origin, is_dry_run=is_dry_run)
+
+    async def _run(
+        self,
+        stack: str,
+        deployment_in: Callable[[View], Deployment],
+        checks: SpecChecks,
+        origin: Origin,
+        *,
+        is_dry_run: bool,
+    ) -> Outcome:
+        def change(tx: Transaction) -> Outcome:
+            view = self._store.head()
+            if earlier := _earlier_attempt(view, stack, origin):
+                return earlier
+            target = Transaction(view, tx.now) if is_dry_run else tx
+            return _deploy(target, view, deployment_in(view), checks, origin, rng=self._rng)
+
+        return await self._store.update(change)
+
+
+def _deploy(
+    tx: Transaction,
+    view: View,
+    deployment: Deployment,
+    checks: SpecChecks,
+    origin: Origin,
+    *,
+    rng: random.Random,
+) -> Outcome:
+    """Apply and record a deployment in a transaction that begins at `view`."""
+    stack = deployment.stack
+    tx.allow_parts()
+    old = state_of(view, stack)
+    applied = apply_deployment(tx, deployment, checks, rng)
+    new = state_of(tx, stack)
+    if new != old:
+        record_found(tx, stack, old, view)
+    number = record(tx, deployment, old, new, origin)
+    trim(tx, stack)
+    return Outcome(
+        *(number, deployment.restores, view, tx.to_view(), old, new),
+        services=tuple(wanted.spec.name for wanted in deployment.services),
+        followers=tuple(applied.followers),
+        warnings=tuple(dict.fromkeys(applied.warnings)),
+    )
+
+
+def _earlier_attempt(view: View, stack: str, origin: Origin) -> Outcome | None:
+    """Return the outcome of a request that a former leader has committed without answering."""
+    revisions = revisions_of(view, stack)
+    for position, row in enumerate(revisions):
+        if origin.request_id and row.request_id == origin.request_id:
+            earlier = revisions[position + 1 :]
+            old = decode_state(earlier[0].data) if earlier else StackState()
+            new = decode_state(row.data)
+            return Outcome(row.number, 0, view, view, old, new, tuple(sorted(new.services)))
+    return None

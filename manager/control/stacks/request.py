@@ -1,0 +1,98 @@
+"""A deployment as a client asks for it, and the checks that need no other object. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from manager.control.registry_auth import AuthSource
+from proto.errors import InvalidError
+from proto.names import NAMESPACE_LABEL
+from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec
+from proto.stacks import check_stack_name
+from proto.text import printable
+
+PROBLEMS_SHOWN_MAX = 50
+
+
+class WantedService(msgspec.Struct, frozen=True):
+    """A service of a deployment.
+
+    Attributes:
+        spec: names its networks, secrets and configs by name.
+        registry_auth: the credentials for its image, or that the stored ones stay.
+        keeps_image: whether it keeps its digest if the compose file names the same image as before.
+    """
+
+    spec: ServiceSpec
+    registry_auth: RegistryAuth | AuthSource | None = AuthSource.SPEC
+    keeps_image: bool = False
+
+
+class Deployment(msgspec.Struct, frozen=True, kw_only=True):
+    """All objects that a stack shall have.
+
+    Attributes:
+        external_networks: the names of networks that have to exist already.
+        compose_files: the texts by their names, which the revision keeps.
+        prunes: whether other services of the stack are removed.
+        restores: the number of the revision that this is made from; 0 if it is no rollback. Its
+            specs were accepted once, so they are not validated again, and jobs do not run again.
+        warnings: what is to be said to the user in any case.
+    """
+
+    stack: str
+    networks: tuple[NetworkSpec, ...] = ()
+    external_networks: tuple[str, ...] = ()
+    secrets: tuple[FileSpec, ...] = ()
+    configs: tuple[FileSpec, ...] = ()
+    services: tuple[WantedService, ...] = ()
+    compose_files: Mapping[str, str] = {}
+    prunes: bool = False
+    restores: int = 0
+    warnings: tuple[str, ...] = ()
+
+
+def check_deployment(deployment: Deployment) -> None:
+    """Reject a deployment that has an object twice, or one with another stack's label.
+
+    Raises:
+        InvalidError: the message has all problems.
+    """
+    check_stack_name(deployment.stack)
+    refuse(deployment.stack, list(_problems(deployment)))
+
+
+def _problems(deployment: Deployment) -> Iterator[str]:
+    kinds: dict[str, tuple[NetworkSpec | FileSpec | ServiceSpec, ...]] = {
+        "network": deployment.networks,
+        "secret": deployment.secrets,
+        "config": deployment.configs,
+        "service": tuple(wanted.spec for wanted in deployment.services),
+    }
+    for noun, specs in kinds.items():
+        names = Counter(spec.name if noun == "network" else spec.name.lower() for spec in specs)
+        for name in sorted(name for name, count in names.items() if count > 1):
+            yield f"{noun} {printable(name, 100)} is defined more than once, in different ways"
+        for spec in specs:
+            if spec.labels.get(NAMESPACE_LABEL) != deployment.stack:
+                yield (
+                    f"{noun} {printable(spec.name, 100)} needs the label "
+                    f"{NAMESPACE_LABEL}={deployment.stack}"
+                )
+
+
+def refuse(stack: str, problems: list[str]) -> None:
+    """Raise one error for all problems of a deployment, if it has any.
+
+    Raises:
+        InvalidError: with a line for each problem.
+    """
+    if not problems:
+        return
+    lines = problems[:PROBLEMS_SHOWN_MAX]
+    if len(problems) > len(lines):
+        lines.append(f"and {len(problems) - len(lines)} more problems")
+    raise InvalidError("\n  ".join([f"stack {stack} was not changed:", *lines]))

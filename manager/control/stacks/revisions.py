@@ -1,0 +1,222 @@
+"""Records the revisions of a stack, and turns one back into a deployment.
+
+All functions are pure apart from their transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from manager.control.contents import content_of, prune_contents
+from manager.control.files import KINDS
+from manager.control.registry_auth import AuthSource
+from manager.control.stacks.request import Deployment, WantedService, refuse
+from manager.control.stacks.state import (
+    ObjectChange,
+    StackState,
+    changes_between,
+    decode_state,
+    encode_state,
+)
+from manager.store import Transaction, View
+from manager.store.revisions import revisions_of
+from proto.errors import PreconditionError
+from proto.ids import ConfigID, SecretID
+from proto.names import NAMESPACE_LABEL
+from proto.objects import (
+    Config,
+    File,
+    FileSpec,
+    RegistryAuth,
+    Secret,
+    ServiceSpec,
+    StackRevision,
+    contents_of,
+)
+from proto.stacks import REVISIONS_KEPT
+
+NAMES_SHOWN_MAX = 3
+FOUND = "changed outside a deployment"
+FOUND_FIRST = "state before the first deployment"
+replace = msgspec.structs.replace
+
+
+class Origin(NamedTuple):
+    """Who has asked for a deployment, and the ID that all attempts at the request have."""
+
+    user: str = ""
+    request_id: str = ""
+
+
+def record_found(tx: Transaction, stack: str, found: StackState, before: View) -> None:
+    """Record the state before a deployment, if its tasks are those of no revision.
+
+    That is so after Docker's client or `service update` has changed them, and a rollback of the
+    deployment should lead there. Scaling and the rollback of a failed update do not count.
+    """
+    newest = next(iter(revisions_of(tx, stack)), None)
+    known = StackState() if newest is None else decode_state(newest.data)
+    for service in before.services.find("stack", stack):
+        name, status = service.spec.name, service.update_status
+        old, new = known.services.get(name), found.services[name]
+        if old is None or not (_has_same_tasks(old, new) or (status and status.state.is_rollback)):
+            _add(tx, stack, found, known, FOUND if newest else FOUND_FIRST, origin=Origin())
+            return
+
+
+def _has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
+    return replace(old.task, force_update=new.task.force_update) == new.task
+
+
+def record(
+    tx: Transaction, deployment: Deployment, before: StackState, after: StackState, origin: Origin
+) -> int:
+    """Record a deployment, unless it has changed nothing; return the newest revision's number."""
+    stack = deployment.stack
+    state = replace(after, compose_files=deployment.compose_files)
+    newest = next(iter(revisions_of(tx, stack)), None)
+    if after == StackState():
+        # Nothing is left, so the stack is gone as after `stack rm`.
+        for revision in revisions_of(tx, stack):
+            tx.delete(StackRevision, revision.id)
+        return 0
+    is_same = newest is not None and not any(changes_between(before, after))
+    if newest and is_same and decode_state(newest.data).compose_files == state.compose_files:
+        if tx.change_count:  # A job runs again, and must not once more if the request is retried.
+            tx.update(replace(newest, request_id=origin.request_id))
+        return newest.number
+    description = f"rollback to {deployment.restores}" if deployment.restores else "deployment"
+    return _add(tx, stack, state, before, description, origin=origin)
+
+
+def _add(
+    tx: Transaction,
+    stack: str,
+    state: StackState,
+    before: StackState,
+    description: str,
+    *,
+    origin: Origin,
+) -> int:
+    revisions = revisions_of(tx, stack)
+    number = revisions[0].number + 1 if revisions else 1
+    tx.create(
+        StackRevision(
+            id=f"{stack}/{number}",
+            stack=stack,
+            number=number,
+            description=description,
+            user=origin.user,
+            request_id=origin.request_id,
+            summary=_summary(stack, changes_between(before, state)),
+            service_count=len(state.services),
+            file_versions=state.file_versions(),
+            data=encode_state(state),
+        )
+    )
+    return number
+
+
+def trim(tx: Transaction, stack: str) -> None:
+    """Delete the oldest revisions, and the contents that only they have needed."""
+    for revision in revisions_of(tx, stack)[REVISIONS_KEPT:]:
+        tx.delete(StackRevision, revision.id)
+    if tx.change_count:
+        prune_contents(tx, [*tx.secrets.find("stack", stack), *tx.configs.find("stack", stack)])
+
+
+def _summary(stack: str, changes: Iterable[ObjectChange]) -> str:
+    names: dict[str, list[str]] = {"create": [], "update": [], "remove": []}
+    for change in sorted(changes, key=lambda change: change.kind != "service"):
+        name = change.name.removeprefix(f"{stack}_")
+        names[change.action].append(name if change.kind == "service" else f"{change.kind} {name}")
+    parts = []
+    for action, found in names.items():
+        more = f" and {len(found) - NAMES_SHOWN_MAX} more" if len(found) > NAMES_SHOWN_MAX else ""
+        if found:
+            parts.append(f"{action}d {', '.join(found[:NAMES_SHOWN_MAX])}{more}")
+    return "; ".join(parts)
+
+
+def revision_numbered(view: View, stack: str, number: int) -> StackRevision:
+    """Return a revision; 0 means the one before the newest.
+
+    Raises:
+        PreconditionError: the stack has no such revision.
+    """
+    revisions = revisions_of(view, stack)
+    if not revisions:
+        raise PreconditionError(
+            f"stack {stack} has no revisions: they are recorded by `swarm stack deploy`"
+        )
+    candidates = [row for row in revisions if row.number == number] if number else revisions[1:]
+    if not candidates:
+        which = f"revision {number}" if number else "previous revision"
+        raise PreconditionError(f"stack {stack} has no {which}: see `swarm stack history {stack}`")
+    return candidates[0]
+
+
+def restoring(
+    view: View, revision: StackRevision, auths: Mapping[str, RegistryAuth | None]
+) -> Deployment:
+    """Return the deployment that brings a revision back.
+
+    Args:
+        view: the state of the cluster.
+        revision: the revision.
+        auths: new registry credentials by the names of services; others keep theirs.
+
+    Raises:
+        InvalidError: a secret or config that its services use was removed.
+    """
+    state, stack = decode_state(revision.data), revision.stack
+    used = {file_id for spec in state.services.values() for file_id in contents_of(spec)}
+    specs: dict[type[File], list[FileSpec]] = {Secret: [], Config: []}
+    kept, problems, warnings = set(), [], []
+    for file in (*state.secrets.values(), *state.configs.values()):
+        kind, name = type(file), file.spec.name
+        present = next((view.secrets if kind is Secret else view.configs).find("name", name), None)
+        is_own = present is not None and present.spec.labels.get(NAMESPACE_LABEL) == stack
+        if present is not None and is_own and present.id == file.id:
+            specs[kind].append(replace(file.spec, data=content_of(view, file.id, file.content)))
+            kept.add(file.id)
+        elif file.id in used:
+            lost = f"{KINDS[kind].noun} {name} of revision {revision.number} was removed"
+            if present is None:
+                problems.append(f"{lost}: create it again, or deploy the former files")
+            else:
+                warnings.append(f"{lost}: the present one of that name is used")
+    refuse(stack, problems)
+    attached = {net.target for spec in state.services.values() for net in spec.task.networks}
+    return Deployment(
+        stack=stack,
+        networks=tuple(spec for name, spec in sorted(state.networks.items()) if name in attached),
+        secrets=tuple(specs[Secret]),
+        configs=tuple(specs[Config]),
+        services=tuple(
+            WantedService(_by_name(spec, kept), auths.get(name, AuthSource.SPEC))
+            for name, spec in sorted(state.services.items())
+        ),
+        compose_files=state.compose_files,
+        prunes=True,
+        restores=revision.number,
+        warnings=tuple(warnings),
+    )
+
+
+def _by_name(spec: ServiceSpec, kept: set[str]) -> ServiceSpec:
+    """Return a spec whose references to files outside `kept` have neither ID nor content."""
+    container = spec.task.container
+    secrets = tuple(
+        ref if ref.secret_id in kept else replace(ref, secret_id=SecretID(""), version=0)
+        for ref in container.secrets
+    )
+    configs = tuple(
+        ref if ref.config_id in kept else replace(ref, config_id=ConfigID(""), version=0)
+        for ref in container.configs
+    )
+    container = replace(container, secrets=secrets, configs=configs)
+    return replace(spec, task=replace(spec.task, container=container))

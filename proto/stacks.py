@@ -1,0 +1,31 @@
+"""The rules about stacks that clients and managers share."""
+
+from __future__ import annotations
+
+import re
+
+from proto.errors import InvalidError
+from proto.text import printable
+
+DEPLOYMENT_BYTES_MAX = 32 * 1024 * 1024
+"""The size of a deployment as JSON, with its compose files, secrets and configs."""
+STACK_OBJECTS_MAX = 2_000
+"""How many services, and how many objects of each other kind, one deployment may have."""
+REVISIONS_KEPT = 10
+IMAGE_LABEL = "com.docker.stack.image"
+"""The label of a service that has its image as the compose file names it, without a digest."""
+
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+
+
+def check_stack_name(name: str) -> None:
+    """Reject an invalid name of a stack.
+
+    Raises:
+        InvalidError: it is invalid.
+    """
+    if not _NAME.fullmatch(name):
+        raise InvalidError(
+            f"invalid stack name: {printable(repr(name), 100)}: use letters, digits, '_', '.' "
+            "and '-'"
+        )
