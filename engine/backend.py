@@ -8,7 +8,7 @@ interface to the other managers is in `peers.py`.
 from __future__ import annotations
 
 import socket
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Literal, Protocol
 
@@ -29,6 +29,7 @@ from proto.objects import (
     Cluster,
     ClusterSpec,
     GenericResource,
+    Listener,
     Network,
     NodeAvailability,
     Object,
@@ -187,6 +188,8 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     images: int = 0
     swarm: SwarmFacts = SwarmFacts()
     warnings: tuple[str, ...] = ()
+    # Lists where the node's programs listen at this moment; None if that is not known.
+    listeners: Callable[[], tuple[Listener, ...]] | None = None
 
     @property
     def plugins(self) -> tuple[tuple[str, str], ...]:

@@ -19,6 +19,7 @@ from overlay.ipam import reported_networks
 from overlay.links import has_ipv6
 from overlay.macvlan import supported_drivers
 from overlay.netlink import NetlinkSocket
+from overlay.ports.listeners import LastingListeners
 from overlay.tunnel_config import TunnelKeys
 from proto.address import split_port
 from proto.levels import FEATURE_LEVEL
@@ -29,6 +30,7 @@ from proto.objects import (
     OCCUPIED_MAX,
     EngineDescription,
     GenericResource,
+    Listener,
     NodeDescription,
     Platform,
     Resources,
@@ -46,6 +48,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     that a user has defined, and `tunnel_keys` returns the
     present public keys of encrypted tunnels. `occupied` returns the networks to
     which the machine has an address or a route at present, and `addresses` its own addresses.
+    `listeners` returns the ports on which its programs listen.
     """
 
     id: str
@@ -65,6 +68,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     addresses: Callable[[], tuple[InterfaceAddress, ...]] = tuple
     network_drivers: tuple[str, ...] = NETWORK_DRIVERS
     has_ipv6: bool = False
+    listeners: Callable[[], tuple[Listener, ...]] = tuple
 
 
 class RuntimeFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -110,6 +114,7 @@ def read_machine() -> Machine:
         version=swarm_version(),
         commit=built_from(),
         occupied=occupied_networks,
+        listeners=LastingListeners(),
         addresses=own_addresses,
         network_drivers=tuple(sorted((*NETWORK_DRIVERS, *supported_drivers()))),
         has_ipv6=has_ipv6(),
@@ -143,6 +148,7 @@ def describe(machine: Machine, trouble: str = "", data_path: str = "") -> NodeDe
         tunnel_slot=keys.slot,
         spare_tunnel_key=keys.spare,
         occupied=machine.occupied(),
+        listeners=machine.listeners(),
         addresses=tuple(one.address for one in addresses),
         mtus=tuple(min(max(one.mtu, LINK_MTU_MIN), LINK_MTU_MAX) for one in addresses),
     )

@@ -434,7 +434,9 @@ class SwarmNode:
             ),
         )
         return msgspec.structs.replace(
-            facts, volume_drivers=(*facts.volume_drivers, *plugin_names())
+            facts,
+            volume_drivers=(*facts.volume_drivers, *plugin_names()),
+            listeners=self._machine.listeners,
         )
 
     @property

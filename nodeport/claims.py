@@ -28,6 +28,7 @@ from proto.objects import (
     ATTACHMENTS_BYTES_MAX,
     LINK_MTU_MAX,
     LINK_MTU_MIN,
+    LISTENERS_MAX,
     NANOSECONDS,
     NODE_ADDRESSES_MAX,
     OCCUPIED_MAX,
@@ -113,6 +114,16 @@ def checked_description(description: NodeDescription) -> NodeDescription:
         raise InvalidError(
             f"the node's description needs an MTU from {LINK_MTU_MIN} to {LINK_MTU_MAX} for each "
             "of its addresses, or none"
+        )
+    if len(description.listeners) > LISTENERS_MAX or not all(
+        listener.protocol in {"tcp", "udp", "sctp"}
+        and 0 < listener.port <= PORT_MAX
+        and (not listener.address or _ip_address(listener.address) is not None)
+        for listener in description.listeners
+    ):
+        raise InvalidError(
+            f"the node's description has more than {LISTENERS_MAX} listening ports, or one that "
+            "cannot be read"
         )
     keys = (description.tunnel_key, description.spare_tunnel_key)
     is_twice = bool(keys[0]) and keys[0] == keys[1]

@@ -47,6 +47,9 @@ ABSENCE_LEVEL = 4
 STACK_LEVEL = 5
 """From this level on the leader deploys a stack as one change, which may span log entries."""
 
+LISTENERS_LEVEL = GROWTH_LEVEL = 5
+"""From this level on nodes report the ports of their programs, and networks can gain subnets."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -59,6 +62,8 @@ LEVELS: Mapping[int, FeatureLevel] = {
         additions=(
             "Service.deployed_contents",
             "StackRevision",
+            "NodeDescription.listeners",
+            "Listener",
         ),
         worker_level_min=1,
     ),

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from types import MappingProxyType
 from typing import Any, Protocol, TypeVar
 
@@ -300,7 +301,8 @@ class Networking(ContainerNetworks):
         namespace, interface = where
         attachment = guest
         if attachment is None:
-            attachment = await self._bridge.attach(container_id, namespace, interface=interface)
+            attach = partial(self._bridge.attach, container_id, namespace)
+            attachment = await (attach(interface=interface) if interface else attach())
             self._bridged.add(container_id)
         elif container_id not in self._bridged:
             self._guests.add(container_id)

@@ -47,6 +47,7 @@ from engine.requests import (
     version_of,
 )
 from engine.timestamps import rfc3339
+from manager.allocator.kept_ports import REMEDY, KeptPorts
 from manager.control import AuthSource, UpdateOrder, warnings_about
 from proto.autoscaling import scaling_rule
 from proto.errors import InvalidError, NameConflictError, NotFoundError, SequenceConflictError
@@ -143,7 +144,25 @@ async def create(request: web.Request) -> web.StreamResponse:
         service_id = await create_named(spec)
     else:
         service_id = await _created_with_a_name(create_named, spec, request.app[RNG])
-    return json_response(compact({"ID": service_id, "Warnings": warnings_about(spec)}), 201)
+    warnings = _warnings(request, spec, service_id)
+    return json_response(compact({"ID": service_id, "Warnings": warnings}), 201)
+
+
+def _warnings(request: web.Request, spec: ServiceSpec, reference: str) -> list[str]:
+    """Return the warnings about a service that has just been created or changed."""
+    found = warnings_about(spec)
+    if spec.endpoint is None or not spec.endpoint.ports:
+        return found
+    backend = backend_of(request)
+    control, facts = backend.control(), backend.facts()
+    try:
+        service = control.services.get(reference)
+    except NotFoundError:
+        return found  # Somebody has removed it already.
+    # This node's description may be a few seconds old.
+    fresh = {} if facts.listeners is None else {facts.node_id: facts.listeners()}
+    kept = KeptPorts(control.nodes.all(), lambda _: service, fresh)
+    return [*found, *(f"{text}; {REMEDY}" for text in kept.warnings(service))]
 
 
 async def _created_with_a_name(
@@ -203,7 +222,7 @@ async def update(request: web.Request) -> web.StreamResponse:
             is_wanted=found.spec == spec
             and (isinstance(auth, AuthSource) or found.registry_auth == auth),
         )
-    return json_response({"Warnings": warnings_about(spec) or None})
+    return json_response({"Warnings": _warnings(request, spec, reference) or None})
 
 
 def _order_of(text: str) -> UpdateOrder:

@@ -30,8 +30,11 @@ from engine.requests import backend_of, json_response
 from engine.routes.nodes import NODE
 from engine.routes.services import SERVICE
 from manager.allocator.collisions import TaskCollisions
+from manager.allocator.kept_ports import KeptPorts
+from manager.control import Control
+from proto.errors import NotFoundError
 from proto.ids import ServiceID
-from proto.objects import ReplicatedJobMode, ServiceSpec, Task, is_job
+from proto.objects import ReplicatedJobMode, Service, ServiceSpec, Task, is_job
 from proto.states import TaskState
 
 if TYPE_CHECKING:
@@ -100,16 +103,27 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         tasks = [_as_awaited(task, control.tasks.spec_of(task)) for task in tasks]
     networks = control.networks.all()
     collisions = TaskCollisions(control.nodes.all(), networks)
+    kept = _kept_ports(control)
     # Now, since a version may be deleted while a long list is written.
     examples = {(task.service_id, task.spec_version): task for task in tasks}
     specs = {key: control.tasks.spec_of(task) for key, task in examples.items()}
 
     def to_json(part: Sequence[Task]) -> list[Any]:
-        shown = (collisions.shown(control.tasks.explained(task)) for task in part)
+        shown = (kept.shown(collisions.shown(control.tasks.explained(task))) for task in part)
         rows = ((task, specs[task.service_id, task.spec_version]) for task in shown)
         return task_list_to_json(rows, networks)
 
     return await list_response(request, tasks, to_json)
+
+
+def _kept_ports(control: Control) -> KeptPorts:
+    def service_of(service_id: ServiceID) -> Service | None:
+        try:
+            return control.services.get(service_id)
+        except NotFoundError:
+            return None
+
+    return KeptPorts(control.nodes.all(), service_of)
 
 
 def _as_awaited(task: Task, spec: ServiceSpec) -> Task:
@@ -129,6 +143,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     task = control.tasks.get(request.match_info["id"])
     networks = control.networks.all()
     shown = TaskCollisions(control.nodes.all(), networks).shown(control.tasks.explained(task))
+    shown = _kept_ports(control).shown(shown)
     return json_response(task_to_json(shown, control.tasks.spec_of(task), networks))
 
 

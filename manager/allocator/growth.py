@@ -19,10 +19,12 @@ from manager.allocator.subnets import free_subnets, network_capacity
 from manager.store import Transaction, View
 from proto.errors import ResourceExhaustedError
 from proto.ids import NetworkID
+from proto.levels import GROWTH_LEVEL
 from proto.objects import (
     OVERLAY,
     EndpointMode,
     Network,
+    Node,
     ReplicatedJobMode,
     ReplicatedMode,
     ServiceSpec,
@@ -30,9 +32,6 @@ from proto.objects import (
 )
 from proto.subnets import completed_subnet
 from scheduler.place import eligible
-
-GROWTH_LEVEL = 5
-"""The feature level from which a version of swarmd knows networks with several IPv4 subnets."""
 
 SUBNETS_MAX = 64
 """How many IPv4 subnets a network can have."""
@@ -43,19 +42,25 @@ def obstacle(view: View, network: Network) -> str:
     larger = "use a network with a larger --subnet"
     spec = network.spec
     is_chosen = any(config.subnet and ":" not in config.subnet for config in spec.subnets)
-    if is_chosen or spec.driver != OVERLAY or spec.is_ingress or not _ipv4_count(network):
+    if is_chosen or spec.driver != OVERLAY or spec.is_ingress or not ipv4_count(network):
         return larger
-    if _ipv4_count(network) >= SUBNETS_MAX:
+    if ipv4_count(network) >= SUBNETS_MAX:
         return f"{larger} (it has the maximum of {SUBNETS_MAX} subnets)"
-    if view.feature_level < GROWTH_LEVEL or any(
-        0 < node.description.engine.feature_level < GROWTH_LEVEL
-        or (node.description.engine.version and not node.description.engine.feature_level)
-        for node in view.nodes
-    ):
+    if view.feature_level < GROWTH_LEVEL or outdated_nodes(view):
         return "upgrade swarmd on all nodes, after which the network gains another subnet"
     if next(free_subnets(view), None) is None:
         return f"{larger} (the cluster's address pool has no free subnet)"
     return ""
+
+
+def outdated_nodes(view: View) -> list[Node]:
+    """Return the nodes whose containers reach only their own subnet of a network."""
+    return [
+        node
+        for node in view.nodes
+        # A node that has never connected has no description.
+        if node.description.hostname and node.description.engine.feature_level < GROWTH_LEVEL
+    ]
 
 
 def grow(tx: Transaction, network_id: NetworkID) -> Network | None:
@@ -64,7 +69,7 @@ def grow(tx: Transaction, network_id: NetworkID) -> Network | None:
     if network is None or network.removed_at or obstacle(tx, network):
         return None
     added = completed_subnet(SubnetConfig(), next(free_subnets(tx)))
-    ipv4 = _ipv4_count(network)
+    ipv4 = ipv4_count(network)
     subnets = (*network.subnets[:ipv4], added, *network.subnets[ipv4:])
     return tx.update(msgspec.structs.replace(network, subnets=subnets))
 
@@ -104,7 +109,7 @@ def check_capacity(view: View, specs: Iterable[ServiceSpec], removed: Collection
         remedy = obstacle(view, network) if total > network_capacity(network) else ""
         while not remedy and total > network_capacity(network):
             subnet = next(free, None)
-            if subnet is None or _ipv4_count(network) >= SUBNETS_MAX:
+            if subnet is None or ipv4_count(network) >= SUBNETS_MAX:
                 remedy = "use a network with a larger --subnet (this one cannot grow that far)"
             else:
                 subnets = (*network.subnets, completed_subnet(SubnetConfig(), subnet))
@@ -137,5 +142,6 @@ def _task_count(view: View, spec: ServiceSpec) -> int:
     return len(eligible(spec.task, view.nodes))
 
 
-def _ipv4_count(network: Network) -> int:
+def ipv4_count(network: Network) -> int:
+    """Count a network's IPv4 subnets."""
     return sum(":" not in config.subnet for config in network.subnets)

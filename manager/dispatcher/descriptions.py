@@ -10,7 +10,7 @@ from manager.store.transaction import Transaction
 from nodeport.claims import checked_description
 from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
-from proto.levels import check_node_level
+from proto.levels import LISTENERS_LEVEL, check_node_level
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus
 
 DESCRIPTION_BYTES_MAX = 64 * 1024
@@ -32,7 +32,10 @@ def accepted(node_id: NodeID, description: NodeDescription) -> NodeDescription:
 def _with_own_key(
     tx: Transaction, node_id: NodeID, description: NodeDescription
 ) -> NodeDescription:
-    """Leave out a tunnel's key that another node has: packets for that one would go elsewhere."""
+    """Leave out a tunnel's key that another node has: packets for that one would go elsewhere.
+
+    The ports of the node's programs are left out too, until the cluster can store them.
+    """
 
     def own(key: str) -> str:
         is_own = all(other == node_id for other in tx.nodes.find_ids("tunnel_key", key))
@@ -42,6 +45,7 @@ def _with_own_key(
         description,
         tunnel_key=own(description.tunnel_key),
         spare_tunnel_key=own(description.spare_tunnel_key),
+        listeners=description.listeners if tx.feature_level >= LISTENERS_LEVEL else (),
     )
 
 
@@ -87,6 +91,7 @@ def redescription(node_id: NodeID, asked: NodeDescription) -> Callable[[Transact
         if status.state is NodeState.READY:
             message = description.trouble
             status = msgspec.structs.replace(status, message=message)
-        tx.update(msgspec.structs.replace(node, description=description, status=status))
+        if (description, status) != (node.description, node.status):
+            tx.update(msgspec.structs.replace(node, description=description, status=status))
 
     return write

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from manager.allocator.kept_ports import port_checks
 from manager.doctor import cluster
 from manager.doctor.logshippers import log_shipper_checks
 from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
@@ -83,6 +84,8 @@ async def check_cluster(
         *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
+        *cluster.growth_checks(view),
+        *port_checks(view),
         *log_shipper_checks(service.spec for service in view.services),
         *or_else_ok(
             "networks", faults, "Connected nodes can reach each other on their overlay networks."

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
+from manager.allocator.growth import ipv4_count, outdated_nodes
 from manager.doctor.findings import CLOCK_SECONDS_MAX, TIME_SERVICE
 from manager.store import View
 from manager.store.levels import holding_back
@@ -76,6 +77,14 @@ def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterato
         else:
             remedy = "Upgrade all nodes to the same version, managers first."
             yield Check("versions", "warning", what, remedy, names_of(nodes))
+
+
+def growth_checks(view: View) -> Iterator[Check]:
+    """Name the nodes of an earlier version that have joined after a network gained a subnet."""
+    grown = sorted(network.spec.name for network in view.networks if ipv4_count(network) > 1)
+    if grown and (nodes := outdated_nodes(view)):
+        what = f"Tasks on these nodes reach only one of the subnets of {some_of(grown)}."
+        yield Check("networks", "failure", what, "Upgrade swarmd on them.", names_of(nodes))
 
 
 def clock_check(seconds_ahead: float) -> Check:

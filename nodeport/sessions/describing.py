@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Awaitable, Callable
 
 from proto.objects import NodeDescription
@@ -12,9 +13,12 @@ DESCRIBE_SECONDS = 5.0
 agent/agent.go does this every 20 s, but here the description also has the node's present
 troubles."""
 
-DESCRIBE_ITSELF_SECONDS = 300.0
-"""The same on the leader's own node. It is longer, so that an idle machine wakes up less often; the
-node's troubles can be seen at once in its own `info`."""
+DESCRIBE_ITSELF_SECONDS = 5.0
+"""The same on the leader's own node."""
+
+REPEAT_ROUNDS = 60
+"""After how many comparisons the ports of the node's programs are sent again, changed or not. A
+cluster whose feature level has just risen has not stored them."""
 
 
 async def keep_described(
@@ -25,9 +29,9 @@ async def keep_described(
     is_own: bool = False,
 ) -> None:
     """Send each changed description until cancelled, or until `send` raises an error."""
-    while True:
+    for rounds in itertools.count(1):
         await asyncio.sleep(DESCRIBE_ITSELF_SECONDS if is_own else DESCRIBE_SECONDS)
         newer = describe()
-        if newer != told:
+        if newer != told or (newer.listeners and rounds % REPEAT_ROUNDS == 0):
             await send(newer)
             told = newer

@@ -17,7 +17,7 @@ from overlay import rtnetlink as rt
 from overlay.links import has_ipv6
 from overlay.netlink import NetlinkError, NetlinkSocket
 from overlay.rules import NAME_SERVERS
-from proto.objects import ALL_ADDRESSES6, Listener
+from proto.objects import ALL_ADDRESSES6, LISTENERS_MAX, Listener
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 
@@ -75,6 +75,21 @@ def may_be_clients(found: Iterable[Listener]) -> frozenset[Listener]:
         for listener in found
         if listener.protocol == "udp" and low <= listener.port <= high
     )
+
+
+class LastingListeners:
+    """Lists the ports of programs for the managers, who store each change."""
+
+    def __init__(self) -> None:
+        """Begin without having seen any."""
+        self._clients: frozenset[Listener] = frozenset()
+
+    def __call__(self) -> tuple[Listener, ...]:
+        """Return the lowest ports; one that may be a client's only if the last call saw it too."""
+        found = listeners()
+        former, self._clients = self._clients, may_be_clients(found)
+        lasting = found - (self._clients - former)
+        return tuple(sorted(lasting, key=lambda entry: (entry.port, entry))[:LISTENERS_MAX])
 
 
 def _parse(protocol: str, body: bytes) -> Listener | None:

@@ -5,6 +5,7 @@ from proto.objects.clients import ClientCertificate
 from proto.objects.cluster import (
     LINK_MTU_MAX,
     LINK_MTU_MIN,
+    LISTENERS_MAX,
     NODE_ADDRESSES_MAX,
     OCCUPIED_MAX,
     Attempts,
@@ -132,6 +133,7 @@ __all__ = [
     "INGRESS_NAME",
     "LINK_MTU_MAX",
     "LINK_MTU_MIN",
+    "LISTENERS_MAX",
     "NANOSECONDS",
     "NODE_ADDRESSES_MAX",
     "NODE_NETWORKS",

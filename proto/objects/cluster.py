@@ -75,6 +75,9 @@ class EngineDescription(Stored, frozen=True):
     feature_level: int = FIRST_LEVEL
 
 
+LISTENERS_MAX = 512
+"""How many ports of its programs a node reports; it reports the lowest ones."""
+
 OCCUPIED_MAX = 64
 """How many networks a node reports to which it has an address or a route."""
 
@@ -117,6 +120,7 @@ class NodeDescription(Stored, frozen=True):
         occupied: the networks, in CIDR notation, to which the node has an address or a route.
         addresses: the node's IP addresses, from which its connections to other nodes may come.
         mtus: the largest packet, in bytes, of the link of each of `addresses`.
+        listeners: where its programs listen; they keep these ports if services publish them.
     """
 
     hostname: str = ""
@@ -132,6 +136,7 @@ class NodeDescription(Stored, frozen=True):
     spare_tunnel_key: str = ""
     addresses: tuple[str, ...] = ()
     mtus: tuple[int, ...] = ()
+    listeners: tuple[Listener, ...] = ()
 
 
 class TLSInfo(Stored, frozen=True):

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import errno
 import socket
+from collections.abc import Iterable
 
-from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, NodePort
+from overlay.ports.listeners import listeners
+from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, NodePort, are_addresses_apart
 
 _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
@@ -22,6 +24,19 @@ def has_address(address: str) -> bool:
 
 def _family_of(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def used_among(ports: Iterable[NodePort]) -> list[NodePort]:
+    """Return the ports on which programs of the node listen, by one look at all sockets."""
+    addresses: dict[tuple[str, int], set[str]] = {}
+    for listener in listeners():
+        addresses.setdefault((listener.protocol, listener.port), set()).add(listener.address)
+    return [
+        port
+        for port in ports
+        if (others := addresses.get((port.protocol, port.published_port)))
+        and not are_addresses_apart({port.address}, others)
+    ]
 
 
 def is_used(port: NodePort) -> bool:
