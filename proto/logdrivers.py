@@ -73,8 +73,8 @@ class LogSettings(msgspec.Struct, frozen=True):
         variables = dict(entry.split("=", 1) for entry in env if "=" in entry)
         found: dict[str, str] = {}
         for names, pattern, values in (
-            (self.labels, self.labels_regex, labels),
-            (self.env, self.env_regex, variables),
+            (frozenset(self.labels), self.labels_regex, labels),
+            (frozenset(self.env), self.env_regex, variables),
         ):
             is_matching = _search(pattern)
             found |= {

@@ -271,3 +271,20 @@ async def test_cancelled_pull_ends_its_program(store: ImageStore, root: Path) ->
     assert children() == []
     assert list((root / "tmp").iterdir()) == []
     silent.close()
+
+
+async def test_image_whose_only_layer_was_imported_before(
+    store: ImageStore, tmp_path: Path, tools: Any, registry: Any
+) -> None:
+    """Its download ends with "Pull complete", and pruning it frees at least its configuration."""
+    name, layer = f"{registry.address}/web:1", tools.busybox_layer()
+    (tmp_path / "r.tar").write_bytes(layer)
+    await store.import_rootfs(tmp_path / "r.tar", "base:1")
+    tools.oci_layout(tmp_path / "oci", [layer])
+    tools.skopeo("copy", "--dest-tls-verify=false", f"oci:{tmp_path}/oci", f"docker://{name}")
+    messages: list[ProgressMessage] = []
+    await store.pull(name, progress=messages.append)
+    assert [message.status for message in messages].count("Pull complete") == 1
+    base = store.resolve("base:1")
+    _, freed_bytes = await store.prune(all=True, in_use=[base.id])
+    assert freed_bytes > 0

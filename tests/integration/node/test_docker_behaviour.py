@@ -182,3 +182,16 @@ def test_json_log_has_each_line_once_across_kills_rotation_and_restarts(node):
     assert node.docker("logs", "--tail", "2", container).stdout == "39999\nend"
     directory = Path(node.api.api.inspect_container(container)["LogPath"]).parent
     assert [path.name for path in directory.glob("*log")] == [f"{container}-json.log"]
+
+
+def test_json_log_is_completed_for_a_container_that_ended_without_a_daemon(node, tmp_path):
+    """Its output was far beyond `max-size` by then."""
+    script = "until [ -e /data/go ]; do sleep 0.1; done; seq 5000"
+    options = ("--log-opt", "max-size=20k", "--log-opt", "max-file=100", "-v", f"{tmp_path}:/data")
+    container = node.docker("run", "-d", *options, "bb:1", "sh", "-c", script).stdout.strip()
+    node.host.kill_daemon()
+    (tmp_path / "go").touch()
+    eventually((node.host.run / "ends" / container / "exit").exists, what="the container has ended")
+    node.start_daemon(*DAEMON_OPTIONS)
+    wanted = [f"{number}\n" for number in range(1, 5001)]
+    eventually(lambda: [entry["log"] for entry in entries_of(node, container)] == wanted)

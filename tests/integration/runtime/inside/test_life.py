@@ -376,3 +376,21 @@ async def test_crun_does_not_execute_itself_again(runtime, config):
     await runtime.create(wanted)
     program = Path(f"/proc/{runtime._directory(wanted.id).record().pid}/exe")
     assert await asyncio.to_thread(program.samefile, runtime._binaries.runtime)
+
+
+async def test_start_after_a_runc_start_that_was_killed_halfway(runtime, config, place, binaries):
+    """That command has let the process go on, and has not deleted its FIFO."""
+    if binaries.name != "runc":
+        pytest.skip("only runc leaves a state in which another start hangs")
+    wanted = config(argv=("sleep", "1000"))
+    await runtime.create(wanted)
+    record = record_of(place, wanted.id)
+    assert not starting.has_started(record)
+    (fifo,) = place.glob(f"*/runc/{wanted.id}/exec.fifo")
+    await asyncio.to_thread(fifo.read_bytes)
+    async with asyncio.timeout(30):
+        while not starting.has_started(record):  # noqa: ASYNC110 -- nothing signals an exec
+            await asyncio.sleep(0.01)
+        assert await runtime.start(wanted.id) == record.pid
+    assert (await states(runtime))[wanted.id].state == "running"
+    await runtime.remove(wanted.id)
