@@ -131,6 +131,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.run_dir / "plain-names"
 
     @property
+    def bridge_subnets_file(self) -> Path:
+        """The subnets of the daemon's own bridges."""
+        return self.standalone_dir / "networks" / "bridges.json"
+
+    @property
     def pid_file(self) -> Path:
         """The daemon's process ID; locked while it runs."""
         return self.run_dir / "swarmd.pid"

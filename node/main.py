@@ -42,6 +42,8 @@ from node.options import CHECK, PRINT_CONFIG, SHUTDOWN, make_parser, read_option
 from node.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
 from node.statelevel import claim_state
 from node.storage import backing_filesystem
+from overlay import ipam
+from overlay.bridges.subnets import BridgeSubnets, KeptSubnet
 from overlay.firewall import HostFirewall
 from overlay.links import has_link_kind, occupied_networks
 from overlay.macvlan import ParentLinks
@@ -137,6 +139,7 @@ async def run(
         api = ApiSocket(config.socket, gid_of(config.group))
         try:
             dockersocket.claim(config.socket)
+            dockersocket.claim_namespaces(config.run_dir / "netns")
             await asyncio.to_thread(remount_socket, config.containers_dir, config.socket)
             await serve(config, read_again, api, ended, shutdown)
         finally:
@@ -318,7 +321,8 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         clock=clock,
         api_socket=config.socket,
     )
-    own_networks = standalone_networks(config, clock)
+    subnets = BridgeSubnets(config.bridge_subnets_file)
+    own_networks = standalone_networks(config, clock, subnets)
     node_made = NodeMadeNetworks(config.worker_dir / "places.json", own_networks.all)
     own_networks.users_in_swarm = node_made.users_of
     return SwarmNode(
@@ -339,11 +343,18 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             backing_filesystem=backing_filesystem(config.containers_dir),
         ),
         network=Networking(
-            BridgeNetwork(namespaces, config.pool, instance=config.instance),
+            BridgeNetwork(
+                namespaces,
+                config.pool,
+                instance=config.instance,
+                subnet=KeptSubnet(subnets, "tasks", ipam.CANDIDATES),
+            ),
             lambda node_id: OverlayNetworks(
                 node_id, namespaces, instance=config.instance, tunnel=tunnel
             ),
-            lambda copy: ResolverProcess(config.run_dir / "resolver", copy),
+            own_networks.dns.for_cluster(
+                lambda copy: ResolverProcess(config.run_dir / "resolver", copy)
+            ),
             node_made,
             nameservers=config.defaults.nameservers,
         ),
@@ -391,29 +402,40 @@ def registries_of(config: DaemonConfig) -> str:
     )
 
 
-def standalone_networks(config: DaemonConfig, clock: Clock) -> StandaloneNetworks:
+def standalone_networks(
+    config: DaemonConfig, clock: Clock, subnets: BridgeSubnets | None = None
+) -> StandaloneNetworks:
     """Create the networks for the containers of users."""
+    subnets = subnets or BridgeSubnets(config.bridge_subnets_file)
     instance = config.instance.of_networks()
     of_bridge, namespaces = config.run_dir / "bridge", config.run_dir / "networks"
-    return StandaloneNetworks(
+    # An operator who chooses the address pools wants Docker's usual range left alone.
+    has_pools = bool(config.address_pools.pools)
+    candidates = ipam.SPARE_CANDIDATES if has_pools else ipam.DEFAULT_BRIDGE_CANDIDATES
+    gateway_subnet = KeptSubnet(subnets, "gateway", ipam.SPARE_CANDIDATES)
+    networks = StandaloneNetworks(
         config.standalone_dir / "networks" / "all.json",
         bridge=BridgeNetwork(
             of_bridge,
             instance=config.instance.of_bridge(is_open=config.is_bridge_open),
+            subnet=KeptSubnet(subnets, "bridge", candidates),
         ),
         others=Networking(
-            BridgeNetwork(namespaces, instance=instance),
+            BridgeNetwork(namespaces, instance=instance, subnet=gateway_subnet),
             lambda node_id: OverlayNetworks(node_id, namespaces, instance=instance),
-            lambda copy: ResolverProcess(config.run_dir / "names", copy),
-            nameservers=config.defaults.nameservers,
+            None,
         ),
         data_path_port=instance.data_path_port,
-        occupied=lambda: occupied_networks(instance),
+        occupied=lambda: (*occupied_networks(instance), *subnets.all()),
         parents=ParentLinks(instance),
         directories=(of_bridge, namespaces),
         clock=clock,
         pools=config.address_pools,
+        instance=msgspec.structs.replace(config.instance, is_open=config.is_bridge_open),
+        nameservers=config.defaults.nameservers,
     )
+    subnets.of_networks = networks.subnets
+    return networks
 
 
 def gid_of(group: str) -> int | None:

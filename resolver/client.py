@@ -21,10 +21,10 @@ from overlay.netns import in_new_thread, uncancelled
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID
 from proto.networks import NetworkUpdate
-from resolver import requests
+from resolver import requests, rules
 from resolver.api import Asker, Resolver
 from resolver.changes import parts
-from resolver.running import LOG, GoneError, Running, find, remove, spawn, version
+from resolver.running import LOG, GoneError, Opener, Running, find, remove, spawn, version
 from resolver.sockets import open_in
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -51,6 +51,7 @@ class ResolverProcess(Resolver):
         self._run = run
         self._copy = copy
         self._version = version()
+        self._opener = Opener(run)
         self._process: Running | None = None
         self._askers: dict[ContainerID, Asker] = {}
         # The containers for which the process has sockets.
@@ -167,6 +168,7 @@ class ResolverProcess(Resolver):
                 if process is not None:
                     self._let_go(process)
             self._askers.clear()
+            self._opener.close()
 
     @override
     async def destroy(self) -> None:
@@ -199,24 +201,30 @@ class ResolverProcess(Resolver):
 
         The calling thread enters the container's namespace and must end afterwards.
         """
+        # Our own address among the servers would make each query come back.
+        servers = tuple(server for server in asker.servers if server != rules.ADDRESS)
+        has_channel = asker.has_own_servers and bool(servers)
+        path = Path(asker.netns_path)
         with contextlib.ExitStack() as stack:
             passed: tuple[socket.socket, ...] = ()
-            if asker.container_id not in self._answered:
-                try:
-                    passed = open_in(Path(asker.netns_path))
-                except OSError as error:
-                    what = f"answer the DNS queries of container {asker.container_id[:12]}"
-                    raise _failure(what, error) from error
-                for one in passed:
-                    stack.enter_context(one)
+            try:
+                # First: the process that this may start must not be in the container's namespace.
+                if has_channel:
+                    passed = (stack.enter_context(self._opener.channel_for(path)),)
+                if asker.container_id not in self._answered:
+                    passed = (*map(stack.enter_context, open_in(path)), *passed)
+            except OSError as error:
+                what = f"answer the DNS queries of container {asker.container_id[:12]}"
+                raise _failure(what, error) from error
             process.request(
                 requests.ATTACH,
                 asker.container_id,
                 asker.networks,
                 asker.search_domains,
-                asker.servers,
+                servers,
                 not asker.is_internal,
                 asker.links,
+                has_channel,
                 passed=passed,
             )
         self._answered.add(asker.container_id)

@@ -13,6 +13,7 @@ import signal
 import socket
 
 from resolver import requests
+from resolver.inside import InsideSockets
 from resolver.loop import Loop
 from resolver.server import DnsServer
 from resolver.upstream import Upstream
@@ -116,8 +117,12 @@ class ControlChannel:
         servers: tuple[str, ...],
         is_forwarded: bool,  # noqa: FBT001 -- the same
         links: tuple[tuple[str, str], ...],
+        has_channel: bool = False,  # noqa: FBT001, FBT002 -- the same
     ) -> None:
-        sockets = None
+        sockets = inside = None
+        if has_channel:
+            channel = socket.socket(fileno=self._descriptors.pop())
+            inside = InsideSockets(channel, may_use_host=is_forwarded)
         if self._descriptors:
             datagrams, listener, probe = (socket.socket(fileno=one) for one in self._descriptors)
             sockets = datagrams, listener, probe
@@ -128,8 +133,9 @@ class ControlChannel:
             networks,
             search,
             servers,
-            is_forwarded=is_forwarded,
+            is_forwarded=is_forwarded or has_channel,
             links=links,
+            inside=inside,
         )
 
     def _end_if_idle(self) -> None:

@@ -24,7 +24,7 @@ _PACKAGE = Path(__file__).parent
 # It starts its session itself: portable builds of Python lack `setsid` in `posix_spawn`.
 _PROGRAM = (
     "import os, sys; os.setsid(); sys.path.append(sys.argv[1]); "
-    "from resolver.process import main; main()"
+    "from resolver.{} import main; main()"
 )
 _VERSION_CHARACTERS = 12
 _REPLY_SECONDS_MAX = 10.0
@@ -179,7 +179,7 @@ def spawn(run: Path, version: str) -> Running:
             path.chmod(0o600)
             pid = os.posix_spawn(
                 sys.executable,
-                [sys.executable, "-I", "-S", "-c", _PROGRAM, str(_PACKAGE.parent)],
+                _command("process"),
                 {},
                 file_actions=[
                     (os.POSIX_SPAWN_DUP2, listener.fileno(), 0),
@@ -193,3 +193,63 @@ def spawn(run: Path, version: str) -> Running:
         finally:
             os.close(log)
     return Running(ours, version, pid, is_starting=True)
+
+
+def _command(module: str) -> list[str]:
+    return [sys.executable, "-I", "-S", "-c", _PROGRAM.format(module), str(_PACKAGE.parent)]
+
+
+class Opener:
+    """The daemon's connection to the process in `resolver.opener`, which starts on demand."""
+
+    def __init__(self, run: Path) -> None:
+        self._run = run
+        self._control: socket.socket | None = None
+
+    def channel_for(self, namespace: Path) -> socket.socket:
+        """Return a channel by which the resolver gets sockets in a network namespace.
+
+        Raises:
+            OSError: the namespace is gone, or the process cannot be started.
+        """
+        with contextlib.ExitStack() as stack:
+            descriptor = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
+            stack.callback(os.close, descriptor)
+            ours, theirs = map(stack.enter_context, _pair())
+            passed = [theirs.fileno(), descriptor]
+            try:
+                socket.send_fds(self._control or self._spawn(), [b"+"], passed)
+            except OSError:
+                # It has ended for want of containers.
+                socket.send_fds(self._spawn(), [b"+"], passed)
+            return ours.dup()
+
+    def close(self) -> None:
+        """Disconnect; the process goes on while it has containers."""
+        if self._control is not None:
+            self._control.close()
+            self._control = None
+
+    def _spawn(self) -> socket.socket:
+        self.close()
+        self._control, theirs = _pair()
+        self._control.settimeout(_REPLY_SECONDS_MAX)
+        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
+        with theirs:
+            pid = os.posix_spawn(
+                sys.executable,
+                _command("opener"),
+                {},
+                file_actions=[
+                    (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0),
+                    (os.POSIX_SPAWN_OPEN, 1, str(self._run / LOG), flags, 0o600),
+                    (os.POSIX_SPAWN_DUP2, 1, 2),
+                ],
+            )
+        with contextlib.suppress(ChildProcessError):
+            os.waitpid(pid, 0)
+        return self._control
+
+
+def _pair() -> tuple[socket.socket, socket.socket]:
+    return socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)

@@ -37,6 +37,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
+    from resolver.inside import InsideSockets
+
     # A socket for datagrams, a listener, and a client's socket that is connected to 127.0.0.11.
     Sockets = tuple[socket.socket, socket.socket, socket.socket]
 
@@ -62,6 +64,7 @@ class Container:
         self.queries = 0
         self.forwarded = 0
         self._servers: tuple[str, ...] = ()
+        self._inside: InsideSockets | None = None
         self._domains: tuple[bytes, ...] | None = None
         for channel in sockets:
             channel.setblocking(False)
@@ -84,6 +87,12 @@ class Container:
         else:
             self._loop.after(COPY_SECONDS_MAX, self.listen)
 
+    def ask_from(self, inside: InsideSockets | None) -> None:
+        """Set from where the container's name servers are asked; None is the host."""
+        if self._inside is not None:
+            self._inside.close()
+        self._inside = inside
+
     def listen(self) -> None:
         """Begin to answer queries, if that has not begun yet."""
         if not self._is_listening and self._datagrams.fileno() >= 0:
@@ -99,7 +108,7 @@ class Container:
                 self._probe.send(_PROBE)
             # On the loopback link, a datagram has arrived when `send` returns.
             self.read()
-        return self._is_reached
+        return self._is_reached and (self._inside is None or self._inside.is_usable())
 
     def close(self) -> None:
         """Close all sockets, because they would keep the container's namespace in existence."""
@@ -107,6 +116,9 @@ class Container:
         for channel in (self._datagrams, self._probe):
             self._loop.forget(channel.fileno())
             channel.close()
+        # First, since a search whose query is given up goes on with the next domain.
+        if self._inside is not None:
+            self._inside.close()
         self._upstream.give_up(self.id)
 
     def read(self) -> None:
@@ -163,7 +175,9 @@ class Container:
         self.forwarded += 1
 
         def ask(question: Forwarded, answer: Callable[[bytes], None]) -> None:
-            self._upstream.ask(self.id, self._servers, question, answer, is_stream=is_stream)
+            self._upstream.ask(
+                self.id, self._servers, question, answer, is_stream=is_stream, inside=self._inside
+            )
 
         domains = self._upstream.host_domains() if self._domains is None else self._domains
         if domains and is_searched(forwarded):
@@ -206,6 +220,7 @@ class DnsServer:
         *,
         is_forwarded: bool,
         links: tuple[tuple[str, str], ...],
+        inside: InsideSockets | None = None,
     ) -> None:
         """Begin to answer a container, or change how an attached one is answered.
 
@@ -217,6 +232,7 @@ class DnsServer:
             servers: the name servers for other names; if empty, those of the host.
             is_forwarded: whether its queries for other names may be forwarded at all.
             links: names that only it uses, each with the name that it stands for.
+            inside: opens the sockets for `servers` in its namespace; None: they are the host's.
         """
         container = self.containers.get(container_id)
         if sockets is not None:
@@ -238,6 +254,7 @@ class DnsServer:
                 is_forwarded=is_forwarded,
                 links={message.name_of(name): message.name_of(other) for name, other in links},
             )
+        container.ask_from(inside)
         container.configure(view, servers, domains if search else None)
 
     def update(self, *change: Any) -> None:

@@ -9,6 +9,7 @@ the question. All this together keeps forged answers out. Source: RFC 5452.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import socket
 
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
+    from resolver.inside import InsideSockets
     from resolver.view import Forwarded
 
 PORT = 53
@@ -31,6 +33,7 @@ IN_FLIGHT_EACH_MAX = 256
 _HOST_FILE = "/etc/resolv.conf"
 _HOST_FILE_SECONDS = 1.0
 _TICK_SECONDS = 0.1
+_NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EADDRNOTAVAIL})
 
 
 class Upstream:
@@ -56,6 +59,7 @@ class Upstream:
         answer: Callable[[bytes], None],
         *,
         is_stream: bool,
+        inside: InsideSockets | None = None,
     ) -> None:
         """Forward a query to name servers.
 
@@ -65,6 +69,7 @@ class Upstream:
             forwarded: the query.
             answer: called once with the answer for the client, before this method returns or later.
             is_stream: whether the query came by TCP. It is then forwarded by TCP as well.
+            inside: opens the sockets in the container's namespace; None: they are the host's.
         """
         if not servers:
             self._read_host_file()
@@ -83,6 +88,7 @@ class Upstream:
             next(iter(greediest)).give_up()
         mine = self._asked.setdefault(asker, {})
         asked = ForwardedQuery(self, asker, servers, forwarded, answer, is_stream=is_stream)
+        asked.inside = inside
         mine[asked] = None
         self._count += 1
         if not self._is_ticking:
@@ -143,7 +149,16 @@ class Upstream:
 class ForwardedQuery:
     """One forwarded query, with its sockets and the function that takes the answer."""
 
-    __slots__ = ("_answer", "_exchange", "_forwarded", "_is_stream", "_open", "_upstream", "asker")
+    __slots__ = (
+        "_answer",
+        "_exchange",
+        "_forwarded",
+        "_is_stream",
+        "_open",
+        "_upstream",
+        "asker",
+        "inside",
+    )
 
     def __init__(
         self,
@@ -156,6 +171,7 @@ class ForwardedQuery:
         is_stream: bool,
     ) -> None:
         self.asker = asker
+        self.inside: InsideSockets | None = None
         self._upstream = upstream
         self._forwarded = forwarded
         self._answer = answer
@@ -196,9 +212,25 @@ class ForwardedQuery:
             self.go_on()
 
     def _send(self, server: str) -> None:
+        inside = self.inside
+        if inside is not None and inside.is_for(server):
+            try:
+                self._send_from(inside, server)
+            except OSError as error:
+                # Such as an IPv4 server of a container that has only IPv6.
+                if error.errno not in _NO_ROUTE or not inside.may_use_host:
+                    raise
+            else:
+                return
+        self._send_from(None, server)
+
+    def _send_from(self, inside: InsideSockets | None, server: str) -> None:
         kind = socket.SOCK_STREAM if self._is_stream else socket.SOCK_DGRAM
         family, address = _socket_address(server, self._upstream.port)
-        channel = socket.socket(family, kind | socket.SOCK_NONBLOCK)
+        if inside is None:
+            channel = socket.socket(family, kind | socket.SOCK_NONBLOCK)
+        else:
+            channel = inside.open(family, kind)
         query_id = os.urandom(2)
         question = query_id + self._forwarded.data[2:]
         assert self._open is not None

@@ -6,15 +6,19 @@ describe those of a cluster (`NetworkUpdate`), as if it were the only node of on
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import ipaddress
-from collections.abc import Collection, Iterable, Mapping, Sequence
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from overlay.ipam import AddressPools, choose_pool
+from overlay.bridges.options import link_name_fault
+from overlay.ipam import NETWORK_PREFIX_MAX, AddressPools, choose_pool
 from overlay.names import free_mac, mac_of, refuse_taken_mac, uncommon_mac
 from overlay.parents import MODES, OPTION_PARENT, gateways_of, parent_link, refuse_shared
+from overlay.rtnetlink import Interface
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.macs import parse_mac
@@ -28,12 +32,14 @@ from proto.networks import (
     Subnet,
 )
 from proto.objects import Network, NetworkSpec, StandaloneSpec, SubnetConfig
-from proto.subnets import completed_subnet
+from proto.subnets import IPNetwork, completed_subnet
 
 CONFIG_DRIVER = "null"
 """The driver that clients are shown for a network that only holds settings."""
 
 BRIDGE_NAME = "bridge"
+OPTION_INTERFACE = "com.docker.network.endpoint.ifname"
+OPTION_SYSCTLS = "com.docker.network.endpoint.sysctls"
 HERE = NodeID("this node")
 _LOOPBACK = "127.0.0.1"
 # What is free of the first half of an address behind its first byte.
@@ -42,6 +48,8 @@ _LOCAL_BYTES = 7
 _MTU = 1500
 # Source: RFC 3021.
 _PAIR_LENGTH = 31
+_SYSCTL = re.compile(r"net\.(ipv4|ipv6|mpls)\.(conf|neigh)\.IFNAME\.[a-z0-9_]+")
+_SYSCTL_VALUE = re.compile(r"[ -~]{1,256}")
 
 
 class PlaceRequest(msgspec.Struct, frozen=True):
@@ -49,6 +57,7 @@ class PlaceRequest(msgspec.Struct, frozen=True):
 
     `address`, `address6` and `mac` are "" for any; `links` are other containers and what this one
     calls them, `NAME:ALIAS`. The container leaves the node by the network of the highest priority.
+    `interface` names its interface, which gets the `sysctls` and the `link_local` addresses.
     """
 
     network: str
@@ -58,6 +67,9 @@ class PlaceRequest(msgspec.Struct, frozen=True):
     links: tuple[str, ...] = ()
     mac: str = ""
     gateway_priority: int = 0
+    interface: str = ""
+    sysctls: tuple[tuple[str, str], ...] = ()
+    link_local: tuple[Interface, ...] = ()
 
 
 class JoinedNetwork(msgspec.Struct, frozen=True):
@@ -79,7 +91,7 @@ class JoinedNetwork(msgspec.Struct, frozen=True):
         return self.mac or mac_of(ipaddress.ip_interface(self.addresses[0]).ip)
 
 
-class _EndpointSettings(msgspec.Struct, frozen=True, rename="pascal"):
+class EndpointSettings(msgspec.Struct, frozen=True, rename="pascal"):
     """What a request says about a container on one network."""
 
     aliases: tuple[str, ...] | None = None
@@ -91,8 +103,9 @@ class _EndpointSettings(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _Addresses(msgspec.Struct, frozen=True):
-    address: str = msgspec.field(name="IPv4Address", default="")
-    address6: str = msgspec.field(name="IPv6Address", default="")
+    address: str | None = msgspec.field(name="IPv4Address", default="")
+    address6: str | None = msgspec.field(name="IPv6Address", default="")
+    link_local: tuple[str, ...] | None = msgspec.field(name="LinkLocalIPs", default=None)
 
 
 def endpoints_of(spec: StandaloneSpec) -> dict[str, object]:
@@ -119,8 +132,12 @@ def place_requests(spec: StandaloneSpec) -> tuple[PlaceRequest, ...]:
     Raises:
         InvalidError: the request is malformed.
     """
-    found = [place_request(name, settings) for name, settings in endpoints_of(spec).items()]
-    return tuple(one for one in found if one.network != BRIDGE_NAME)
+    return tuple(one for one in all_requests(spec) if one.network != BRIDGE_NAME)
+
+
+def all_requests(spec: StandaloneSpec) -> tuple[PlaceRequest, ...]:
+    """Return `place_requests` with the one for the network `bridge`, if there is one."""
+    return tuple(place_request(name, settings) for name, settings in endpoints_of(spec).items())
 
 
 def with_network_names(spec: StandaloneSpec, names: Mapping[str, str]) -> StandaloneSpec:
@@ -209,22 +226,61 @@ def place_request(name: str, settings: object) -> PlaceRequest:
     Raises:
         InvalidError: it is malformed.
     """
-    try:
-        found = msgspec.convert(settings or {}, _EndpointSettings)
-    except msgspec.ValidationError as error:
-        raise InvalidError(f"the settings for network {name} are not valid: {error}") from None
-    wanted = found.ipam_config or _Addresses()
+    found = endpoint_settings(name, settings)
+    wanted, options = found.ipam_config or _Addresses(), found.driver_opts or {}
     if (wanted.address or wanted.address6) and name == BRIDGE_NAME:
         raise InvalidError("user specified IP address is supported on user defined networks only")
+    # An earlier version has stored these without looking at them: what is not valid has no effect.
+    interface = options.get(OPTION_INTERFACE, "")
+    sysctls = sysctls_in(options.get(OPTION_SYSCTLS, ""))
     return PlaceRequest(
         name,
         found.aliases or (),
-        wanted.address,
-        wanted.address6,
+        wanted.address or "",
+        wanted.address6 or "",
         found.links or (),
         parse_mac(found.mac_address) if found.mac_address else "",
         found.gw_priority or 0,
+        "" if link_name_fault(interface) else interface,
+        tuple(pair for pair in sysctls if is_endpoint_sysctl(*pair)),
+        tuple(_link_local(wanted.link_local or ())),
     )
+
+
+def endpoint_settings(name: str, settings: object) -> EndpointSettings:
+    """Check the types in what a request says about a container on one network.
+
+    Raises:
+        InvalidError: one is wrong.
+    """
+    try:
+        return msgspec.convert(settings or {}, EndpointSettings)
+    except msgspec.ValidationError as error:
+        raise InvalidError(f"the settings for network {name} are not valid: {error}") from None
+
+
+def sysctls_in(text: str) -> list[tuple[str, str]]:
+    """Split the value of `OPTION_SYSCTLS` into names and values."""
+    parts = (part.partition("=") for part in text.split(",") if part)
+    return [(name.replace(".ifname.", ".IFNAME."), value) for name, _, value in parts]
+
+
+def is_endpoint_sysctl(name: str, value: str) -> bool:
+    """Tell whether a sysctl is one of a single interface, whose name is written IFNAME."""
+    return bool(_SYSCTL.fullmatch(name) and _SYSCTL_VALUE.fullmatch(value))
+
+
+def _link_local(texts: Iterable[str]) -> Iterator[Interface]:
+    for text in texts:
+        with contextlib.suppress(ValueError):
+            address = ipaddress.ip_interface(f"{text}/{64 if ':' in text else 16}")
+            if address.ip.is_link_local and "%" not in text:
+                yield address
+
+
+def is_linux_bridge(network: Network) -> bool:
+    """Tell whether a network is a Linux bridge; the bridge networks of earlier versions are not."""
+    return network.spec.driver == BRIDGE_NAME and not network.vni
 
 
 def new_network(
@@ -272,15 +328,16 @@ def new_network(
     parent = parent_link(spec, network_id)
     if parent is not None:
         refuse_shared(parent, parents_of(known))
-    taken = [ipaddress.IPv4Network(one.subnets[0].subnet) for one in known]
-    pool = choose_pool(wanted.subnet, [*occupied, *taken], pools)
     numbers = {one.vni for one in known}
     vni = next(number for number in range(1, len(numbers) + 2) if number not in numbers)
-    subnets = [completed_subnet(wanted, pool)]
+    subnets = []
+    if spec.has_ipv4 or asked or not (asked6 or spec.has_ipv6):
+        subnets.append(_ipv4_subnet(wanted, known, occupied, pools))
     if asked6 or spec.has_ipv6:
         subnets.append(_ipv6_subnet(next(iter(asked6), SubnetConfig()), network_id, known))
     if parent is not None:
         subnets = _with_given_gateways(subnets, (*asked, *asked6))
+    vni = 0 if spec.driver == BRIDGE_NAME else vni
     return Network(
         id=network_id, created_at=now, updated_at=now, spec=spec, subnets=tuple(subnets), vni=vni
     )
@@ -303,6 +360,36 @@ def parents_of(networks: Iterable[Network]) -> dict[str, ParentLink]:
     return {name: parent for name, parent in found.items() if parent is not None}
 
 
+def _ipv4_subnet(
+    wanted: SubnetConfig,
+    known: Iterable[Network],
+    occupied: Sequence[ipaddress.IPv4Network],
+    pools: AddressPools,
+) -> SubnetConfig:
+    """Choose the IPv4 subnet of a new network, or check the one that its user wants."""
+    taken = {
+        ipaddress.IPv4Network(part.subnet): network.spec.name
+        for network in known
+        for part in network.subnets
+        if ":" not in part.subnet
+    }
+    if wanted.subnet:
+        pool = choose_pool(wanted.subnet, (), pools, NETWORK_PREFIX_MAX)
+        for other, name in taken.items():
+            if other.overlaps(pool):
+                raise InvalidError(_overlap(pool, name))
+    pool = choose_pool(wanted.subnet, [*occupied, *taken], pools, NETWORK_PREFIX_MAX)
+    return completed_subnet(wanted, pool)
+
+
+def _overlap(pool: IPNetwork, other: str) -> str:
+    """Name the network that has a subnet, after the words of Docker that scripts look for."""
+    return (
+        f"Pool overlaps with other one on this address space: subnet {pool} overlaps with that of "
+        f"network {other}"
+    )
+
+
 def _ipv6_subnet(
     wanted: SubnetConfig, network_id: NetworkID, known: Iterable[Network]
 ) -> SubnetConfig:
@@ -318,7 +405,7 @@ def _ipv6_subnet(
     for one in known:
         for part in one.subnets:
             if ":" in part.subnet and pool.overlaps(ipaddress.IPv6Network(part.subnet)):
-                raise InvalidError(f"subnet {pool} overlaps with that of network {one.spec.name}")
+                raise InvalidError(_overlap(pool, one.spec.name))
     return completed_subnet(wanted, pool)
 
 
@@ -344,8 +431,10 @@ def placed(
         ConflictError: somebody else has it, or the MAC address that it wants.
         ResourceExhaustedError: no address is free.
     """
-    if request.address6 and not any(":" in subnet.subnet for subnet in network.subnets):
-        raise InvalidError(f"no configured subnet contains IP address {request.address6}")
+    families = {":" in subnet.subnet for subnet in network.subnets}
+    for is_ipv6, wanted in ((False, request.address), (True, request.address6)):
+        if wanted and is_ipv6 not in families:
+            raise InvalidError(f"no configured subnet contains IP address {wanted}")
     if request.mac and network.spec.driver == "ipvlan":
         raise InvalidError(
             f"containers on ipvlan network {network.spec.name} use the MAC address of its parent "
@@ -407,17 +496,21 @@ def _free_address(
             address = ipaddress.ip_address(wanted)
         except ValueError as error:
             raise InvalidError(f"invalid IP address: {wanted}") from error
+        if "%" in wanted:
+            raise InvalidError(f"invalid IP address: {wanted} has a zone")
         if address not in pool:
             raise InvalidError(f"no configured subnet contains IP address {address}")
         # The first and the last address of a network of IPv4 are no host's.
         has_ends = isinstance(pool, ipaddress.IPv4Network) and pool.prefixlen < _PAIR_LENGTH
         ends = {str(pool[0]), str(pool[-1])} if has_ends else set()
-        if str(address) in taken | ends | {subnet.gateway}:
+        if str(address) in taken | ends | {subnet.gateway, *_reserved(subnet)}:
             raise ConflictError(f"Address already in use: {address}")
         return f"{address}/{pool.prefixlen}"
     area = ipaddress.ip_network(subnet.ip_range) if subnet.ip_range else pool
     # Most networks have their gateway at the first address, also if nobody has named it.
-    forbidden = taken | {subnet.gateway or str(pool[1]), *subnet.reserved.values()}
+    forbidden = taken | {subnet.gateway or str(pool[1]), str(pool[0]), *_reserved(subnet)}
+    if isinstance(pool, ipaddress.IPv4Network):
+        forbidden |= {str(pool[-1])}
     free = next((one for one in area.hosts() if str(one) not in forbidden), None)
     if free is None:
         raise ResourceExhaustedError(
@@ -425,6 +518,11 @@ def _free_address(
             "create a larger network"
         )
     return f"{free}/{pool.prefixlen}"
+
+
+def _reserved(subnet: SubnetConfig) -> set[str]:
+    """Return the auxiliary addresses of a subnet, however its user has spelled them."""
+    return {str(ipaddress.ip_address(text)) for text in subnet.reserved.values()}
 
 
 def made_from(told: OverlayNetwork, settings: Network, known: Sequence[Network]) -> Network:

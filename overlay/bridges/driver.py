@@ -86,6 +86,11 @@ class UserBridges:
             self._ports.setdefault(port.container_id, {})[port.network_id] = port
         await self.follow(bridges)
 
+    def describe(self, port: BridgePort) -> None:
+        """Complete what is known of a port that `start` has adopted."""
+        if port.network_id in self.networks_of(port.container_id):
+            self._ports[port.container_id][port.network_id] = port
+
     async def check(self, bridge: Bridge) -> None:
         """Refuse a bridge whose name or subnet another interface of the node has.
 

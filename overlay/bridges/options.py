@@ -41,7 +41,7 @@ _KNOWN = frozenset(
 NAT, UNPROTECTED, ROUTED, ISOLATED = "nat", "nat-unprotected", "routed", "isolated"
 _MODES = (NAT, UNPROTECTED, ROUTED, ISOLATED)
 TRUSTED_INTERFACES_MAX = 64
-_MTU_DEFAULT = 1500
+MTU_DEFAULT = 1500
 _ID_CHARACTERS = 12
 # Leaves room for a number of three digits.
 _PREFIX_LENGTH_MAX = LINK_NAME_LENGTH_MAX - 3
@@ -91,7 +91,7 @@ class Bridge(msgspec.Struct, frozen=True, kw_only=True):
     network: str
     name: str
     subnets: tuple[BridgeSubnet, ...]
-    mtu: int = _MTU_DEFAULT
+    mtu: int = MTU_DEFAULT
     is_internal: bool = False
     has_icc: bool = True
     host_binding: str = ""
@@ -128,7 +128,7 @@ def bridge_of(network: Network) -> Bridge:
         binding.is_link_local or binding.ipv4_mapped
     ):
         raise _invalid(spec, HOST_BINDING, "ports cannot be published at this address")
-    mtu = mtu_of(spec) or _MTU_DEFAULT
+    mtu = mtu_of(spec) or MTU_DEFAULT
     return Bridge(
         network_id=network.id,
         network=spec.name,

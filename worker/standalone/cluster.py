@@ -5,8 +5,8 @@ tells the managers which of its containers want to be on which network, always o
 that changes, and when a new session shows that the managers know something else. So containers that
 are gone are forgotten, whatever was lost in between.
 
-The networks themselves are those of tasks. A container reaches the outside by the bridge of its own
-node on which it is, like others of its kind.
+The networks themselves are those of tasks. A container reaches the outside by one of its bridge
+networks, or by its gateway interface; see `layout`.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from proto.objects import ATTACHMENTS_BYTES_MAX, AttachedContainer, AttachmentRe
 from proto.text import quoted
 from worker.addressing import PlaceRequest
 from worker.networking import ContainerNetworks, NameSettings
+from worker.standalone import layout
 from worker.summary import NetworkMembership
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -255,14 +256,42 @@ class ClusterNetworks:
         """Tell whether a container has a place on a network of the cluster."""
         return container_id in self._places
 
-    async def attach(self, attachment: Attachment, names: NameSettings) -> None:
-        """Connect a container, which is on a bridge of the node, with the networks of its places.
+    def interfaces(
+        self, container_id: ContainerID, requests: Mapping[str, PlaceRequest]
+    ) -> list[layout.ContainerInterface]:
+        """Describe the interfaces for a container's places; `requests` are by network."""
+        places = self._places.get(container_id, ())
+        known = {network.id: network for network in self._networks.here()} if places else {}
+        return [
+            layout.on_network(
+                layout.ContainerInterface(
+                    kind="overlay",
+                    request=requests.get(
+                        place.request.network, PlaceRequest(place.request.network)
+                    ),
+                    network_id=place.network_id,
+                    is_of_cluster=True,
+                    addresses=place.addresses,
+                    mac=place.request.mac,
+                ),
+                known.get(place.network_id),
+            )
+            for place in places
+        ]
+
+    async def attach(
+        self,
+        attachment: Attachment,
+        names: NameSettings = NameSettings(),  # noqa: B008 -- frozen
+        places: tuple[NetworkPlace, ...] = (),
+    ) -> None:
+        """Connect a container with the networks of its places, or as `places` describes them.
 
         Raises:
             SwarmError: the kernel refuses, or a network is not there.
         """
         container_id = attachment.container_id
-        places = tuple(
+        places = places or tuple(
             NetworkPlace(network_id=one.network_id, addresses=one.addresses, mac=one.request.mac)
             for one in self._places[container_id]
         )

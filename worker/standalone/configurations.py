@@ -12,47 +12,21 @@ from collections.abc import Iterable
 
 import msgspec
 
-from proto.errors import DeniedError, InvalidError, NotFoundError
+from proto.errors import DeniedError, NotFoundError
 from proto.mtu import check_mtu
-from proto.objects import ALL_ADDRESSES, Network, NetworkSpec
+from proto.objects import Network, NetworkSpec
 from worker.addressing import CONFIG_DRIVER
 
 __all__ = ["CONFIG_DRIVER", "check_configuration", "check_options", "check_removal", "configured"]
 
-_OPTIONS = "com.docker.network.bridge."
-_CONFINING = {
-    "enable_icc": (
-        frozenset({"0", "f", "false"}),
-        (
-            "containers on the same network can always reach each other, so use separate networks "
-            "to isolate them"
-        ),
-    ),
-    "gateway_mode_ipv4": (frozenset({"isolated"}), "take --internal"),
-    "gateway_mode_ipv6": (frozenset({"isolated"}), "take --internal"),
-}
-_BINDING = "host_binding_ipv4"
-
 
 def check_options(spec: NetworkSpec) -> None:
-    """Refuse options that confine containers in Docker and would not do so here.
-
-    The size of packets has to be a possible one. Others of Docker's bridges are shown, and have no
-    effect.
+    """Refuse an MTU that is not possible; each driver checks its own options.
 
     Raises:
-        InvalidError: naming the option and what to do instead.
+        InvalidError: naming the option.
     """
     check_mtu(spec)
-    for option, value in sorted(spec.options.items()):
-        name = option.removeprefix(_OPTIONS)
-        values, remedy = _CONFINING.get(name, (frozenset[str](), ""))
-        if name == _BINDING and value not in {"", ALL_ADDRESSES}:
-            remedy = f"specify the address with each port, such as -p {value}:8080:80"
-        elif value.lower() not in values:
-            continue
-        if option.startswith(_OPTIONS):
-            raise InvalidError(f"network {spec.name} cannot have {option}={value}: {remedy}")
 
 
 def check_configuration(spec: NetworkSpec) -> None:

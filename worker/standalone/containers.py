@@ -64,6 +64,7 @@ from worker.standalone.changes import ChangeKind, changes_of
 from worker.standalone.container import StandaloneContainer
 from worker.standalone.files import ContainerFiles
 from worker.standalone.links import read_link
+from worker.standalone.netchecks import check_endpoint, check_endpoints, check_together
 from worker.standalone.networks import StandaloneNetworks
 from worker.standalone.planning import (
     STANDALONE_LABEL,
@@ -146,6 +147,8 @@ class StandaloneContainers:
         self._images = images
         self.runtime = runtime
         self.networks = networks
+        networks.bridges.on_lost = self._repair_soon
+        self._repairs: set[asyncio.Task[None]] = set()
         self._clock = clock
         self._all: dict[ContainerID, StandaloneContainer] = {}
         self._followers: list[Follower] = []
@@ -193,6 +196,9 @@ class StandaloneContainers:
         if self._adopting is not None:
             self._adopting.cancel()
             await asyncio.wait({self._adopting})
+        for repair in self._repairs:
+            repair.cancel()
+        await asyncio.gather(*self._repairs, return_exceptions=True)
         await self._runs.close()
         await self.networks.close()
 
@@ -256,6 +262,8 @@ class StandaloneContainers:
                 if one.record.is_reconnecting or not self.networks.is_connected(one.record):
                     log.warning("container_reconnected", container_id=one.id)
                     await self._restore(one)
+                else:
+                    await self._runs.resume_names(one)
                 return
             # The daemon may have been killed while it started the container or copied its files.
             if found is not None and found.state == "created":
@@ -279,6 +287,8 @@ class StandaloneContainers:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(ADOPT_SECONDS_MAX):
                     await self._has_networks.wait()
+        # The agent asks this when it starts, and its tasks expect the node at that address.
+        await self.networks.create_default()
         return self.networks.guests()
 
     async def forget_cluster(self) -> None:
@@ -287,8 +297,7 @@ class StandaloneContainers:
         Raises:
             SwarmError: the disk failed; call this again.
         """
-        if self.networks.cluster is not None:
-            self.networks.cluster.left()
+        await self.networks.leave_cluster()
         for one in list(self._all.values()):
             if one.record.attachments:
                 one.change(attachments=())
@@ -392,6 +401,7 @@ class StandaloneContainers:
         if spec.stop_signal:
             signal_number(spec.stop_signal)
         image = self._images.resolve(spec.image)
+        check_endpoints(spec)
         spec = with_main_mac(spec)
         try:
             place_requests(spec)  # This raises if one of them is malformed.
@@ -731,7 +741,7 @@ class StandaloneContainers:
             settings: what the client has said about it, to be shown again.
 
         Raises:
-            ConflictError: it is on that network, or has no network namespace of its own.
+            ConflictError: it runs on that network, or has no network namespace of its own.
             SwarmError: it cannot be connected.
         """
         await self._adopted()
@@ -744,12 +754,17 @@ class StandaloneContainers:
                     "container sharing network namespace with another container or host cannot be "
                     "connected to any other network"
                 )
-            if endpoints_of(former.spec).keys() & names:
+            known = endpoints_of(former.spec).keys() & names
+            if known and one.pid:
                 raise ConflictError(
                     f"endpoint with name {former.name} already exists in network {request.network}"
                 )
-            name = self.networks.canonical_name(request.network)
-            await self._reconnect(one, with_network(former.spec, name, settings))
+            # As in Docker, the new settings replace those of a container that does not run.
+            name = min(known) if known else self.networks.canonical_name(request.network)
+            check_endpoint(name, settings)
+            spec = with_network(former.spec, name, settings)
+            check_together(spec)
+            await self._reconnect(one, spec)
 
     async def disconnect(self, container_id: ContainerID, name: str) -> None:
         """Let a container leave a network; without any other it stays alone.
@@ -785,6 +800,20 @@ class StandaloneContainers:
             if one.pid:
                 await self._restore(one)
             raise
+
+    def _repair_soon(self, container_id: ContainerID) -> None:
+        """Connect a container again whose interface another program has deleted."""
+
+        async def repair(container: StandaloneContainer) -> None:
+            async with container.lock:
+                if container.pid and not self.networks.is_connected(container.record):
+                    log.warning("container_reconnected", container_id=container_id)
+                    await self._restore(container)
+
+        if container_id in self._all:
+            task = asyncio.create_task(repair(self._all[container_id]))
+            self._repairs.add(task)
+            task.add_done_callback(self._repairs.discard)
 
     async def _restore(self, one: StandaloneContainer) -> None:
         """Connect a container with its recorded networks again, after an error or a crash."""

@@ -1,12 +1,11 @@
-"""Connects stand-alone containers with the networks of their node, which has them for them alone.
+"""Keeps the networks of a node's standalone containers, and the containers' addresses on them.
 
-`bridge` is there always. Its containers reach each other by address. Networks that users create
-have names, too, and are kept apart from each other. In the kernel they are made as those of a
-cluster with one node, and share another bridge for the way out of containers that are not on
-`bridge`. Both bridges are others than that of tasks, so stand-alone containers and tasks reach each
-other by published ports only.
+`bridge` always exists; its containers reach each other by address. Networks that users create have
+DNS names too, and are isolated from each other. `connections` puts containers on them.
 
-Everything is made when the first container needs it. The kernel may not answer: see `disk.steps`.
+A bridge network is a Linux bridge (`overlay.bridges`). One that an earlier version has created is
+an overlay network of this node alone, which its VNI shows. It becomes a Linux bridge once no
+container is on it, if that changes neither its subnet nor what its options do.
 """
 
 from __future__ import annotations
@@ -17,17 +16,21 @@ import ipaddress
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
 
 from disk import jobthread
 from disk.replace import replace_file
-from disk.steps import BlockingSteps
-from overlay.api import Attachment, NodeNetwork, PublishedPort
+from overlay.api import Attachment, NodeNetwork
 from overlay.arp import answered
-from overlay.ipam import AddressPools
+from overlay.bridges import options as bridge_options
+from overlay.bridges.devices import BridgePort
+from overlay.bridges.driver import UserBridges
+from overlay.bridges.options import Bridge, bridge_of, has_bridge_options
+from overlay.instance import Instance
+from overlay.ipam import AddressPools, first_free
 from overlay.macvlan import ParentLinks, own_addresses
 from overlay.parents import MODES, OPTION_PARENT
 from proto.clock import Clock
@@ -40,22 +43,34 @@ from proto.errors import (
     reason_of,
 )
 from proto.ids import ContainerID, NetworkID
-from proto.networks import NetworkPlace, NetworkUpdate
-from proto.objects import AttachedContainer, Network, NetworkSpec, NodePort, SubnetConfig
+from proto.mtu import OPTION_MTU
+from proto.networks import NetworkUpdate
+from proto.objects import (
+    ALL_ADDRESSES,
+    AttachedContainer,
+    Network,
+    NetworkSpec,
+    NodePort,
+    SubnetConfig,
+)
+from resolver.api import Asker
+from resolver.client import ResolverProcess
 from worker.addressing import (
     BRIDGE_NAME,
-    HERE,
     JoinedNetwork,
     PlaceRequest,
+    all_requests,
     endpoints_of,
+    is_linux_bridge,
     new_network,
     place_request,
     placed,
-    preferred_way_out,
+    seen_as,
     update_of,
 )
 from worker.networking import ContainerNetworks, NameSettings
 from worker.runtime import hostdns
+from worker.standalone import layout
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.configurations import (
     check_configuration,
@@ -63,77 +78,44 @@ from worker.standalone.configurations import (
     check_removal,
     configured,
 )
+from worker.standalone.connections import STEP_SECONDS_MAX, Connections, T, port_of
+from worker.standalone.dns import ContainerDns
 from worker.standalone.hostports import has_address
+from worker.standalone.layout import ContainerInterface
+from worker.standalone.netchecks import check_network
 from worker.standalone.record import Record
 from worker.standalone.sharing import network_of
 from worker.summary import NetworkMembership
 
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+__all__ = ["BRIDGE_ID", "STEP_SECONDS_MAX", "StandaloneNetworks", "T"]
 
-STEP_SECONDS_MAX = 60.0
-"""The time limit of a change of the bridge."""
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _SHORT_ID_LENGTH = 12
 """The length of the IDs that clients show."""
 
-T = TypeVar("T")
-
-_BRIDGE = "the network bridge"
+_BRIDGES = "the bridges of networks"
 _PARENTS = "the parent interfaces of networks"
 BRIDGE_ID = hashlib.sha256(b"bridge").hexdigest()
 """The ID of the network `bridge`, which is the same on all nodes."""
 
 
 @lru_cache(maxsize=2)
-def _bridge_at(gateway: ipaddress.IPv4Interface | None) -> Network:
+def _bridge_at(gateway: ipaddress.IPv4Interface | None, instance: Instance) -> Network:
     """Describe the network `bridge`; every description of a container asks for it."""
     subnets: tuple[SubnetConfig, ...] = ()
     if gateway is not None:
         subnets = (SubnetConfig(subnet=str(gateway.network), gateway=str(gateway.ip)),)
-    options = {"com.docker.network.bridge.default_bridge": "true"}
+    options = {
+        bridge_options.DEFAULT_BRIDGE: "true",
+        bridge_options.ICC: str(instance.is_open).lower(),
+        bridge_options.MASQUERADE: "true",
+        bridge_options.HOST_BINDING: ALL_ADDRESSES,
+        bridge_options.NAME: instance.bridge,
+        OPTION_MTU: str(bridge_options.MTU_DEFAULT),
+    }
     spec = NetworkSpec(name=BRIDGE_NAME, driver=BRIDGE_NAME, options=options)
     return Network(id=NetworkID(BRIDGE_ID), spec=spec, subnets=subnets)
-
-
-class _PublishedPorts:
-    """The published ports behind one bridge, by container."""
-
-    def __init__(
-        self, publish: Callable[[tuple[PublishedPort, ...]], Coroutine[Any, Any, None]]
-    ) -> None:
-        self._publish = publish
-        self._lock = asyncio.Lock()
-        self._ports: dict[ContainerID, tuple[PublishedPort, ...]] = {}
-
-    async def replace(self, ports: Mapping[ContainerID, tuple[PublishedPort, ...]]) -> None:
-        """Publish the ports of all containers."""
-        self._ports = {one: found for one, found in ports.items() if found}
-        await self._publish(self._all())
-
-    async def change(self, container_id: ContainerID, ports: tuple[PublishedPort, ...]) -> None:
-        """Publish exactly these ports of one container; if that fails, nothing has changed."""
-        async with self._lock:
-            former = self._ports.get(container_id, ())
-            if ports == former:
-                return
-            self._set(container_id, ports)
-            try:
-                await self._publish(self._all())
-            except BaseException:
-                self._set(container_id, former)
-                raise
-
-    def __contains__(self, container_id: object) -> bool:
-        """Whether ports of a container are published, or are just being withdrawn."""
-        return container_id in self._ports
-
-    def _set(self, container_id: ContainerID, ports: tuple[PublishedPort, ...]) -> None:
-        self._ports[container_id] = ports
-        if not ports:
-            del self._ports[container_id]
-
-    def _all(self) -> tuple[PublishedPort, ...]:
-        return tuple(sorted(port for ports in self._ports.values() for port in ports))
 
 
 class StandaloneNetworks:
@@ -151,19 +133,23 @@ class StandaloneNetworks:
         directories: tuple[Path, Path],
         clock: Clock,
         pools: AddressPools = AddressPools(),  # noqa: B008 -- frozen
+        instance: Instance = Instance(),  # noqa: B008 -- frozen
+        nameservers: tuple[str, ...] = (),
     ) -> None:
-        """Read the networks; nothing is changed before the first container.
+        """Read the networks; `adopt` changes the kernel.
 
         Args:
             file: has the networks that users have created.
             bridge: the network `bridge`.
-            others: connects containers with networks that users have created.
+            others: has the gateway interfaces, and the networks that are no Linux bridges.
             data_path_port: a UDP port that no cluster on this machine uses.
             occupied: returns the networks of the machine's routes and addresses.
             parents: makes the links that macvlan networks stand on.
-            directories: where the containers of `bridge`, and of the others, have their namespaces.
+            directories: those of `bridge` and of `others`, in the daemon's run directory.
             clock: the time.
             pools: where networks get their subnets.
+            instance: the daemon's; `is_open` is said of the network `bridge`.
+            nameservers: are asked by containers that name none; empty means those of the host.
         """
         self._file = file
         self._pools = pools
@@ -175,22 +161,26 @@ class StandaloneNetworks:
         self._directories = directories
         self._clock = clock
         self._lock = asyncio.Lock()
-        self._steps = BlockingSteps("the kernel")
-        self._bridge_ports = _PublishedPorts(self._publish_on_bridge)
-        self._other_ports = _PublishedPorts(self._others.publish)
+        self._default = instance.of_bridge(is_open=instance.is_open)
+        self._nameservers = nameservers
         self._networks: dict[NetworkID, Network] = {one.id: one for one in _read(file)}
         self._places: dict[ContainerID, tuple[JoinedNetwork, ...]] = {}
-        # Which of both may know a container, also after a failure.
-        self._on_bridge: set[ContainerID] = set()
-        self._on_others: set[ContainerID] = set()
-        # The adopted places on the bridge, until the others are adopted, too.
-        self._adopted: dict[ContainerID, Attachment] = {}
-        self._has_others = False
-        # The places on a bridge of containers that are on networks of the cluster.
-        self._bridged: dict[ContainerID, Attachment] = {}
-        self.cluster: ClusterNetworks | None = None
+        self._is_adopted = self._wants_default = False
+        run = directories[0].parent
+        self.bridges = UserBridges(instance.of_user_bridges())
+        self.dns = ContainerDns(partial(ResolverProcess, run / "names"))
+        self._connections = Connections(bridge, others, self.bridges, run / "netns", self.subnets)
         # Returns the networks of the swarm that this node makes by some settings.
         self.users_in_swarm: Callable[[str], Sequence[str]] = lambda _: ()
+
+    @property
+    def cluster(self) -> ClusterNetworks | None:
+        """The containers' places on networks of the swarm."""
+        return self._connections.cluster
+
+    @cluster.setter
+    def cluster(self, cluster: ClusterNetworks | None) -> None:
+        self._connections.cluster = cluster
 
     # --- the networks ---
 
@@ -200,8 +190,8 @@ class StandaloneNetworks:
         return self._bridge.gateway
 
     def bridge(self) -> Network:
-        """Describe the network `bridge`; it has a subnet as soon as a container was on it."""
-        return _bridge_at(self.gateway)
+        """Describe the network `bridge`; it has a subnet as soon as it exists."""
+        return _bridge_at(self.gateway, self._default)
 
     def all(self) -> tuple[Network, ...]:
         """Return the networks that users have created, the oldest first."""
@@ -231,34 +221,85 @@ class StandaloneNetworks:
             DeniedError, NotFoundError: see `configurations`.
             RuntimeFailedError: the disk failed.
         """
+        if spec.driver == BRIDGE_NAME:
+            await self.create_default()  # It has the first choice of a subnet.
         async with self._lock:
-            if not self._has_others:
-                await self._start_others({})
-            # The containers of all these networks are on one bridge, too, by which they go out.
-            way_out = self._others.gateway
-            # A network with a parent link is usually one to which the node has routes.
-            has_parent = spec.driver in MODES
-            occupied = [] if has_parent else [*await asyncio.to_thread(self._occupied)]
-            if way_out is not None:
-                occupied.append(way_out.network)
             known = self.all()
             if spec.is_config_only:
                 check_configuration(spec)
+            check_network(spec)
             spec = configured(spec, known)
             check_options(spec)
-            made = new_network(
+            # A network with a parent link is usually one to which the node has routes.
+            has_parent = spec.driver in MODES
+            nat = (bridge for bridge in (self.gateway, self._others.gateway) if bridge is not None)
+            occupied = [bridge.network for bridge in nat]
+            if not has_parent:
+                occupied += await asyncio.to_thread(self._occupied)
+            network = new_network(
                 *(spec, network_id, known, occupied), now=self._clock.wall(), pools=self._pools
             )
             if has_parent:
-                await self._change_parents(lambda: self._parents.claim_for(made.spec, network_id))
+                await self._change_parents(
+                    lambda: self._parents.claim_for(network.spec, network_id)
+                )
+            former = self._networks
             try:
-                await self._store({**self._networks, network_id: made})
+                if is_linux_bridge(network):
+                    await self._check_bridge(network)
+                await self._store({**former, network_id: network})
+                await self._follow(network)
+                if is_linux_bridge(network):
+                    await self._step(partial(self.bridges.require, network_id))
             except SwarmError:
-                await self._keep_parents()
+                if network_id in self._networks:
+                    await self._store(former)
+                await self._follow(network)
                 raise
-            if has_parent:
-                # Whoever checks the links of networks has to know whose this one is.
-                await self._tell()
+
+    async def _check_bridge(self, network: Network) -> None:
+        """Refuse a bridge whose options are not valid, or whose name or subnet is in use."""
+        bridge = bridge_of(network)
+        for other in self._linux_bridges():
+            if other.name == bridge.name:
+                raise ConflictError(
+                    f"cannot create network {bridge.network}: conflicts with network "
+                    f"{other.network}: networks have same bridge name"
+                )
+        await self._step(partial(self.bridges.check, bridge))
+
+    def _linux_bridges(self) -> list[Bridge]:
+        return [bridge_of(network) for network in self.all() if is_linux_bridge(network)]
+
+    async def _follow(self, changed: Network) -> None:
+        """Change the kernel after a network was added or removed; the caller holds the lock."""
+        await self._tell()
+        if is_linux_bridge(changed):
+            await self._step(partial(self.bridges.follow, self._linux_bridges()))
+        else:
+            await self._keep_parents()
+
+    async def _convert(self, networks: Iterable[Network]) -> None:
+        """Turn idle networks of earlier versions into Linux bridges; the caller has the lock."""
+        for network in networks:
+            is_old = network.spec.driver == BRIDGE_NAME and not is_linux_bridge(network)
+            if not is_old or has_bridge_options(network.spec) or self.containers_on(network.id):
+                continue
+            converted = msgspec.structs.replace(network, vni=0)
+            occupied = await asyncio.to_thread(self._occupied)
+            if first_free(_ipv4_subnets([network]), occupied) is None:
+                continue
+            try:
+                await self._check_bridge(converted)
+                await self._store({**self._networks, network.id: converted})
+            except SwarmError as error:
+                log.info("network_not_converted", network=network.spec.name, reason=error.message)
+            else:
+                await self._follow(converted)
+                log.info("network_converted", network=network.spec.name)
+
+    async def _step(self, work: Callable[[], Coroutine[Any, Any, T]], what: str = _BRIDGES) -> T:
+        return await self._connections.step("were being changed", work, what)
 
     async def remove(self, name: str) -> Network:
         """Remove a network without containers, and return it.
@@ -281,8 +322,7 @@ class StandaloneNetworks:
                 )
             rest = {key: one for key, one in self._networks.items() if key != network.id}
             await self._store(rest)
-            await self._tell()
-            await self._keep_parents()
+            await self._follow(network)
         return network
 
     async def _keep_parents(self) -> None:
@@ -296,7 +336,7 @@ class StandaloneNetworks:
 
     async def _change_parents(self, change: Callable[[], None]) -> None:
         try:
-            await self._step("were being changed", lambda: asyncio.to_thread(change), _PARENTS)
+            await self._step(lambda: asyncio.to_thread(change), _PARENTS)
         except OSError as error:
             raise RuntimeFailedError(
                 f"cannot change the parent interfaces of networks: {reason_of(error)}"
@@ -333,15 +373,9 @@ class StandaloneNetworks:
             if place.network_id == network_id
         }
 
-    def _subnets(self) -> list[ipaddress.IPv4Network]:
-        """Return the subnets of all networks, which the node's addresses do not show."""
-        return [
-            ipaddress.IPv4Network(part.subnet)
-            for one in self._networks.values()
-            if not one.spec.is_config_only
-            for part in one.subnets
-            if ":" not in part.subnet
-        ]
+    def subnets(self) -> list[ipaddress.IPv4Network]:
+        """Return the IPv4 subnets of all networks, which the node's addresses may not show."""
+        return _ipv4_subnets(self._networks.values())
 
     async def _store(self, networks: dict[NetworkID, Network]) -> None:
         data = msgspec.json.encode(list(networks.values()))
@@ -386,61 +420,102 @@ class StandaloneNetworks:
 
     def guests(self) -> Mapping[ContainerID, Attachment]:
         """Return the running containers on networks of the cluster, with their places here."""
-        return {} if self.cluster is None else self.cluster.guests(self._bridged)
+        return {} if self.cluster is None else self.cluster.guests(self._connections.guests())
 
     async def adopt(self, live: Iterable[Record]) -> None:
-        """Take over the places of running containers with their ports, and remove all others.
+        """Create the networks; take over the places of running containers, and remove all others.
 
         After an error this may be called again, and goes on where it has stopped.
 
         Raises:
             SwarmError: the kernel refuses, or does not answer.
         """
-        records = {one.id: one for one in live}
+        records = {record.id: record for record in live}
         if self.cluster is not None:
-            self.cluster.adopt({one.id: one.attachments for one in records.values()})
-        on_bridge = frozenset(one.id for one in records.values() if one.is_on_bridge)
+            self.cluster.adopt({record.id: record.attachments for record in records.values()})
         async with self._lock:
+            self._places = {key: record.places for key, record in records.items() if record.places}
+            ports = [
+                BridgePort(container_id=key, network_id=place.network_id)
+                for key, places in self._places.items()
+                for place in places
+            ]
+            await self._step(partial(self.bridges.start, self._linux_bridges(), ports))
+            found = {key: (record, self._interfaces_of(record)) for key, record in records.items()}
+            for key, (record, interfaces) in found.items():
+                for link in interfaces:
+                    if link.kind == "bridge":
+                        self.bridges.describe(
+                            port_of(self.bridges, key, link, has_ports=bool(record.ports))
+                        )
             await self._keep_parents()
             # A daemon that was killed may have left something of containers that never ran.
-            has_bridge, has_others = map(_has_files, self._directories)
-            if (on_bridge or has_bridge) and self._bridge.gateway is None:
-                self._adopted = await self._step(
-                    "was being adopted", lambda: self._bridge.start(on_bridge, self._subnets())
-                )
-                self._on_bridge = set(self._adopted)
-                await self._bridge_ports.replace(_ports_of(self._adopted, records))
-            self._places = {one.id: one.places for one in records.values() if one.places}
-            on_others = {one.id for one in records.values() if one.places or one.attachments}
-            is_needed = has_others or on_others - on_bridge | self._places.keys()
-            if (is_needed or self._forwarded(records)) and not self._has_others:
-                await self._start_others(records)
-            self._keep_bridged(self._adopted, records)
-            self._adopted = {}
+            await self._connections.adopt(found, self._directories)
+            await self.dns.start(frozenset(records))
+            await self._tell()
+            await self._convert(self.all())
+            self._is_adopted = True
+        if self._wants_default or self._linux_bridges():
+            await self.create_default()
 
-    @staticmethod
-    def _forwarded(live: Mapping[ContainerID, Record]) -> set[ContainerID]:
-        """Return the containers on `bridge` that use the resolver to reach the host's DNS."""
-        found = {one.id for one in live.values() if one.is_on_bridge and not one.attachments}
-        return found if found and hostdns.needs_forwarder() else set()
+    async def create_default(self) -> None:
+        """Create the network `bridge` before its first container; a failure is only logged.
 
-    async def _start_others(self, live: Mapping[ContainerID, Record]) -> None:
-        known = self._places.keys() | self._forwarded(live)
-        guests = {one: place for one, place in self._adopted.items() if one in known}
-        abroad = {one.id for one in live.values() if one.attachments}
-        own = frozenset((self._places.keys() | abroad) - self._on_bridge)
-        attached = await self._others.start(own, HERE, guests, self._subnets())
-        self._has_others = True
-        self._on_others = {*attached, *guests}
-        self._keep_bridged(attached, live)
-        await self._tell()
-        await self._other_ports.replace(_ports_of(attached, live))
+        Containers on other networks, and tasks, expect the node at its address.
+        """
+        self._wants_default = True
+        if self._is_adopted and self.gateway is None:
+            try:
+                await self._connections.start_bridge()
+            except SwarmError as error:
+                log.warning("default_bridge_not_created", reason=error.message)
 
-    def _keep_bridged(
-        self, attached: Mapping[ContainerID, Attachment], live: Mapping[ContainerID, Record]
-    ) -> None:
-        found = {key: one for key, one in attached.items() if key in live and live[key].attachments}
-        self._bridged |= found
+    async def leave_cluster(self) -> None:
+        """Forget the swarm, and remove the network `bridge` if only its tasks have needed it.
+
+        Raises:
+            SwarmError: the kernel refuses.
+        """
+        if self.cluster is not None:
+            self.cluster.left()
+        self._wants_default = False
+        if not self._networks:
+            await self._connections.remove_unused_bridge()
+
+    def _interfaces_of(self, record: Record) -> list[ContainerInterface]:
+        requests = all_requests(record.spec)
+        return self._interfaces(record.id, requests, is_on_bridge=record.is_on_bridge)
+
+    def _interfaces(
+        self, container_id: ContainerID, requests: Sequence[PlaceRequest], *, is_on_bridge: bool
+    ) -> list[ContainerInterface]:
+        """Describe the interfaces for a container's places, in the order of its requests."""
+        asked = {request.network: request for request in requests}
+        found = []
+        if is_on_bridge:
+            request = asked.get(BRIDGE_NAME, PlaceRequest(BRIDGE_NAME))
+            found.append(ContainerInterface(kind="default", request=request))
+        for place in self._places.get(container_id, ()):
+            network = self._networks.get(place.network_id)
+            if network is None:
+                continue  # The file of the networks was damaged.
+            name = network.spec.name
+            request = asked.get(name, PlaceRequest(name, gateway_priority=place.gateway_priority))
+            if bridge := self.bridges.get(network.id):
+                found.append(layout.on_bridge(bridge, place, request))
+                continue
+            link = ContainerInterface(
+                kind="overlay",
+                request=request,
+                network_id=network.id,
+                addresses=place.addresses,
+                mac=place.mac,
+            )
+            found.append(layout.on_network(link, seen_as(network)))
+        if self.cluster is not None:
+            found += self.cluster.interfaces(container_id, asked)
+        order = {name: i for i, name in enumerate(asked)}
+        return sorted(found, key=lambda link: order.get(link.request.network, len(order)))
 
     async def place_all(
         self, container_id: ContainerID, requests: Sequence[PlaceRequest], names: tuple[str, ...]
@@ -452,19 +527,17 @@ class StandaloneNetworks:
 
         Raises:
             NotFoundError: there is no such network.
-            ConflictError: it names networks of both kinds, or is refused.
+            ConflictError: it is refused.
             SwarmError: see `placed` and `ClusterNetworks.place`.
         """
         own = [one for one in requests if self._has(one.network)]
         others = [one for one in requests if one not in own]
-        if own and others:
-            raise ConflictError(
-                f"network {others[0].network} is swarm-scoped and {own[0].network} is local: a "
-                "container cannot be on both kinds; disconnect it from one of them first"
-            )
         if others and (self.cluster is None or not self.cluster.is_member):
             name = others[0].network
             raise NotFoundError("network", name, f"network {name} not found")
+        if own:
+            async with self._lock:
+                await self._convert([self.find(request.network) for request in own])
         places = await self._choose(container_id, own, names)
         if self.cluster is None:
             return places, ()
@@ -552,6 +625,8 @@ class StandaloneNetworks:
         is_on_bridge: bool,
         namespace: str = "",
         asked: PlaceRequest = PlaceRequest(BRIDGE_NAME),  # noqa: B008 -- frozen
+        requests: Sequence[PlaceRequest] = (),
+        has_ports: bool = False,
     ) -> Attachment | None:
         """Connect a container with the networks of its places, and perhaps `bridge`; idempotent.
 
@@ -562,68 +637,62 @@ class StandaloneNetworks:
             names: its settings for the resolver.
             is_on_bridge: whether it is on `bridge`.
             namespace: the network namespace of a running container.
-            asked: what its user has said about `bridge`.
+            asked: what its user has said about `bridge`, unless `requests` has that.
+            requests: what its user has said about each network, in order.
+            has_ports: whether it publishes ports.
 
         Returns:
-            Its place on the bridge by which it leaves the node; None without any network.
+            Its namespace, with its place on `bridge` or that of its gateway interface if it has
+            one of them; None without any network.
 
         Raises:
             SwarmError: the kernel refuses, or does not answer.
         """
-        places = self._places.get(container_id, ())
-        cluster = self.cluster
-        is_abroad = cluster is not None and cluster.has(container_id)
-        # One that is on networks of the cluster only has its way out by the others' bridge.
-        needs_others = bool(places) or (is_abroad and not is_on_bridge)
-        # The others' resolver forwards its queries to a name server on the host's loopback.
-        needs_forwarder = is_on_bridge and not is_abroad and hostdns.needs_forwarder()
-        async with self._lock:
-            if is_on_bridge and self._bridge.gateway is None:
-                nobody: frozenset[ContainerID] = frozenset()
-                await self._step(
-                    "was being created", lambda: self._bridge.start(nobody, self._subnets())
-                )
-            if (needs_others or needs_forwarder) and not self._has_others:
-                await self._start_others({})
+        if all(request.network != BRIDGE_NAME for request in requests):
+            requests = (*requests, asked)
+        wanted = partial(self._interfaces, container_id, requests, is_on_bridge=is_on_bridge)
+        async with self._lock:  # No network changes its kind from now on.
             await self._tell()
-        is_moving = is_on_bridge != (container_id in self._on_bridge)
-        if cluster is not None and (is_moving or not is_abroad):
-            await cluster.disconnect(container_id)
-        # A container leaves the node by one bridge only, so it leaves the other one first.
-        if is_moving or not needs_others:
-            await self._leave_others(container_id)
-        if not is_on_bridge:
-            await self._leave_bridge(container_id)
-        guest: Attachment | None = None
-        if is_on_bridge:
-            self._on_bridge.add(container_id)
-            guest = await self._step(
-                "was being connected",
-                lambda: self._bridge.attach(container_id, namespace, asked.mac),
-                f"container {container_id[:12]}",
-            )
-        attachment = guest
-        if needs_others or needs_forwarder:
-            self._on_others.add(container_id)
-            bridge = asked.gateway_priority if is_on_bridge else None
-            way_out = preferred_way_out(places, self._networks, bridge)
-            joined = tuple(
-                NetworkPlace(
-                    network_id=one.network_id,
-                    addresses=one.addresses,
-                    mac=one.mac,
-                    is_way_out=one.network_id == way_out,
-                )
-                for one in places
-            )
-            attachment = await self._others.attach(
-                container_id, joined, names, guest=guest, namespace=namespace
-            )
-        if cluster is not None and is_abroad:
-            assert attachment is not None  # It is on one of the bridges.
-            self._bridged[container_id] = attachment
-            await cluster.attach(attachment, names)
+        if not wanted():
+            await self.detach(container_id)
+            return None
+        attachment = await self._connections.attach(
+            container_id, wanted, namespace=namespace, has_ports=has_ports
+        )
+        await self._resolve(container_id, wanted(), names)
         return attachment
+
+    async def resume(self, record: Record, names: NameSettings) -> None:
+        """Tell the resolver of an adopted container, which another process may have to answer.
+
+        Raises:
+            SwarmError: the resolver cannot be started, or the container has ended.
+        """
+        await self._resolve(record.id, self._interfaces_of(record), names)
+
+    async def _resolve(
+        self,
+        container_id: ContainerID,
+        interfaces: Sequence[ContainerInterface],
+        names: NameSettings,
+    ) -> None:
+        networks = tuple(link.network_id for link in interfaces if link.network_id)
+        servers = names.servers or self._nameservers
+        # On `bridge` alone, only a name server on the host's loopback needs the resolver.
+        if not networks and (not interfaces or servers or not hostdns.needs_forwarder()):
+            await self.dns.detach(container_id)
+            return
+        asker = Asker(
+            container_id=container_id,
+            netns_path=str(self._connections.namespace_of(container_id)),
+            networks=networks,
+            is_internal=all(link.is_internal for link in interfaces if not link.is_of_cluster),
+            servers=servers,
+            has_own_servers=bool(names.servers),
+            search_domains=names.search_domains,
+            links=names.links,
+        )
+        await self.dns.attach(asker, [link.network_id for link in interfaces if link.is_of_cluster])
 
     async def rename(
         self, container_id: ContainerID, former: str, places: tuple[JoinedNetwork, ...], name: str
@@ -644,9 +713,7 @@ class StandaloneNetworks:
         """Tell whether an adopted container certainly has all its networks."""
         if not endpoints_of(record.spec):
             return True
-        # Of one that is on both, the kernel may have only one half.
-        has_both = record.is_on_bridge and bool(record.places)
-        return record.id in self._on_bridge | self._on_others and not has_both
+        return self._connections.is_complete(record.id)
 
     async def detach(self, container_id: ContainerID) -> None:
         """Disconnect a container, and publish its ports no longer; idempotent.
@@ -654,35 +721,26 @@ class StandaloneNetworks:
         Raises:
             SwarmError: the kernel refuses, or does not answer.
         """
+        await self.dns.detach(container_id)
         if self.cluster is not None:
             await self.cluster.detach(container_id)
-        self._bridged.pop(container_id, None)
-        had_places = self._places.pop(container_id, ())
-        await self._leave_others(container_id)
-        await self._leave_bridge(container_id)
-        if had_places:
+        await self._connections.detach(container_id)
+        if self._places.pop(container_id, ()):
             async with self._lock:
                 await self._tell()
 
-    async def _leave_others(self, container_id: ContainerID) -> None:
-        if container_id in self._on_others:
-            await self._other_ports.change(container_id, ())
-            await self._others.detach(container_id)
-            self._on_others.discard(container_id)
+    def host_binding(self, container_id: ContainerID) -> str:
+        """Return the node's address for a container's ports that name none; "" for all."""
+        return self._connections.host_binding(container_id)
 
-    async def _leave_bridge(self, container_id: ContainerID) -> None:
-        if container_id in self._on_bridge:
-            await self._bridge_ports.change(container_id, ())
-            what = f"container {container_id[:12]}"
-            await self._step(
-                "was being disconnected", lambda: self._bridge.detach(container_id), what
-            )
-            self._on_bridge.discard(container_id)
+    def can_publish(self, container_id: ContainerID) -> bool:
+        """Tell whether a connected container has an interface to which ports can lead."""
+        return self._connections.can_publish(container_id)
 
     async def publish(
-        self, container_id: ContainerID, ports: tuple[NodePort, ...], address: str
+        self, container_id: ContainerID, ports: tuple[NodePort, ...], address: str = ""
     ) -> None:
-        """Publish exactly these ports of a container, which has this address on its bridge.
+        """Publish exactly these ports of a container; they lead to `address`, or its way out.
 
         Raises:
             ConflictError: a task, or another daemon on this machine, has one of them; or this node
@@ -695,24 +753,28 @@ class StandaloneNetworks:
                     f"failed to bind host port for {port.address}:{port.published_port}: cannot "
                     "assign requested address"
                 )
-        table = self._bridge_ports if container_id in self._on_bridge else self._other_ports
-        await table.change(container_id, _published(ports, address))
+        await self._connections.publish(container_id, ports, address)
 
     def has_ports(self, container_id: ContainerID) -> bool:
         """Whether the node still has ports for a container, which may have ended."""
-        return container_id in self._bridge_ports or container_id in self._other_ports
+        return self._connections.has_ports(container_id)
 
     async def close(self) -> None:
         """Release the resources of this process; containers keep their networks."""
-        if self._bridge.gateway is not None:
-            await self._step("was being released", self._bridge.close)
-        if self._has_others:
-            await self._others.close()
+        await self.bridges.close()
+        await self.dns.close()
+        await self._connections.close()
 
     async def _tell(self) -> None:
         """Tell the kernel and the resolver what there is; the caller holds the lock."""
-        if self._has_others:
-            await self._others.update(self.known())
+        known = self.known()
+        await self.dns.follow(known)
+        networks = tuple(
+            item for item in known.networks if not is_linux_bridge(self._networks[item.id])
+        )
+        await self._connections.follow(
+            msgspec.structs.replace(known, networks=networks, endpoints=())
+        )
 
     def known(self) -> NetworkUpdate:
         """Describe all networks and the containers on them."""
@@ -723,20 +785,6 @@ class StandaloneNetworks:
             self._places,
             version=version,
             data_path_port=self._data_path_port,
-        )
-
-    async def _publish_on_bridge(self, ports: tuple[PublishedPort, ...]) -> None:
-        await self._step("was having its ports published", lambda: self._bridge.publish(ports))
-
-    async def _step(
-        self, doing: str, work: Callable[[], Coroutine[Any, Any, T]], what: str = _BRIDGE
-    ) -> T:
-        return await self._steps.run(
-            what,
-            doing,
-            lambda: asyncio.create_task(work()),
-            seconds_max=STEP_SECONDS_MAX,
-            former_seconds_max=STEP_SECONDS_MAX,
         )
 
 
@@ -776,27 +824,14 @@ def _as_asked(place: NetworkMembership, settings: object) -> NetworkMembership:
     )
 
 
-def _ports_of(
-    attached: Mapping[ContainerID, Attachment], live: Mapping[ContainerID, Record]
-) -> dict[ContainerID, tuple[PublishedPort, ...]]:
-    return {one: _published(live[one].ports, place.address) for one, place in attached.items()}
-
-
-def _has_files(directory: Path) -> bool:
-    return directory.is_dir() and any(directory.iterdir())
-
-
-def _published(ports: Iterable[NodePort], address: str) -> tuple[PublishedPort, ...]:
-    return tuple(
-        PublishedPort(
-            published_port=port.published_port,
-            protocol=port.protocol,
-            target_port=port.target_port,
-            backends=(address,),
-            address=port.address,
-        )
-        for port in ports
-    )
+def _ipv4_subnets(networks: Iterable[Network]) -> list[ipaddress.IPv4Network]:
+    return [
+        ipaddress.IPv4Network(part.subnet)
+        for network in networks
+        if not network.spec.is_config_only
+        for part in network.subnets
+        if ":" not in part.subnet
+    ]
 
 
 def _read(file: Path) -> list[Network]:

@@ -51,8 +51,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         linked: the containers that it is linked to (`--link`), by the names that they had.
         is_reconnecting: whether its networks are being changed while it runs.
         is_on_bridge: whether it is on the network `bridge`.
-        address: its address on the bridge by which it leaves the node, with prefix length; "" if it
-            has none. That is the network `bridge`, or the one behind the networks of users.
+        address: its address on the network `bridge`, or that of its gateway interface, with prefix
+            length; "" if it has neither.
         mac: the MAC address of its link there.
     """
 

@@ -23,7 +23,7 @@ from proto.ids import ContainerID
 from proto.waiting import Changes
 from worker.addressing import (
     BRIDGE_NAME,
-    bridge_request,
+    all_requests,
     endpoints_of,
     place_requests,
 )
@@ -239,7 +239,7 @@ class ContainerRuns:
             attachment = await self._connect(one, own.network_path if own is not None else "")
             assert attachment is not None  # It has a network at least.
             netns_path, address = attachment.netns_path, attachment.address
-            await self._publish(one, address)
+            await self._publish(one)
         links = self._links_of(one, is_strict=True)
         config = container_config(
             one.record,
@@ -347,19 +347,30 @@ class ContainerRuns:
             SwarmError: a network does not exist, or the kernel refuses.
         """
         await self._place(one)
+        binding = self._networks.host_binding(one.id)
         await self._runtime.freeze(one.id, is_frozen=True)
         try:
-            attachment = await self._connect(one, f"/proc/{one.pid}/ns/net")
-            if attachment is None:
-                one.change(ports=())
-            elif one.record.ports:
-                await self._networks.publish(one.id, one.record.ports, attachment.address)
+            await self._connect(one, f"/proc/{one.pid}/ns/net")
+            is_same = self._networks.can_publish(one.id) and binding == self._networks.host_binding(
+                one.id
+            )
+            if one.record.ports and is_same:
+                await self._networks.publish(one.id, one.record.ports)
             else:
-                await self._publish(one, attachment.address)
+                await self._networks.publish(one.id, ())
+                await self._publish(one)
             await self.write_names(one)
         finally:
             if not one.record.is_paused:
                 await self._runtime.freeze(one.id, is_frozen=False)
+
+    async def resume_names(self, one: StandaloneContainer) -> None:
+        """Tell the resolver of a container that runs since an earlier daemon."""
+        await self._networks.resume(one.record, self._name_settings(one))
+
+    def _name_settings(self, one: StandaloneContainer) -> NameSettings:
+        host = one.record.spec.host
+        return NameSettings(host.nameservers, host.search_domains, aliases_of(self._links_of(one)))
 
     async def write_names(self, one: StandaloneContainer) -> None:
         """Write what a running container's /etc says about names and name servers."""
@@ -388,28 +399,34 @@ class ContainerRuns:
         one.change(places=places, attachments=attachments)
 
     async def _connect(self, one: StandaloneContainer, namespace: str = "") -> Attachment | None:
-        record, host = one.record, one.record.spec.host
-        names = NameSettings(host.nameservers, host.search_domains, aliases_of(self._links_of(one)))
+        record = one.record
         is_on_bridge = BRIDGE_NAME in endpoints_of(record.spec)
         attachment = await self._networks.attach(
             record.id,
-            names,
+            self._name_settings(one),
             is_on_bridge=is_on_bridge,
             namespace=namespace,
-            asked=bridge_request(record.spec),
+            requests=all_requests(record.spec),
+            has_ports=bool(record.spec.host.port_bindings or record.spec.host.publish_all_ports),
         )
-        address = "" if attachment is None else f"{attachment.address}/{attachment.prefix_length}"
-        mac = "" if attachment is None else attachment.mac
+        address = mac = ""
+        if attachment is not None and attachment.address:
+            address, mac = f"{attachment.address}/{attachment.prefix_length}", attachment.mac
         one.change(is_on_bridge=is_on_bridge, address=address, mac=mac)
         return attachment
 
-    async def _publish(self, one: StandaloneContainer, address: str) -> None:
+    async def _publish(self, one: StandaloneContainer) -> None:
         """Choose the node's ports for a container, and publish them.
 
         Raises:
             ConflictError: a port is taken.
         """
-        wanted = ports_of(one.record.spec)
+        wanted = ports_of(one.record.spec) if self._networks.can_publish(one.id) else ()
+        if binding := self._networks.host_binding(one.id):
+            bound = (
+                msgspec.structs.replace(port, address=port.address or binding) for port in wanted
+            )
+            wanted = tuple(dict.fromkeys(bound))
         taken = [
             port
             for each in self._all.values()
@@ -425,7 +442,7 @@ class ContainerRuns:
                 ports = numbered(wanted, one.record.ports, taken, _DYNAMIC_PORTS)
             one.change(ports=ports)
             try:
-                await self._networks.publish(one.id, ports, address)
+                await self._networks.publish(one.id, ports)
             except ConflictError:
                 # A task may have a number that this node has chosen.
                 own = [one for one in ports if (one.protocol, one.published_port) not in chosen]

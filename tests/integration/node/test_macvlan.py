@@ -212,7 +212,7 @@ def test_nothing_is_left_of_containers_that_ended_without_a_daemon(idle_node, ev
     pids = [
         str(idle_node.api.containers.get(one).attrs["State"]["Pid"]) for one in ("bridge", "lan")
     ]
-    directories = [idle_node.host.run / name for name in ("bridge", "networks")]
+    directories = [idle_node.host.run / name for name in ("bridge", "netns")]
     assert all(any(one.iterdir()) for one in directories)
     idle_node.host.kill_daemon()
     subprocess.run(idle_node.host.enter(["kill", "-9", *pids]), check=True)

@@ -10,7 +10,6 @@ import docker
 import pytest
 
 from lab.host import HOST_ADDRESS
-from overlay.names import link_name
 from tests import needs
 
 PROJECT = """
@@ -293,14 +292,9 @@ def test_a_container_that_lost_its_networks_gets_them_again(idle_node, eventuall
     for name, options in (("db", ("--network", "front")), ("web", ())):
         idle_node.docker("run", "-d", "--name", name, *options, "bb:1", "sleep", "1000")
     idle_node.host.kill_daemon()
-    for container in ("db", "web"):
-        record = next(
-            path
-            for path in Path(idle_node.host.state, "standalone").glob("*.json")
-            if f'"name":"{container}"' in path.read_text()
-        )
-        link = link_name(record.stem)
-        subprocess.run(idle_node.host.enter(["ip", "link", "delete", link]), check=True)
+    for line in idle_node.host.exec("ip", "-br", "link").stdout.splitlines():
+        if line.startswith(("sw", "veth")):
+            idle_node.host.exec("ip", "link", "delete", line.partition("@")[0])
     idle_node.start_daemon()
     ping = ("ping", "-c", "1", "-W", "1")
     for container in ("db", "web"):

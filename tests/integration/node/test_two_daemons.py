@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from lab.host import HOST_ADDRESS
+from overlay.instance import Instance
 
 PAGE = "hello from swarm\n"
 
@@ -70,5 +71,6 @@ def test_each_has_a_swarm_of_its_own(node, second, eventually):
     assert f"dstport {port} " in host.exec("ip", "-d", "link", "show", mesh).stdout
 
     second("swarm", "leave", "--force")
-    assert "gwbr-" not in host.exec("ip", "-br", "link").stdout
+    left = {line.split()[0] for line in host.exec("ip", "-br", "link").stdout.splitlines()}
+    assert {name for name in left if "gwbr" in name} == {"gwbr", Instance().of_bridge().bridge}
     assert answers(8080)
