@@ -278,6 +278,13 @@ def _link_local(texts: Iterable[str]) -> Iterator[Interface]:
                 yield address
 
 
+def as_linux_bridge(network: Network) -> Network:
+    """Mark a bridge network as a Linux bridge, which needs no VNI; others stay as they are."""
+    return (
+        msgspec.structs.replace(network, vni=0) if network.spec.driver == BRIDGE_NAME else network
+    )
+
+
 def is_linux_bridge(network: Network) -> bool:
     """Tell whether a network is a Linux bridge; the bridge networks of earlier versions are not."""
     return network.spec.driver == BRIDGE_NAME and not network.vni
@@ -337,7 +344,6 @@ def new_network(
         subnets.append(_ipv6_subnet(next(iter(asked6), SubnetConfig()), network_id, known))
     if parent is not None:
         subnets = _with_given_gateways(subnets, (*asked, *asked6))
-    vni = 0 if spec.driver == BRIDGE_NAME else vni
     return Network(
         id=network_id, created_at=now, updated_at=now, spec=spec, subnets=tuple(subnets), vni=vni
     )

@@ -195,7 +195,9 @@ def _mode(spec: NetworkSpec, option: str) -> str:
     if mode not in _MODES:
         raise _invalid(spec, option, f"use one of {', '.join(_MODES)}")
     if mode == ISOLATED and not spec.is_internal:
-        raise _invalid(spec, option, "this mode can only be used for an internal network")
+        raise _invalid(
+            spec, option, "this mode can only be used for an internal network: add --internal"
+        )
     return mode
 
 

@@ -12,21 +12,25 @@ from collections.abc import Iterable
 
 import msgspec
 
+from overlay.bridges.options import bridge_of
 from proto.errors import DeniedError, NotFoundError
+from proto.ids import NetworkID
 from proto.mtu import check_mtu
 from proto.objects import Network, NetworkSpec
-from worker.addressing import CONFIG_DRIVER
+from worker.addressing import BRIDGE_NAME, CONFIG_DRIVER
 
 __all__ = ["CONFIG_DRIVER", "check_configuration", "check_options", "check_removal", "configured"]
 
 
 def check_options(spec: NetworkSpec) -> None:
-    """Refuse an MTU that is not possible; each driver checks its own options.
+    """Refuse an MTU that is not possible, and a bridge's options that are not valid.
 
     Raises:
         InvalidError: naming the option.
     """
     check_mtu(spec)
+    if spec.driver == BRIDGE_NAME and not spec.is_config_only:
+        bridge_of(Network(id=NetworkID(""), spec=spec))
 
 
 def check_configuration(spec: NetworkSpec) -> None:

@@ -13,6 +13,7 @@ from overlay.parents import MODES
 from proto.errors import InvalidError
 from proto.objects import NetworkSpec, StandaloneSpec, SubnetConfig
 from proto.text import quoted
+from proto.validation.texts import check_alias
 from worker.addressing import (
     OPTION_INTERFACE,
     OPTION_SYSCTLS,
@@ -146,6 +147,11 @@ def check_endpoint(network: str, settings: object) -> None:
         ("DriverOpts", options),
     ):
         _check_count(field, what, values or ())
+    for alias in found.aliases or ():
+        try:
+            check_alias(alias)
+        except InvalidError as error:
+            raise InvalidError(f"invalid Aliases of {what}: {error.message}") from None
     _check_addresses(found, what)
     name = options.get(OPTION_INTERFACE, "")
     if name and (fault := link_name_fault(name)):

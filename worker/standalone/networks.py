@@ -60,6 +60,7 @@ from worker.addressing import (
     JoinedNetwork,
     PlaceRequest,
     all_requests,
+    as_linux_bridge,
     endpoints_of,
     is_linux_bridge,
     new_network,
@@ -239,6 +240,7 @@ class StandaloneNetworks:
             network = new_network(
                 *(spec, network_id, known, occupied), now=self._clock.wall(), pools=self._pools
             )
+            network = as_linux_bridge(network)
             if has_parent:
                 await self._change_parents(
                     lambda: self._parents.claim_for(network.spec, network_id)
@@ -285,7 +287,7 @@ class StandaloneNetworks:
             is_old = network.spec.driver == BRIDGE_NAME and not is_linux_bridge(network)
             if not is_old or has_bridge_options(network.spec) or self.containers_on(network.id):
                 continue
-            converted = msgspec.structs.replace(network, vni=0)
+            converted = as_linux_bridge(network)
             occupied = await asyncio.to_thread(self._occupied)
             if first_free(_ipv4_subnets([network]), occupied) is None:
                 continue

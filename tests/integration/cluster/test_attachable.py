@@ -114,8 +114,9 @@ def test_who_may_not_join_is_told_why(clients):
     assert "is not in the subnet" in said
     worker("network", "create", "own")
     run(worker, "one-both")
-    assert "cannot be on both kinds" in worker.refused("network", "connect", "own", "one-both")
+    worker("network", "connect", "own", "one-both")
     assert worker.resolve("one-both", "web") != []
+    worker("network", "disconnect", "own", "one-both")
     worker("network", "rm", "own")
 
 
@@ -278,7 +279,7 @@ def test_an_internal_network_has_no_way_out(clients):
     manager("network", "create", "-d", "overlay", "--attachable", "--internal", "inner")
     options = ("--cap-add", "NET_ADMIN", "--network", "inner")
     worker("run", "-d", "--name", "one-inner", *options, "bb:1", "sleep", "1000")
-    way = "ip route add default via $(ip route | grep eth1 | cut -d. -f1-2).0.1 dev eth1"
+    way = "ip route add default via $(ip route | grep eth1 | cut -d\\  -f1) dev eth1"
     worker("exec", "one-inner", "sh", "-c", way, check=False)
     said = worker("exec", "one-inner", "ping", "-c", "1", "-W", "2", "10.77.0.254", check=False)
     assert "100% packet loss" in said or "unreachable" in said

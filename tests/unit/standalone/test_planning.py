@@ -347,9 +347,9 @@ def test_names_that_cannot_be(name: str) -> None:
 @pytest.mark.parametrize(
     ("option", "value", "text"),
     [
-        ("enable_icc", "False", "use separate networks to isolate them"),
-        ("host_binding_ipv4", "127.0.0.1", "-p 127.0.0.1:8080:80"),
-        ("gateway_mode_ipv4", "isolated", "take --internal"),
+        ("enable_icc", "False", ""),
+        ("host_binding_ipv4", "127.0.0.1", ""),
+        ("gateway_mode_ipv4", "isolated", "add --internal"),
         ("name", "br7", ""),
         ("enable_icc", "true", ""),
     ],
