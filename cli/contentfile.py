@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from cli.errors import CommandError
-from proto.text import system_reason
+from proto.text import decoded_text, system_reason
 
 CONTENT_BYTES_MAX = 4 * 1024 * 1024
 """More than managers take in a request; a larger file is not read to its end."""
@@ -63,20 +63,20 @@ def read_stream(file: BinaryIO, bytes_max: int = CONTENT_BYTES_MAX) -> bytes:
     return data
 
 
-def read_text(path: str) -> str:
-    """Return the text of a file, or of standard input for `-`.
+def read_text(path: str, errors: str = "strict") -> str:
+    """Return the text of a file, or of standard input for `-`; `errors` is as for `bytes.decode`.
 
     Raises:
-        OSError: it cannot be read, is too large, changes all the time, or is not UTF-8.
+        OSError: it cannot be read, is too large, changes all the time, or is not UTF-8 or UTF-16.
     """
     if path == STDIN:
         data = read_stream(sys.stdin.buffer, TEXT_BYTES_MAX)
     else:
         data = read_content(path, TEXT_BYTES_MAX)
     try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        raise OSError(errno.EILSEQ, "it is not valid UTF-8") from None
+        return decoded_text(data, errors)
+    except ValueError as error:
+        raise OSError(errno.EILSEQ, f"{error}: save the file as UTF-8") from None
 
 
 def given_text(path: str) -> str:

@@ -34,7 +34,7 @@ def load() -> dict[str, Any]:
     """
     path = folder() / "config.json"
     try:
-        loaded = json.loads(path.read_text())
+        loaded = json.loads(path.read_bytes())
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:

@@ -9,14 +9,13 @@ Source: Docker's reference of `dockerd`, "Daemon configuration file".
 
 from __future__ import annotations
 
-import codecs
 from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
 from proto.errors import InvalidError, reason_of
 from proto.objects import ALL_ADDRESSES
-from proto.text import did_you_mean, quoted
+from proto.text import decoded_text, did_you_mean, quoted
 
 # Keys that have another name on the command line, with a list of values.
 _LISTS = {
@@ -181,12 +180,10 @@ def arguments_of(
 
 def _as_utf8(data: bytes, form: str) -> bytes:
     """Return a file that may have a byte order mark, or be in UTF-16, as plain UTF-8."""
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return data.decode("utf-16" if is_utf16 else "utf-8-sig").encode()
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise InvalidError(f"not a {form} of options: line {line} is not valid UTF-8") from error
+        return decoded_text(data).encode()
+    except ValueError as error:
+        raise InvalidError(f"not a {form} of options: {error}") from error
 
 
 def _options(key: str, raw: msgspec.Raw) -> Iterator[str]:

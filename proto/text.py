@@ -9,6 +9,7 @@ not all texts that are shown come from the store.
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
@@ -50,6 +51,27 @@ def printable(text: str, characters_max: int | None = None) -> str:
 def well_formed(name: str) -> str:
     """Return the name of a file with U+FFFD for bytes that are no UTF-8, which JSON cannot hold."""
     return name.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
+
+
+def decoded_text(data: bytes, errors: str = "strict") -> str:
+    """Decode a file as editors save it: UTF-8, UTF-16 or UTF-32, with or without a BOM.
+
+    Raises:
+        ValueError: it is none of these; the message has the line.
+    """
+    encoding = "utf-8-sig"
+    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
+        encoding = "utf-32"
+    elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        encoding = "utf-16"
+    elif data[:2].count(0) == 1 and len(data) % 2 == 0:  # It begins with an ASCII character.
+        encoding = "utf-16-le" if data[0] else "utf-16-be"
+    try:
+        return data.decode(encoding, errors)
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        name = encoding.upper().removesuffix("-SIG")
+        raise ValueError(f"line {line} is not valid {name}") from None
 
 
 def lines_of(text: str) -> list[str]:

@@ -21,13 +21,15 @@ from proto.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
 from proto.text import whole_number
 from stack.capabilities import effective_capabilities
 from stack.dependencies import dependencies_label, in_order
+from stack.duplicates import duplicated, file_target
 from stack.hostaccess import host_labels
 from stack.keys import CHOICE_KEYS
 from stack.loading import Manifest
+from stack.names import DEFAULT_NETWORK as DEFAULT_NETWORK  # noqa: PLC0414 -- exported
+from stack.names import undefined, undefined_names
 from stack.ports import common_address
 
 NODE_NETWORKS = frozenset({"host", "none", "bridge"})
-DEFAULT_NETWORK = "default"
 
 Body = dict[str, Any]
 
@@ -42,7 +44,12 @@ class Wanted(NamedTuple):
     body: Body | None
 
 
-_SUBNET_KEYS = {"subnet": "Subnet", "gateway": "Gateway", "ip_range": "IPRange"}
+_SUBNET_KEYS = {
+    "subnet": "Subnet",
+    "gateway": "Gateway",
+    "ip_range": "IPRange",
+    "aux_addresses": "AuxiliaryAddresses",
+}
 
 
 class Conversion:
@@ -53,6 +60,7 @@ class Conversion:
         self._allowed = allowed
         self._stack = stack
         self._manifest = manifest
+        self._files_by_section: dict[str, dict[str, tuple[Wanted, dict[str, Any]]]] = {}
 
     def scoped(self, name: str) -> str:
         """Return the name of one of the stack's objects in the cluster: `STACK_NAME`."""
@@ -73,13 +81,14 @@ class Conversion:
     def _network(self, name: str) -> Wanted:
         known = self._manifest.get("networks", {})
         if name not in known and name != DEFAULT_NETWORK:
-            raise InvalidError(f"undefined network {name!r}: define it under networks")
+            raise InvalidError(undefined("networks", name))
         network = known.get(name, {})
         if network.get("external"):
             return Wanted(network["name"], None)
+        driver = network.get("driver", "")
         body: Body = {
             "Name": network.get("name") or self.scoped(name),
-            "Driver": network.get("driver") or "overlay",
+            "Driver": "overlay" if driver in {"", "bridge"} else driver,
             "Options": network.get("driver_opts", {}),
             "Internal": network.get("internal", False),
             "Attachable": network.get("attachable", False),
@@ -87,6 +96,8 @@ class Conversion:
         }
         if network.get("enable_ipv6"):
             body["EnableIPv6"] = True
+        if network.get("enable_ipv4") == "no":
+            body["EnableIPv4"] = False
         ipam = network.get("ipam")
         if ipam:
             subnets = [
@@ -138,13 +149,15 @@ class Conversion:
         return found
 
     def faults(self) -> Iterator[str]:
-        """Yield why services could not be deployed, at most one reason for each."""
+        """Yield why services could not be deployed: each undefined name, and one more reason."""
         for name, service in self._manifest["services"].items():
+            reasons = list(undefined_names(self._manifest, service))
             try:
                 self._service(name, service, {"secrets": {}, "configs": {}})
                 parse_reference(service["image"])
             except InvalidError as error:
-                yield f"service {name}: {error.message}"
+                reasons.append(error.message)
+            yield from (f"service {name}: {reason}" for reason in dict.fromkeys(reasons))
 
     def _service(
         self, name: str, service: dict[str, Any], identifiers: Mapping[str, Mapping[str, str]]
@@ -153,6 +166,7 @@ class Conversion:
             raise InvalidError(
                 "the key image is missing: stacks do not build images, so specify one"
             )
+        service = service | duplicated(service)
         deploy = service.get("deploy", {})
         labels = {**self.labelled(deploy.get("labels")), IMAGE_LABEL: service["image"]}
         if service.get("depends_on"):
@@ -165,7 +179,7 @@ class Conversion:
             labels.setdefault(PUBLISH_ADDRESS.label, address)
         task: Body = {
             "ContainerSpec": self._container(service, identifiers),
-            "Resources": _resources(deploy.get("resources", {})),
+            "Resources": _with_swap(_resources(deploy.get("resources", {})), service),
             "Placement": _placement(deploy.get("placement", {})),
             "Networks": self._attachments(name, service),
         }
@@ -198,7 +212,11 @@ class Conversion:
     ) -> Body:
         environment = service.get("environment", {})
         add, drop = effective_capabilities(service.get("cap_add", ()), service.get("cap_drop", ()))
-        dns = {"Nameservers": service.get("dns", []), "Search": service.get("dns_search", [])}
+        dns = {
+            "Nameservers": service.get("dns", []),
+            "Search": service.get("dns_search", []),
+            "Options": service.get("dns_opt", []),
+        }
         grace = service.get("stop_grace_period")
         return _compact(
             {
@@ -214,6 +232,7 @@ class Conversion:
                 | self.labelled(service.get("labels")),
                 "Dir": service.get("working_dir"),
                 "User": service.get("user"),
+                "Groups": service.get("group_add"),
                 "Mounts": [self._mount(volume) for volume in service.get("volumes", ())]
                 + [{"Type": "tmpfs", "Target": target} for target in _tmpfs(service)],
                 "StopGracePeriod": parse_duration(grace) if grace else None,
@@ -257,16 +276,16 @@ class Conversion:
         identifiers: Mapping[str, Mapping[str, str]],
     ) -> list[Body]:
         kind = "Secret" if section == "secrets" else "Config"
-        known = self.files(section)
+        if section not in self._files_by_section:
+            self._files_by_section[section] = self.files(section)
+        known = self._files_by_section[section]
         found = []
         for use in service.get(section, ()):
             source = use.get("source", "")
             if source not in known:
-                raise InvalidError(
-                    f"undefined {kind.lower()} {source!r}: define it under {section}"
-                )
+                raise InvalidError(undefined(section, source))
             name = known[source][0].name
-            target = use.get("target") or (source if kind == "Secret" else f"/{source}")
+            target = file_target(section, use)
             found.append(
                 {
                     "File": {
@@ -321,7 +340,7 @@ class Conversion:
             found["Subpath"] = options["subpath"]
         known = self._manifest.get("volumes", {})
         if source not in known:
-            raise InvalidError(f"undefined volume {source!r}: define it under volumes")
+            raise InvalidError(undefined("volumes", source))
         volume = known[source]
         if volume.get("external"):
             return _compact({"Source": volume["name"], "VolumeOptions": found})
@@ -345,7 +364,7 @@ def _compact(body: Body) -> Body:
 
 def _host(line: str) -> str:
     name, _, address = line.partition(":")
-    return f"{address} {name}"
+    return f"{address.removeprefix('[').removesuffix(']')} {name}"
 
 
 def _tmpfs(service: dict[str, Any]) -> Iterable[str]:
@@ -357,8 +376,6 @@ def _healthcheck(check: dict[str, Any] | None) -> Body | None:
         return None
     test = check.get("test", [])
     if check.get("disable"):
-        if test:
-            raise InvalidError("test and disable can't be set at the same time")
         return {"Test": ["NONE"]}
     times = {
         "Timeout": "timeout",
@@ -399,6 +416,21 @@ def _resources(resources: dict[str, Any]) -> Body:
         if body:
             found[name] = body
     return found
+
+
+def _with_swap(resources: Body, service: dict[str, Any]) -> Body:
+    """Add the settings for swap; `memswap_limit` counts memory and swap together."""
+    if "mem_swappiness" in service:
+        resources["MemorySwappiness"] = service["mem_swappiness"]
+    if "memswap_limit" in service:
+        total, memory = (
+            int(service["memswap_limit"]),
+            resources.get("Limits", {}).get("MemoryBytes"),
+        )
+        if not memory or 0 <= total < memory:
+            raise InvalidError("memswap_limit needs a memory limit, and must not be below it")
+        resources["SwapBytes"] = total - memory if total > 0 else total
+    return resources
 
 
 def _placement(placement: dict[str, Any]) -> Body:
@@ -477,6 +509,7 @@ def _ports(ports: Iterable[dict[str, Any]]) -> list[Body]:
             "TargetPort": port.get("target", 0),
             **({"PublishedPort": port["published"]} if port.get("published") else {}),
             "PublishMode": port.get("mode") or "ingress",
+            **({"Name": port["name"]} if "name" in port else {}),
         }
         for port in ports
     ]

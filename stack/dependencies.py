@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
 from proto.dependencies import Condition, dependencies_text
 from proto.text import did_you_mean
-from stack.reading import Spot, flag
+from stack.reading import Spot, is_false
 
 CONDITIONS = {
     "service_started": Condition.STARTED,
@@ -24,6 +25,8 @@ class Mention(NamedTuple):
 
     spot: Spot
     is_required: bool
+    is_loose: bool = False
+    """Whether it is an item of a list, which Docker's client accepts whatever it says."""
 
 
 Mentions = dict[tuple[str, str], Mention]
@@ -31,15 +34,14 @@ Mentions = dict[tuple[str, str], Mention]
 
 
 def mentions_of(name: str, value: Any, spot: Spot) -> Mentions:
-    """Return the mentions in the key `depends_on` of a service; the value has been checked."""
-    if isinstance(value, list):
-        spots = {other: Mention(spot.at(i), is_required=True) for i, other in enumerate(value)}
-    else:
-        spots = {
-            other: Mention(here, is_required=flag(item.get("required", True), here))
-            for other, item in (value or {}).items()
-            for here in (spot.at(other),)
-        }
+    """Return the mentions in the key `depends_on` of a service, as it is written."""
+    spots = {}
+    for i, other in enumerate(value if isinstance(value, list) else ()):
+        if isinstance(other, str):
+            spots[other] = Mention(spot.at(i), is_required=True, is_loose=True)
+    for other, item in value.items() if isinstance(value, dict) else ():
+        required = item.get("required", True) if isinstance(item, dict) else True
+        spots[other] = Mention(spot.at(other), not is_false(required))
     return {(name, other): mention for other, mention in spots.items()}
 
 
@@ -51,39 +53,65 @@ def checked_dependencies(services: Services, disabled: Services, mentions: Menti
         disabled: those that belong to inactive profiles.
         mentions: where the files name the dependencies.
 
-    Raises:
-        InvalidError: a service depends on one that does not exist, or on itself through others.
+    A dependency on a service that does not exist, or on oneself through others, is reported at its
+    mention: as a warning if it is loose, otherwise as an error.
     """
-    found = {}
+    graph: dict[str, dict[str, str]] = {}
     for name, service in services.items():
-        kept = {}
+        graph[name] = {}
         for other, condition in service.get("depends_on", {}).items():
-            mention = mentions[name, other]
+            spot, is_required, is_loose = mentions[name, other]
             if other in services:
-                kept[other] = condition
-            elif other in disabled and mention.is_required:
+                graph[name][other] = condition
+            elif other in disabled and is_required:
                 profiles = " or ".join(disabled[other]["profiles"])
-                raise mention.spot.wrong(
-                    f"refers to the service {other}, which is only active with the profile "
-                    f"{profiles}"
-                )
-            elif mention.is_required:
-                raise mention.spot.wrong(
-                    f"refers to the service {other}, which does not "
-                    f"exist{did_you_mean(other, services)}"
-                )
-        found[name] = {key: item for key, item in service.items() if key != "depends_on"}
-        if kept:
-            found[name]["depends_on"] = kept
+                reason = f"which is only active with the profile {profiles}"
+                spot.fail(spot.wrong(f"refers to the service {other}, {reason}"))
+            elif is_loose:
+                spot.warn(f"is ignored: the service {other} does not exist")
+            elif is_required:
+                reason = f"which does not exist{did_you_mean(other, services)}"
+                spot.fail(spot.wrong(f"refers to the service {other}, {reason}"))
+    _break_cycles(graph, mentions)
+    return {
+        name: {key: item for key, item in service.items() if key != "depends_on"}
+        | ({"depends_on": graph[name]} if graph[name] else {})
+        for name, service in services.items()
+    }
+
+
+def _break_cycles(graph: dict[str, dict[str, str]], mentions: Mentions) -> None:
+    """Remove the loose dependencies within cycles; report a cycle that remains, and remove it."""
+    dependants: dict[str, list[str]] = {name: [] for name in graph}
+    for name, others in graph.items():
+        for other in others:
+            dependants[other].append(name)
+    cyclic = _blocked(graph) & _blocked(dependants)
+    for name in sorted(cyclic):
+        for other in [other for other in graph[name] if other in cyclic]:
+            if mentions[name, other].is_loose:
+                mentions[name, other].spot.warn("is ignored: it is part of a dependency cycle")
+                del graph[name][other]
     try:
-        in_order(found)
+        TopologicalSorter(graph).prepare()
     except CycleError as error:
         # Each of the names is a dependency of the next one; the first is also the last.
         cycle = error.args[1][::-1]
-        raise mentions[cycle[0], cycle[1]].spot.wrong(
-            f"creates a dependency cycle: {' -> '.join(cycle)}"
-        ) from None
-    return found
+        spot = mentions[cycle[0], cycle[1]].spot
+        spot.fail(spot.wrong(f"creates a dependency cycle: {' -> '.join(cycle)}"))
+        for name in cyclic:
+            graph[name].clear()
+
+
+def _blocked(graph: Mapping[str, Iterable[str]]) -> set[str]:
+    """Return the names that are in a cycle, or that depend on one."""
+    sorter, blocked = TopologicalSorter(graph), set(graph)
+    with contextlib.suppress(CycleError):  # The sorter still yields all that no cycle blocks.
+        sorter.prepare()
+    while ready := sorter.get_ready():
+        blocked.difference_update(ready)
+        sorter.done(*ready)
+    return blocked
 
 
 def in_order(services: Mapping[str, dict[str, Any]]) -> list[str]:

@@ -17,20 +17,13 @@ from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.text import printable, quoted
+from stack.report import CHARACTERS_PER_VALUE, TOO_MANY, LimitError, Report
+from stack.report import VALUES_MAX as VALUES_MAX  # noqa: PLC0414 -- exported
 
 Path = tuple[str | int, ...]
 
-VALUES_MAX = 500_000
-"""How many values a document may have."""
-
-_TOO_MANY = f"there are more than {VALUES_MAX} values"
-
-ALIASED_MAX = 50_000
-"""How many of these may come from aliases, after all are expanded. A stack of 1,000 services that
-share 40 values each has fewer, and they take half a second. Long texts count several times."""
-
-_CHARACTERS_PER_VALUE = 100
-"""For each so many characters a text that is repeated counts as one value more."""
+ALIASED_MAX = VALUES_MAX
+"""Values from aliases count like any others."""
 
 DEPTH_MAX = 100
 """How deeply the values of a document may be nested after all aliases are expanded."""
@@ -53,6 +46,7 @@ _TAG = "tag:yaml.org,2002:"
 _COLLECTIONS = frozenset(_TAG + name for name in ("map", "seq", "set", "omap", "pairs"))
 _TAGS = frozenset(_TAG + name for name in ("str", "int", "float", "bool", "null", "timestamp"))
 _MERGE = "<<"
+_RESET, _OVERRIDE = "!reset", "!override"
 
 
 class Position(NamedTuple):
@@ -68,42 +62,69 @@ class Position(NamedTuple):
 
 
 class Document(NamedTuple):
-    """The value of a document, made of plain Python objects, and the position of each part."""
+    """The value of a document, made of plain Python objects, and the position of each part.
+
+    `replaced` has the paths with the tag `!override`, and those with `!reset`, which have no value.
+    """
 
     value: Any
     positions: dict[Path, Position]
+    replaced: tuple[Path, ...] = ()
 
 
-def read_document(text: str, file: str) -> Document:
+def read_document(text: str, file: str, report: Report | None = None) -> Document:
     """Read the first document of a file.
 
     Args:
         text: the content of the file.
         file: the name of the file, for messages.
+        report: counts the size of all files of a stack, and takes warnings and repeated keys.
 
     Raises:
         InvalidError: the text is not valid YAML, or too large for a compose file; the message
             has the line and the column.
     """
+    documents = yaml.compose_all(text, Loader=_YamlLoader)
     try:
-        root = next(iter(yaml.compose_all(text, Loader=_YamlLoader)), None)
+        root = next(documents, None)
     except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        where = Position(file, mark.line + 1, mark.column + 1) if mark else file
-        raise InvalidError(f"{where}: {error.problem or 'this is not valid YAML'}") from None
+        raise _syntax_error(error, text, file) from None
     except yaml.YAMLError as error:
         raise InvalidError(f"{file}: {printable(str(error), 200)}") from None
     except RecursionError:
         raise InvalidError(f"{file}: the file is nested too deeply") from None
-    reader = _NodeConverter(file)
+    reader = _NodeConverter(file, report)
     if root is None:
         raise InvalidError(f"{file}: the file is empty")
     try:
-        reader.check_size(root)
+        size = reader.check_size(root).values
+        if report is not None:
+            report.count(max(size, len(text) // CHARACTERS_PER_VALUE), file)
         value = reader.value(root, ())
     except RecursionError:
         raise InvalidError(f"{file}: the file is nested too deeply") from None
-    return Document(value, reader.positions)
+    if report is not None and _has_more(documents):
+        report.warn(f"{file}: only the first YAML document is read: put the others into files")
+    return Document(value, reader.positions, tuple(reader.replaced))
+
+
+def _has_more(documents: Iterator[yaml.Node]) -> bool:
+    try:
+        return any(node.value for node in documents)
+    except (yaml.YAMLError, RecursionError):
+        return True
+
+
+def _syntax_error(error: yaml.MarkedYAMLError, text: str, file: str) -> InvalidError:
+    mark = error.problem_mark or error.context_mark
+    problem = error.problem or "this is not valid YAML"
+    if mark is None:
+        return InvalidError(f"{file}: {problem}")
+    line = "".join(text.splitlines()[mark.line : mark.line + 1])
+    if "\t" in line[: len(line) - len(line.lstrip())] or line[mark.column :].startswith("\t"):
+        problem = "this line has a tab, which YAML does not allow for indentation: use spaces"
+    kind = LimitError if problem == TOO_MANY else InvalidError
+    return kind(f"{Position(file, mark.line + 1, mark.column + 1)}: {problem}")
 
 
 class _YamlLoader(yaml.CSafeLoader):
@@ -120,7 +141,7 @@ class _YamlLoader(yaml.CSafeLoader):
         self._count += 1
         if self._count > VALUES_MAX:
             mark = None if parent is None else parent.start_mark
-            raise yaml.MarkedYAMLError(problem=_TOO_MANY, problem_mark=mark)
+            raise yaml.MarkedYAMLError(problem=TOO_MANY, problem_mark=mark)
 
     @override
     def ascend_resolver(self) -> None:
@@ -135,17 +156,17 @@ class _YamlLoader(yaml.CSafeLoader):
 
 
 def _is_short(node: yaml.Node) -> bool:
-    return isinstance(node, yaml.ScalarNode) and len(node.value) < _CHARACTERS_PER_VALUE
+    return isinstance(node, yaml.ScalarNode) and len(node.value) < CHARACTERS_PER_VALUE
 
 
 def value_count(value: Any) -> int:
     """Return how many values there are in a value, including itself."""
     if isinstance(value, dict):
-        long_keys = sum(len(key) // _CHARACTERS_PER_VALUE for key in value)
+        long_keys = sum(len(key) // CHARACTERS_PER_VALUE for key in value)
         return 1 + long_keys + sum(map(value_count, value.values()))
     if isinstance(value, list):
         return 1 + sum(map(value_count, value))
-    return 1 + (len(value) // _CHARACTERS_PER_VALUE if isinstance(value, str) else 0)
+    return 1 + (len(value) // CHARACTERS_PER_VALUE if isinstance(value, str) else 0)
 
 
 class _Size(NamedTuple):
@@ -161,11 +182,12 @@ _ONE = _Size(1, 1)
 class _NodeConverter:
     """Converts YAML nodes to values."""
 
-    def __init__(self, file: str) -> None:
+    def __init__(self, file: str, report: Report | None) -> None:
         self.positions: dict[Path, Position] = {}
+        self.replaced: list[Path] = []
+        self._report = report
         self._file = file
         self._sizes: dict[int, _Size] = {}
-        self._aliased = 0
 
     def check_size(self, node: yaml.Node) -> _Size:
         """Return the size of a node, and refuse a document that is too large or nested too deeply.
@@ -177,23 +199,25 @@ class _NodeConverter:
             self._sizes[id(node)] = _Size(0, 0)
             size = self._counted(node)
             if size.values > VALUES_MAX:
-                raise self._wrong(node, _TOO_MANY)
+                raise LimitError(f"{self._position(node)}: {TOO_MANY}, with aliases expanded")
             if size.depth > DEPTH_MAX:
                 raise self._wrong(node, f"values are nested more than {DEPTH_MAX} levels deep")
             self._sizes[id(node)] = size
         elif size.values == 0:
             raise self._wrong(node, "an alias refers to a value that contains the alias itself")
-        else:
-            self._aliased += size.values
-            if self._aliased > ALIASED_MAX:
-                raise self._wrong(node, f"aliases expand to more than {ALIASED_MAX} values")
         return size
 
     def _counted(self, node: yaml.Node) -> _Size:
         if isinstance(node, yaml.ScalarNode):
-            return _Size(1 + len(node.value) // _CHARACTERS_PER_VALUE, 1)
+            return _Size(1 + len(node.value) // CHARACTERS_PER_VALUE, 1)
         if node.tag.startswith(_TAG) and node.tag not in _COLLECTIONS:
             raise self._wrong_tag(node)
+        if (
+            node.tag not in _COLLECTIONS
+            and node.tag not in {_RESET, _OVERRIDE}
+            and self._report is not None
+        ):
+            self._report.warn(f"{self._position(node)}: the tag {quoted(node.tag)} is ignored")
         is_mapping = isinstance(node, yaml.MappingNode)
         items = [item[1] for item in node.value] if is_mapping else node.value
         # An alias of a single short text is no shorter than the text, so it needs no limit.
@@ -211,12 +235,14 @@ class _NodeConverter:
         if isinstance(node, yaml.ScalarNode):
             return self._scalar(node)
         if isinstance(node, yaml.SequenceNode):
-            return [self.value(item, (*path, i)) for i, item in enumerate(node.value)]
+            kept = (item for item in node.value if item.tag != _RESET)
+            return [self.value(item, (*path, i)) for i, item in enumerate(kept)]
         return self._mapping(node, path)
 
     def _mapping(self, node: yaml.Node, path: Path) -> dict[str, Any]:
         found: dict[str, Any] = {}
         merged: dict[str, Any] = {}
+        reset: set[str] = set()
         for key_node, value_node in node.value:
             key = self._key(key_node)
             if key == _MERGE and key_node.tag == _PLAIN:
@@ -225,10 +251,19 @@ class _NodeConverter:
                         merged.setdefault(name, value)
                 continue
             if key in found:
-                raise self._wrong(key_node, f"the key {quoted(key)} occurs twice")
+                error = self._wrong(key_node, f"the key {quoted(key)} occurs twice")
+                if self._report is None:
+                    raise error
+                self._report.add(error)
+            if value_node.tag in {_RESET, _OVERRIDE}:
+                self.replaced.append((*path, key))
+            if value_node.tag == _RESET:
+                reset.add(key)
+                continue
             found[key] = self.value(value_node, (*path, key))
             self.positions[*path, key] = self._position(key_node)
-        return {**{key: value for key, value in merged.items() if key not in found}, **found}
+        own = reset | found.keys() if merged else reset
+        return {**{key: value for key, value in merged.items() if key not in own}, **found}
 
     def _merged(self, node: yaml.Node, path: Path) -> Iterator[dict[str, Any]]:
         nodes = node.value if isinstance(node, yaml.SequenceNode) else [node]
@@ -252,6 +287,8 @@ class _NodeConverter:
         text: str = node.value
         if node.tag == _PLAIN:
             return plain_value(text)
+        if node.tag == _OVERRIDE:
+            return text if node.style else plain_value(text)
         if node.tag not in _TAGS:
             raise self._wrong_tag(node)
         return text if node.tag == f"{_TAG}str" else plain_value(text)

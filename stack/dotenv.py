@@ -7,9 +7,14 @@ of `docker service create --env-file` have another syntax, without quotes: `envf
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property
+
+from typing_extensions import override
 
 from proto.errors import InvalidError
+from proto.text import system_reason
+from stack.report import LimitError
 from stack.variables import ExpressionError, Variables, expand
 
 _SKIPPED = re.compile(r"(?:\s+|#[^\n]*)*")
@@ -24,8 +29,8 @@ _VALUE = re.compile(
 )
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t", "\\": "\\", '"': '"', "$": "$$"}
-# A dollar sign that begins no expression stands for itself, as in many passwords.
-_LONE_DOLLAR = re.compile(r"\$\$|\$(?![_a-zA-Z{])")
+_LINE = re.compile(r"[^\n]*")
+_SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 def read_dotenv(text: str, environment: Mapping[str, str], path: str) -> dict[str, str]:
@@ -53,6 +58,100 @@ def read_dotenv(text: str, environment: Mapping[str, str], path: str) -> dict[st
     return found
 
 
+class OptionalDotenv(Mapping[str, str]):
+    """A `.env` that nobody has named. It may be another tool's, so it does no harm unless used.
+
+    It is read at the first lookup. A line that is no definition gets a warning, and a variable
+    with an invalid value is an error only when it is looked up.
+    """
+
+    def __init__(
+        self,
+        read: Callable[[], str],
+        environment: Mapping[str, str],
+        path: str,
+        warn: Callable[[str], None],
+    ) -> None:
+        """Create it; `read` returns the text, with surrogates for invalid bytes."""
+        self._read = read
+        self._environment = environment
+        self._path = path
+        self._warn = warn
+        self._errors: dict[str, str] = {}
+        # For each variable, the names of those that its value uses and that are not set.
+        self._unset: dict[str, list[str]] = {}
+
+    @cached_property
+    def _found(self) -> dict[str, str]:
+        try:
+            text = self._read().removeprefix("\ufeff").replace("\r\n", "\n")
+        except (FileNotFoundError, IsADirectoryError):
+            return {}
+        except OSError as error:
+            self._warn(f"{self._path} is skipped: {system_reason(error)}")
+            return {}
+        found: dict[str, str] = {}
+        known = Variables(self._environment, found)
+        skipped, line, counted = [], 1, 0
+        at = _end(_SKIPPED.match(text))
+        while at < len(text):
+            line, counted = line + text.count("\n", counted, at), at
+            name = _NAME.match(text, at)
+            if name is None:
+                skipped.append(line)
+                at = _end(_LINE.match(text, at))
+            else:
+                at = self._read_definition(text, name, line, found, known)
+            at = _end(_SKIPPED.match(text, at))
+        if skipped:
+            more = f" and {len(skipped) - 1} more are" if skipped[1:] else " is"
+            self._warn(f"{self._path}: line {skipped[0]}{more} skipped: use NAME=value")
+        return found
+
+    def _read_definition(
+        self, text: str, name: re.Match[str], line: int, found: dict[str, str], known: Variables
+    ) -> int:
+        known.unset.clear()
+        known.used.clear()
+        try:
+            end = _read_one(text, name.start(), found, known)
+        except LimitError:
+            raise
+        except InvalidError as error:
+            found[name[1]], self._errors[name[1]] = "", f"{self._path}:{line}: {error.message}"
+            return _end(_LINE.match(text, name.start()))
+        error_of = (self._errors[used] for used in sorted(known.used) if used in self._errors)
+        problem = next(error_of, "")
+        if _SURROGATE.search(found.get(name[1], "")):
+            problem = f"{self._path}:{line}: {name[1]} is not valid UTF-8: save the file as UTF-8"
+        if problem:
+            self._errors[name[1]] = problem
+        elif name[2]:
+            self._errors.pop(name[1], None)
+        self._unset[name[1]] = sorted(known.unset)
+        return end
+
+    @override
+    def __getitem__(self, name: str) -> str:
+        value = self._found[name]
+        if name in self._errors:
+            raise ExpressionError(self._errors[name])
+        if self._unset.get(name):
+            self._warn(
+                f"{self._path}: the value of {name} uses a variable that is not set; for a literal "
+                "dollar sign, use single quotes"
+            )
+        return value
+
+    @override
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._found)
+
+    @override
+    def __len__(self) -> int:
+        return len(self._found)
+
+
 def _read_one(text: str, at: int, found: dict[str, str], known: Mapping[str, str]) -> int:
     """Read the variable that begins at a position; return where it ends."""
     name = _NAME.match(text, at)
@@ -68,7 +167,8 @@ def _read_one(text: str, at: int, found: dict[str, str], known: Mapping[str, str
     try:
         found[name[1]] = _value_of(value, known)
     except ExpressionError as error:
-        raise InvalidError(f"{name[1]} cannot be expanded: {error.message}") from None
+        kind = LimitError if isinstance(error, LimitError) else InvalidError
+        raise kind(f"{name[1]} cannot be expanded: {error.message}") from None
     return value.end()
 
 
@@ -84,4 +184,4 @@ def _value_of(match: re.Match[str], known: Mapping[str, str]) -> str:
         text = _ESCAPE.sub(lambda one: _ESCAPES.get(one[1], one[0]), match["quoted"])
     else:
         text = match["bare"].strip()
-    return str(expand(_LONE_DOLLAR.sub("$$", text), known))
+    return str(expand(text, known))

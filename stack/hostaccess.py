@@ -19,6 +19,7 @@ _WORDS = {
     "ipc": "host-ipc",
     "pid": "host-pid",
     "privileged": "privileged",
+    "uts": "host-uts",
 }
 """The keys, each with the word of the cluster's policy that it needs."""
 
@@ -50,7 +51,8 @@ def _gpus(requests: Iterable[Mapping[str, Any]]) -> str:
     names = one.get("device_ids")
     if names and "count" in one:
         raise InvalidError(f"{RESERVED_DEVICES}: specify either count or device_ids")
-    return f"device={','.join(names)}" if names else str(one.get("count", ALL_GPUS))
+    count = str(one.get("count", ALL_GPUS))
+    return f"device={','.join(names)}" if names else ALL_GPUS if count == "-1" else count
 
 
 def _label_of(key: str, service: Mapping[str, Any]) -> tuple[str, str] | None:
@@ -63,7 +65,7 @@ def _label_of(key: str, service: Mapping[str, Any]) -> tuple[str, str] | None:
             return DEVICES, ",".join(value)
         case "deploy.resources.reservations.devices" if value:
             return GPUS, _gpus(value)
-        case "ipc" | "pid" if value == "host":
+        case "ipc" | "pid" | "uts" if value == "host":
             return NAMESPACES[key], "host"
         case _:
             return None

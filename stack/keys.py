@@ -1,7 +1,7 @@
 """The keys of compose files, with the function that reads the values of each. Pure.
 
-Source: the schema 3.13 of docker/cli, by which Docker's client checks files, and those parts of the
-Compose specification that concern a cluster.
+Source: the schema 3.13 of docker/cli, by which Docker's client checks files, and the Compose
+specification. Keys for single containers are in `containerkeys`, ports in `portkeys`.
 """
 
 from __future__ import annotations
@@ -12,29 +12,33 @@ from typing import Any
 from proto.choices import FILE_SIGNAL, FILE_UPDATE, PRIORITY
 from proto.errors import InvalidError
 from proto.signals import is_signal
+from proto.text import printable
 from proto.updatesteps import UPDATE_STEPS, check_update_steps
+from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
 from stack.dependencies import CONDITIONS
-from stack.mounts import parse_volume
-from stack.ports import parse_short, split_host
+from stack.mounts import ignored_options, parse_volume
+from stack.portkeys import PORTS_MAX as PORTS_MAX  # noqa: PLC0414 -- exported
+from stack.portkeys import ports
 from stack.reading import (
     Reader,
     Spot,
     anything,
     choice,
     command,
+    cpus,
     duration,
     fields,
+    file_mode,
     flag,
+    ignored,
     items,
+    key_name,
     mapping,
     named,
     natural,
     number,
     one_or_more,
     pairs,
-    plain_flag,
-    plain_whole,
-    port,
     size,
     text,
     text_or_none,
@@ -45,51 +49,16 @@ from stack.reading import (
 )
 
 _LIMIT_NAME = re.compile(r"[a-z]+")
-PORTS_MAX = 10_000
-"""How many ports a service may publish here. The cluster refuses the spec of one with fewer."""
+_NOT_FOR_SERVICES = "services do not support it"
 _ORDERS = choice("start-first", "stop-first")
-
-
-def _ports(value: Any, spot: Spot) -> list[dict[str, Any]]:
-    ports: list[dict[str, Any]] = []
-    for i, item in enumerate(items(anything, is_unique=True)(value, spot)):
-        ports += _port(item, spot.at(i))
-        if len(ports) > PORTS_MAX:
-            raise spot.wrong(f"has more than {PORTS_MAX} ports")
-    return ports
-
-
-def _port(value: Any, spot: Spot) -> list[dict[str, Any]]:
-    if isinstance(value, dict):
-        return [_LONG_PORT(value, spot)]
-    if isinstance(value, bool) or not isinstance(value, str | int | float):
-        raise spot.wrong("must be a port such as 8080:80, or a mapping")
-    try:
-        address, rest = split_host(str(value))
-        found = parse_short(rest)
-    except InvalidError as error:
-        raise spot.wrong(f"is not a valid port: {error.message}") from None
-    return [
-        {
-            "mode": one.mode,
-            "target": one.target,
-            **({"published": one.published} if one.published else {}),
-            "protocol": one.protocol,
-            **({"host_ip": address} if address else {}),
-        }
-        for one in found
-    ]
-
-
-_LONG_PORT = fields(
-    {"mode": text, "target": port, "published": port, "protocol": text, "host_ip": text}
-)
 
 
 def _volume(value: Any, spot: Spot) -> dict[str, Any]:
     if not isinstance(value, str):
         found: dict[str, Any] = _LONG_VOLUME(value, spot)
         return found
+    for option in ignored_options(value):
+        spot.ignore(f"the volume option {printable(option, 40)}", _NOT_FOR_SERVICES)
     try:
         return parse_volume(value)
     except InvalidError as error:
@@ -97,11 +66,14 @@ def _volume(value: Any, spot: Spot) -> dict[str, Any]:
 
 
 def _open_fields(table: dict[str, Reader]) -> Reader:
-    """Return the reader of a mapping with these keys; others are allowed, and ignored."""
+    """Return the reader of a mapping with these keys; others are ignored with a warning."""
 
     def read(value: Any, spot: Spot) -> dict[str, Any]:
         known = {k: v for k, v in value.items() if k in table} if isinstance(value, dict) else value
         found: dict[str, Any] = fields(table)(known, spot)
+        for key, item in value.items():
+            if key not in table and item and not key.startswith("x-"):
+                spot.ignore(printable(key_name((*spot.path, key)), 100), _NOT_FOR_SERVICES)
         return found
 
     return read
@@ -114,13 +86,21 @@ _LONG_VOLUME = fields(
         "target": text,
         "read_only": flag,
         "consistency": text,
-        "bind": _open_fields({"propagation": text}),
+        "bind": _open_fields(
+            {
+                "propagation": text,
+                "create_host_path": ignored(flag, "the path must exist on each node"),
+            }
+        ),
         "volume": _open_fields({"nocopy": flag, "subpath": text}),
-        "tmpfs": _open_fields({"size": plain_whole}),
+        "tmpfs": _open_fields({"size": lambda value, spot: int(size(value, spot) or 0)}),
+        "image": ignored(anything, _NOT_FOR_SERVICES),
     },
     required=("type",),
 )
-_FILE_USE = _open_fields({"source": text, "target": text, "uid": text, "gid": text, "mode": whole})
+_FILE_USE = _open_fields(
+    {"source": text, "target": text, "uid": text, "gid": text, "mode": file_mode}
+)
 
 
 def _file_use(value: Any, spot: Spot) -> dict[str, Any]:
@@ -138,6 +118,10 @@ _ATTACHMENT = fields(
         "driver_opts": mapping(word),
         "ipv4_address": text,
         "ipv6_address": text,
+        **dict.fromkeys(
+            ("gw_priority", "interface_name", "link_local_ips", "mac_address", "priority"),
+            ignored(anything, _NOT_FOR_SERVICES),
+        ),
     }
 )
 
@@ -151,13 +135,25 @@ def _networks(value: Any, spot: Spot) -> dict[str, Any]:
 
 def _hosts(value: Any, spot: Spot) -> list[str]:
     if isinstance(value, dict):
-        return [f"{name}:{word(item, spot.at(name))}" for name, item in value.items()]
+        addresses = mapping(_addresses)(value, spot)
+        return [f"{name}:{address}" for name, found in addresses.items() for address in found]
     found = []
     for i, item in enumerate(texts(value, spot)):
         name, mark, address = item.partition("=" if "=" in item else ":")
         if not mark or not name or not address:
             raise spot.at(i).wrong("must be a name and an address, such as db:10.0.0.5")
         found.append(f"{name}:{address}")
+    return found
+
+
+def _addresses(value: Any, spot: Spot) -> list[str]:
+    return one_or_more(value, spot) if isinstance(value, list) else [word(value, spot)]
+
+
+def _tmpfs(value: Any, spot: Spot) -> list[str]:
+    found = one_or_more(value, spot)
+    if any(":" in target for target in found):
+        spot.ignore("the text after ':' in tmpfs", "for a size, use volumes with type: tmpfs")
     return found
 
 
@@ -186,7 +182,13 @@ def _depends_on(value: Any, spot: Spot) -> dict[str, str]:
     return {name: item.get("condition", "") for name, item in found.items()}
 
 
-_DEPENDENCY = fields({"condition": choice(*CONDITIONS), "restart": flag, "required": flag})
+_DEPENDENCY = fields(
+    {
+        "condition": choice(*CONDITIONS),
+        "restart": ignored(flag, "an update of one service does not restart others"),
+        "required": flag,
+    }
+)
 
 
 def _env_files(value: Any, spot: Spot) -> list[dict[str, Any]]:
@@ -197,12 +199,12 @@ def _env_files(value: Any, spot: Spot) -> list[dict[str, Any]]:
     ]
 
 
-def _required(value: Any, spot: Spot) -> str:
-    """Return a boolean as a text, since `false` would otherwise be omitted as empty."""
+def _unless_true(value: Any, spot: Spot) -> str:
+    """Return a boolean that is true by default as a text, since `false` would be omitted."""
     return "" if flag(value, spot) else "no"
 
 
-_ENV_FILE = fields({"path": text, "required": _required, "format": text}, required=("path",))
+_ENV_FILE = fields({"path": text, "required": _unless_true, "format": text}, required=("path",))
 _CHANGE = fields(
     {
         "parallelism": natural,
@@ -214,15 +216,6 @@ _CHANGE = fields(
     }
 )
 _GENERIC = fields({"discrete_resource_spec": fields({"kind": text, "value": whole})})
-_RESERVED_DEVICE = fields(
-    {
-        "capabilities": texts,
-        "count": word,
-        "device_ids": texts,
-        "driver": text,
-        "options": pairs("="),
-    }
-)
 _DEPLOY = fields(
     {
         "mode": text,
@@ -233,13 +226,13 @@ _DEPLOY = fields(
         "rollback_config": _CHANGE,
         "resources": fields(
             {
-                "limits": fields({"cpus": text, "memory": size, "pids": whole}),
+                "limits": fields({"cpus": cpus, "memory": size, "pids": whole}),
                 "reservations": fields(
                     {
-                        "cpus": text,
+                        "cpus": cpus,
                         "memory": size,
                         "generic_resources": items(_GENERIC),
-                        "devices": items(_RESERVED_DEVICE),
+                        "devices": items(RESERVED_DEVICE),
                     }
                 ),
             }
@@ -287,7 +280,7 @@ SERVICE_KEYS: dict[str, Reader] = {
     "depends_on": _depends_on,
     "deploy": _deploy,
     "develop": anything,
-    "devices": texts,
+    "devices": items(device, is_unique=True),
     "dns": one_or_more,
     "dns_search": one_or_more,
     "domainname": text,
@@ -300,7 +293,7 @@ SERVICE_KEYS: dict[str, Reader] = {
     "healthcheck": HEALTHCHECK,
     "hostname": text,
     "image": text,
-    "init": plain_flag,
+    "init": flag,
     "ipc": text,
     "isolation": text,
     "labels": pairs("="),
@@ -311,7 +304,7 @@ SERVICE_KEYS: dict[str, Reader] = {
     "networks": _networks,
     "oom_score_adj": whole,
     "pid": text_or_none,
-    "ports": _ports,
+    "ports": ports,
     "privileged": flag,
     "profiles": texts,
     "read_only": flag,
@@ -323,13 +316,14 @@ SERVICE_KEYS: dict[str, Reader] = {
     "stop_grace_period": duration,
     "stop_signal": text,
     "sysctls": pairs("="),
-    "tmpfs": one_or_more,
+    "tmpfs": _tmpfs,
     "tty": flag,
     "ulimits": mapping(_ulimit, names=_LIMIT_NAME),
     "user": text,
     "userns_mode": text,
     "volumes": items(_volume, is_unique=True),
     "working_dir": text,
+    **CONTAINER_KEYS,
 }
 
 
@@ -366,34 +360,9 @@ CHOICE_KEYS: dict[str, tuple[str, Reader]] = {
 }
 """Keys of our own, which Docker's client ignores, with the labels of the service that they set."""
 
-_SERVICE = fields(
+SERVICE = fields(
     SERVICE_KEYS | {key: reader for key, (_, reader) in CHOICE_KEYS.items()}, has_extensions=True
 )
-_INSTEAD = {
-    **dict.fromkeys(("cpu_quota", "cpu_shares", "cpus", "cpuset"), "deploy.resources.limits.cpus"),
-    **dict.fromkeys(("mem_limit", "memswap_limit"), "deploy.resources.limits.memory"),
-    "mem_reservation": "deploy.resources.reservations.memory",
-    "pids_limit": "deploy.resources.limits.pids",
-    "scale": "deploy.replicas",
-    "volume_driver": "the driver key of a top-level volume",
-    "volumes_from": "a top-level volume that both services mount",
-}
-"""What to write in stacks instead of keys that only single containers have."""
-
-
-def _without_others(reader: Reader) -> Reader:
-    """Return the reader of a service that says what to write instead of such a key."""
-
-    def read(value: Any, spot: Spot) -> Any:
-        for key in value:
-            if key in _INSTEAD:
-                raise spot.at(key).wrong(f"is not supported in stacks: use {_INSTEAD[key]}")
-        return reader(value, spot)
-
-    return read
-
-
-SERVICE = _without_others(_SERVICE)
 
 
 def _external(value: Any, spot: Spot) -> Any:
@@ -402,6 +371,9 @@ def _external(value: Any, spot: Spot) -> Any:
 
 
 _OPTIONS = mapping(word)
+_SUBNET = fields({"subnet": text, "gateway": text, "ip_range": text, "aux_addresses": _OPTIONS})
+
+
 _NETWORK = fields(
     {
         "name": text,
@@ -410,12 +382,14 @@ _NETWORK = fields(
         "ipam": fields(
             {
                 "driver": text,
-                "config": items(fields({"subnet": text, "gateway": text, "ip_range": text})),
+                "config": items(_SUBNET),
+                "options": ignored(_OPTIONS, "the default IPAM driver has none"),
             }
         ),
         "external": _external,
         "internal": flag,
         "attachable": flag,
+        "enable_ipv4": _unless_true,
         "enable_ipv6": flag,
         "labels": pairs("="),
     },
@@ -428,6 +402,7 @@ _VOLUME = fields(
         "driver_opts": _OPTIONS,
         "external": _external,
         "labels": pairs("="),
+        "x-cluster-spec": ignored(anything, "cluster volumes are not supported"),
     },
     has_extensions=True,
 )

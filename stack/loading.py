@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -14,13 +15,17 @@ import msgspec
 from proto.errors import InvalidError
 from proto.text import did_you_mean, quoted, system_reason
 from stack import keys, versions
+from stack.containerkeys import refusals, with_equivalents
 from stack.dependencies import Mentions, checked_dependencies, mentions_of
-from stack.document import ALIASED_MAX, Document, read_document, value_count
-from stack.dotenv import read_dotenv
-from stack.envfile import env_lines
+from stack.document import read_document, value_count
+from stack.dotenv import OptionalDotenv, read_dotenv
 from stack.merging import merged
 from stack.mounts import absolute
-from stack.reading import Reader, Spot, unknown_key
+from stack.names import used_names
+from stack.overrides import Effect, Override, Overrides, losses, service_losses, take_back
+from stack.reading import Reader, Spot, anything, fields, text, unknown_key
+from stack.report import LimitError, LoadError, Report
+from stack.servicefiles import labels_in, variables_in
 from stack.variables import ExpressionError, Variables, expand_all
 
 Manifest = dict[str, Any]
@@ -31,6 +36,16 @@ _SECTIONS: Mapping[str, Reader] = {
     "secrets": keys.SECRET,
     "configs": keys.CONFIG,
 }
+_TOP: Mapping[str, Reader] = {
+    "version": versions.minor_of,
+    "name": text,
+    "include": keys.includes,
+    "services": keys.named_objects(keys.raw_service, is_any=False),
+    "models": anything,
+    **{key: keys.named_objects(read, is_any=key == "networks") for key, read in _SECTIONS.items()},
+}
+_MERGED = frozenset({"services", *_SECTIONS})
+_NO_EFFECT = "is empty, so the earlier value stays: use !reset to remove it"
 DOT_ENV = ".env"
 """The file of variables that is read by itself."""
 
@@ -51,6 +66,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         profiles: the active profiles. Services that only have other profiles are omitted.
         expands: whether `$NAME` in the files stands for a variable.
         note_compose_file: is told the name and the text of each compose file that is read.
+        warn: is told each warning.
     """
 
     directory: str
@@ -61,6 +77,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     expands: bool = True
     has_dotenv: bool = True
     note_compose_file: Callable[[str, str], None] = lambda _name, _text: None
+    warn: Callable[[str], None] = lambda _message: None
 
 
 class _Services(NamedTuple):
@@ -77,15 +94,19 @@ class _Progress:
     Attributes:
         open: the paths of the files whose includes are being read.
         included_count: how many files were included.
-        inherited: how many values services have inherited.
+        report: the errors, the warnings and the size.
+        from_env_files: by service, the names of the variables that its `env_file` has set.
         mentions: where the files say which service depends on which.
+        spots: where each service is defined last.
     """
 
     def __init__(self) -> None:
         self.open: list[str] = []
         self.included_count = 0
-        self.inherited = 0
+        self.report = Report()
+        self.from_env_files: dict[str, set[str]] = {}
         self.mentions: Mentions = {}
+        self.spots: dict[str, Spot] = {}
 
 
 def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
@@ -96,13 +117,50 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
         settings: the directories, variables and profiles that the files refer to.
 
     Raises:
-        InvalidError: a file is not valid. The message has the file, the line, the column and the
-            path of the key, as far as they are known.
+        LoadError: files are not valid. Each error has the file, the line, the column and the path
+            of the key, as far as they are known.
     """
     progress = _Progress()
-    manifest = _Loader(settings, progress).files(files)
-    services, disabled = _by_profiles(manifest["services"], settings.profiles)
-    return {**manifest, "services": checked_dependencies(services, disabled, progress.mentions)}
+    report = progress.report
+    try:
+        manifest = _Loader(settings, progress).files(files)
+        services, disabled = _by_profiles(manifest["services"], settings.profiles)
+        services = checked_dependencies(services, disabled, progress.mentions)
+        manifest["services"] = {
+            name: _finished(name, service, progress) for name, service in services.items()
+        }
+        _count_definitions(manifest, progress)
+    except InvalidError as error:
+        raise LoadError([*report.problems, error.message]) from None
+    if unset := settings.variables.unset:
+        report.warn(
+            f"these variables are not set, and count as empty: {', '.join(sorted(unset))}; for a "
+            "literal dollar sign use $$"
+        )
+    for warning in report.lines():
+        settings.warn(warning)
+    if report.problems:
+        raise LoadError(list(report.problems), manifest)
+    return manifest
+
+
+def _finished(name: str, service: dict[str, Any], progress: _Progress) -> dict[str, Any]:
+    """Check a service after all files are merged, and give it the keys that a cluster knows."""
+    spot = progress.spots[name]
+    for key, reason in refusals(service):
+        spot.fail(spot.at(key).wrong(reason))
+    return with_equivalents(service, lambda line: progress.report.warn(f"service {name}: {line}"))
+
+
+def _count_definitions(manifest: Manifest, progress: _Progress) -> None:
+    """Count a volume or another object once more for each use, since specs repeat its settings."""
+    sizes = {
+        (section, name): value_count(item if section == "volumes" else item.get("name")) - 1
+        for section in _SECTIONS
+        for name, item in manifest.get(section, {}).items()
+    }
+    for name, service in manifest["services"].items():
+        progress.spots[name].add_values(sum(sizes.get(use, 0) for use in used_names(service)))
 
 
 def _by_profiles(
@@ -112,7 +170,7 @@ def _by_profiles(
     active: dict[str, Any] = {}
     disabled: dict[str, Any] = {}
     for name, service in services.items():
-        is_active = not service.get("profiles") or profiles & {*service["profiles"]}
+        is_active = not service.get("profiles") or profiles & {"*", *service["profiles"]}
         (active if is_active else disabled)[name] = service
     return active, disabled
 
@@ -136,59 +194,77 @@ class _Loader:
     def files(self, files: Iterable[tuple[str, str]]) -> Manifest:
         """Return what files say together, given the name and the text of each."""
         manifest: Manifest | None = None
-        for name, text in files:
-            found = self.file(name, text)
-            if manifest is not None and manifest["version"] != found["version"]:
-                raise InvalidError(
-                    f"{name} has version {found['version']}, but the files before it have "
-                    f"{manifest['version']}: all files of a stack need the same version"
-                )
-            manifest = found if manifest is None else merged(manifest, found)
+        for name, content in files:
+            found, overrides = self._file(name, content)
+            if manifest is not None:
+                newest = max(manifest["version"], found["version"], key=lambda v: int(v[2:]))
+                found = self._merged(manifest, found, name, overrides) | {"version": newest}
+            manifest = found
         assert manifest is not None, "there is one file at least"
         return manifest
 
-    def file(self, name: str, text: str) -> Manifest:
-        """Return the manifest of one file, including the files that it includes."""
-        self._settings.note_compose_file(name, text)
-        document = read_document(text, name)
-        top = Spot(document.positions)
+    def _merged(
+        self, earlier: Manifest, later: Manifest, name: str, overrides: Overrides
+    ) -> Manifest:
+        """Merge a file into the earlier ones, and warn where the effect may be unexpected."""
+        progress = self._progress
+        listed = [override for group in overrides.values() for override in group]
+        for path in take_back(earlier, listed, lambda key: progress.from_env_files.get(key, ())):
+            progress.report.warn(f"{name}: {'.'.join(map(str, path))} {_NO_EFFECT}")
+        for loss in losses(earlier, later):
+            progress.report.warn(f"{name}: {loss}")
+        return merged(earlier, later)
+
+    def _document(self, name: str, content: str) -> tuple[dict[str, Any], Spot]:
+        """Return the value of a file with its variables expanded, and its spot."""
+        self._settings.note_compose_file(name, content)
+        document = read_document(content, name, self._progress.report)
+        top = Spot(document.positions, (), self._progress.report, {})
         if not isinstance(document.value, dict):
             raise top.wrong("must be a mapping with the key services")
-        minor = versions.minor_of(document.value.get("version", ""), top.at("version"))
-        versions.check_keys(document.positions, minor, top)
-        value = self._expanded(document)
-        found: Manifest = {"version": f"3.{minor}"}
-        for key, content in value.items():
-            if key in _SECTIONS:
-                found[key] = keys.named_objects(_SECTIONS[key], is_any=key == "networks")(
-                    content, top.at(key)
-                )
-            elif key.startswith("x-"):
-                found[key] = content
-            elif key not in {"version", "services", "include"}:
-                raise top.at(key).wrong(unknown_key(key, (*_SECTIONS, "services", "version")))
-        raw = keys.named_objects(keys.raw_service, is_any=False)(
-            value.get("services", {}), top.at("services")
-        )
-        found["services"] = self._services(_Services(name, raw, top.at("services")))
-        self._settle(found, top)
-        for include, spot in keys.includes(value.get("include"), top.at("include")):
-            included = self._included(include, spot)
-            base = {key: item for key, item in included.items() if not key.startswith("x-")}
-            extensions = {key: item for key, item in found.items() if key.startswith("x-")}
-            found = merged(base, found) | extensions
-        return found
-
-    def _expanded(self, document: Document) -> dict[str, Any]:
+        for path in document.replaced:
+            top._replace(path=path).override(Effect.REMOVES)
         if not self._settings.expands:
-            return dict(document.value)
+            return document.value, top
+
+        def fail(error: ExpressionError) -> None:
+            wrong = top._replace(path=error.path).wrong(f"cannot be expanded: {error.message}")
+            top.fail(LimitError(wrong.message) if isinstance(error, LimitError) else wrong)
+
         fixed = {key: item for key, item in document.value.items() if key == "version"}
         others = {key: item for key, item in document.value.items() if key != "version"}
-        try:
-            return {**fixed, **expand_all(others, self._settings.variables)}
-        except ExpressionError as error:
-            spot = Spot(document.positions, error.path)
-            raise spot.wrong(f"cannot be expanded: {error.message}") from None
+        return fixed | expand_all(others, self._settings.variables, fail), top
+
+    def _file(self, name: str, content: str) -> tuple[Manifest, Overrides]:
+        """Return the manifest of one file, including the files that it includes."""
+        value, top = self._document(name, content)
+        assert top.overrides is not None
+        found: Manifest = {key: item for key, item in value.items() if key.startswith("x-")}
+        for key in value.keys() - found.keys() - _TOP.keys():
+            top.fail(top.at(key).wrong(unknown_key(key, _TOP)))
+        found |= fields(_TOP)({key: item for key, item in value.items() if key in _TOP}, top)
+        minor = found.pop("version", versions.LATEST)
+        if minor < versions.LATEST:
+            minor = max(minor, versions.minor_needed(top.positions))
+        includes = found.pop("include", ())
+        raw = _Services(name, found.get("services", {}), top.at("services"))
+        found |= {"version": f"3.{minor}", "services": self._services(raw)}
+        if found.pop("models", None):
+            top.ignore("models", "stacks do not run models")
+        self._settle(found, top)
+        included: Manifest = {"services": {}}
+        for include, spot in includes:
+            try:
+                more = self._included(include, spot)
+            except InvalidError as error:
+                spot.fail(error)
+                continue
+            # What an earlier item of the list says wins.
+            included = merged({key: more[key] for key in more if key in _MERGED}, included)
+        if includes:
+            extensions = {key: item for key, item in found.items() if key.startswith("x-")}
+            found = self._merged(included, found, name, top.overrides) | extensions
+        return found, top.overrides
 
     def _included(self, include: dict[str, Any], spot: Spot) -> Manifest:
         """Return what an item of `include` stands for, with the paths of its own directory."""
@@ -200,11 +276,13 @@ class _Loader:
             raise spot.wrong(f"includes {self._name_of(is_open[0])}, which includes this file")
         self._progress.included_count += len(paths)
         if self._progress.included_count > INCLUDES_MAX:
-            raise spot.wrong(f"includes more than {INCLUDES_MAX} files, directly or through others")
+            reason = f"includes more than {INCLUDES_MAX} files, directly or through others"
+            raise LimitError(spot.wrong(reason).message)
         self._progress.open += paths
-        found = loader.files((self._name_of(path), self._text(path, spot)) for path in paths)
-        del self._progress.open[-len(paths) :]
-        return found
+        try:
+            return loader.files((self._name_of(path), self._text(path, spot)) for path in paths)
+        finally:
+            del self._progress.open[-len(paths) :]
 
     def _inner_variables(self, include: dict[str, Any], directory: str, spot: Spot) -> Variables:
         """Return the variables of included files: ours, and then those of their own files."""
@@ -212,18 +290,12 @@ class _Loader:
         # A later file overrides an earlier one.
         for file in reversed(include.get("env_file", ())):
             path = self._absolute(file)
-            text = self._text(path, spot)
-            variables = variables.with_file(read_dotenv(text, variables, path))
+            variables = variables.with_file(read_dotenv(self._text(path, spot), variables, path))
         path = posixpath.join(directory, DOT_ENV)
         is_ours = directory == self._settings.directory
         if self._settings.has_dotenv and not is_ours and "env_file" not in include:
-            try:
-                text = self._settings.read(path)
-            except FileNotFoundError:
-                return variables
-            except OSError as error:
-                raise spot.wrong(f"needs the file {path}: {system_reason(error)}") from None
-            variables = variables.with_file(read_dotenv(text, variables, path))
+            read, warn = partial(self._settings.read, path), self._progress.report.warn
+            variables = variables.with_file(OptionalDotenv(read, variables, path, warn))
         return variables
 
     def _absolute(self, path: str) -> str:
@@ -242,13 +314,16 @@ class _Loader:
     # --- services ---
 
     def _services(self, services: _Services) -> dict[str, Any]:
-        found = {
-            name: self._service(self.extended(services, name), services.spot.at(name))
-            for name in services.raw
-        }
+        found: dict[str, Any] = {}
         for name, service in services.raw.items():
-            here = services.spot.at(name).at("depends_on")
-            self._progress.mentions |= mentions_of(name, service.get("depends_on"), here)
+            spot = self._progress.spots[name] = services.spot.at(name)
+            try:
+                found[name] = self._service(name, self.extended(services, name), spot)
+            except InvalidError as error:
+                spot.fail(error)
+                found[name] = {}
+            mentions = mentions_of(name, service.get("depends_on"), spot.at("depends_on"))
+            self._progress.mentions |= mentions
         return found
 
     def extended(
@@ -270,17 +345,24 @@ class _Loader:
         if link in chain:
             raise here.wrong("extends a service that extends this one")
         if len(chain) >= EXTENDS_MAX:
-            raise here.wrong(f"is part of an extends chain of more than {EXTENDS_MAX} services")
+            reason = f"is part of an extends chain of more than {EXTENDS_MAX} services"
+            raise LimitError(here.wrong(reason).message)
         if wanted["service"] not in others.raw:
             near = did_you_mean(wanted["service"], others.raw)
             raise here.wrong(
                 f"refers to the service {wanted['service']}, which does not exist{near}"
             )
         inherited = loader.extended(others, wanted["service"], (*chain, link))
-        self._progress.inherited += value_count(inherited)
-        if self._progress.inherited > ALIASED_MAX:
-            raise here.wrong(f"makes services inherit more than {ALIASED_MAX} values")
-        inherited = {key: item for key, item in inherited.items() if key != "depends_on"}
+        here.add_values(value_count(inherited))
+        if inherited.pop("depends_on", {}).keys() - own.get("depends_on", {}).keys():
+            here.warn("does not inherit depends_on: repeat it in this service")
+        base_manifest = {"services": {name: inherited}}
+        overrides: list[Override] = (spot.overrides or {}).get(spot.path, [])
+        inner = [override for override in overrides if override.path != spot.path]
+        for path in take_back(base_manifest, inner, lambda _name: ()):
+            spot._replace(path=path).warn(_NO_EFFECT)
+        for loss in service_losses(inherited, own):
+            here.warn(f"has an effect that may be unexpected: {loss}")
         result: dict[str, Any] = merged({"services": {"": inherited}}, {"services": {"": own}})
         extended: dict[str, Any] = result["services"][""]
         return extended
@@ -290,15 +372,8 @@ class _Loader:
         path = self._absolute(file)
         if path not in self._bases:
             name = self._name_of(path)
-            text = self._text(path, spot)
-            self._settings.note_compose_file(name, text)
-            document = read_document(text, name)
-            top = Spot(document.positions)
-            if not isinstance(document.value, dict):
-                raise top.wrong("must be a mapping with the key services")
-            raw = keys.named_objects(keys.raw_service, is_any=False)(
-                self._expanded(document).get("services", {}), top.at("services")
-            )
+            value, top = self._document(name, self._text(path, spot))
+            raw = _TOP["services"](value.get("services", {}), top.at("services"))
             loader = self._inner(posixpath.dirname(path), self._settings.variables)
             self._bases[path] = loader, _Services(name, raw, top.at("services"))
         return self._bases[path]
@@ -311,19 +386,26 @@ class _Loader:
         if self._parent:
             for file in service.get("env_file", ()):
                 file["path"] = self._absolute(file.get("path", ""))
+            if "label_file" in service:
+                service["label_file"] = list(map(self._absolute, service["label_file"]))
             for volume in service.get("volumes", ()):
                 if volume.get("type") == "bind" and volume.get("source"):
                     volume["source"] = self._absolute(volume["source"])
         return service
 
-    def _service(self, service: dict[str, Any], spot: Spot) -> dict[str, Any]:
-        """Resolve paths of a service, and read its files of environment variables."""
+    def _service(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, Any]:
+        """Resolve paths of a service, and read its files of environment variables and labels."""
         try:
-            environment = self._environment(service, spot)
+            environment = self._environment(name, service, spot)
         except ExpressionError as error:
-            raise spot.at("environment").wrong(f"cannot be read: {error.message}") from None
+            wrong = spot.at("environment").wrong(f"cannot be read: {error.message}")
+            raise LimitError(wrong.message) if isinstance(error, LimitError) else wrong from None
         if environment:
             service["environment"] = environment
+        for file in reversed(service.pop("label_file", ())):
+            path, here = self._absolute(file), spot.at("label_file")
+            labels = labels_in(self._text(path, here), path, self._settings.variables, here)
+            service["labels"] = labels | service.get("labels", {})
         for i, volume in enumerate(service.get("volumes", ())):
             if volume.get("type") == "bind":
                 source = volume.get("source")
@@ -332,7 +414,7 @@ class _Loader:
                 volume["source"] = self._absolute(source)
         return service
 
-    def _environment(self, service: dict[str, Any], spot: Spot) -> dict[str, str | None]:
+    def _environment(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, str | None]:
         """Return a service's environment variables; its own override those from its files."""
         variables = self._settings.variables
         found: dict[str, str | None] = {}
@@ -340,16 +422,18 @@ class _Loader:
             path = self._absolute(file.get("path", ""))
             here = spot.at("env_file").at(i)
             try:
-                text = self._text(path, here)
-            except InvalidError:
-                if file.get("required") == "no":
-                    continue
-                raise
-            variables.add(len(text))
-            lines = env_lines(text.removeprefix("\ufeff"), variables, path)
-            found |= dict(line.split("=", 1) for line in lines)
-        for name, value in service.get("environment", {}).items():
-            found[name] = value or variables.get(name, value)
+                content = self._settings.read(path)
+            except OSError as error:
+                if file.get("required") != "no" or not isinstance(error, FileNotFoundError):
+                    here.fail(here.wrong(f"refers to the file {path}: {system_reason(error)}"))
+                continue
+            is_raw = file.get("format") == "raw"
+            found |= variables_in(content, self._name_of(path), variables, here, is_raw=is_raw)
+        own = service.get("environment", {})
+        known = self._progress.from_env_files
+        known[name] = (known.get(name, set()) | found.keys()) - own.keys()
+        for key, value in own.items():
+            found[key] = value or variables.get(key, value)
         return found
 
     # --- networks, volumes, secrets and configs ---
@@ -359,25 +443,31 @@ class _Loader:
         for section in _SECTIONS:
             for name, item in found.get(section, {}).items():
                 spot = top.at(section).at(name)
-                external = item.get("external")
-                if external:
-                    self._check_external(section, item, spot)
-                    if isinstance(external, dict):
-                        if item.get("name"):
-                            raise spot.wrong(
-                                "has different names in name and external: remove one of them"
-                            )
-                        item["name"] = external["name"]
-                    item["external"] = True
-                    item.setdefault("name", name)
-                elif section in {"secrets", "configs"}:
-                    self._settle_file(item, spot)
+                try:
+                    self._settle_object(section, name, item, spot)
+                except InvalidError as error:
+                    spot.fail(error)
+
+    def _settle_object(self, section: str, name: str, item: dict[str, Any], spot: Spot) -> None:
+        external = item.get("external")
+        if external:
+            self._check_external(section, item, spot)
+            if isinstance(external, dict):
+                if item.get("name", external["name"]) != external["name"]:
+                    raise spot.wrong("has different names in name and external: remove one of them")
+                item["name"] = external["name"]
+            item["external"] = True
+            item.setdefault("name", name)
+        elif section in {"secrets", "configs"}:
+            self._settle_file(item, spot)
 
     def _check_external(self, section: str, item: dict[str, Any], spot: Spot) -> None:
-        excluded = {"networks": ()}.get(section, ("driver", "driver_opts", "labels"))
-        for key in excluded:
+        for key in ("driver", "driver_opts", "labels"):
             if key in item and section == "volumes":
                 raise spot.wrong(f'has "external" and "{key}", which are mutually exclusive')
+        unused = [key for key in item if key not in {"name", "external"} and key[:2] != "x-"]
+        if unused:
+            spot.warn(f"is external, so these keys are ignored: {', '.join(unused)}")
 
     def _settle_file(self, item: dict[str, Any], spot: Spot) -> None:
         sources = [key for key in ("file", "content", "environment", "driver") if key in item]
@@ -387,4 +477,6 @@ class _Loader:
             raise spot.wrong(f"uses the variable {quoted(item['environment'])}, which is not set")
         if not sources or sources == ["file"]:
             path = item.get("file", "")
+            if path.startswith("~/"):
+                path = self._absolute(path)
             item["file"] = posixpath.normpath(posixpath.join(self._settings.directory, path))

@@ -75,6 +75,7 @@ _SERVICE = _fields(
             (
                 *("cap_add", "cap_drop", "devices", "dns", "dns_search", "env_file", "expose"),
                 *("external_links", "extra_hosts", "links", "profiles", "security_opt", "tmpfs"),
+                *("device_cgroup_rules", "dns_opt", "group_add", "label_file"),
             ),
             _joined,
         ),

@@ -45,6 +45,14 @@ def parse_volume(text: str) -> dict[str, Any]:
     return {key: value for key, value in volume.items() if value is not False}
 
 
+def ignored_options(text: str) -> list[str]:
+    """Return the options in a volume's short form that have no effect, such as `z`."""
+    options = ",".join(_parts(text)[2:3]).split(",")
+    return [
+        option for option in options if option not in {"", "ro", "rw", "nocopy", *_PROPAGATIONS}
+    ]
+
+
 def _parts(text: str) -> list[str]:
     """Split a text at colons, except after a single letter, which is a drive of Windows."""
     parts = [""]

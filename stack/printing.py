@@ -9,7 +9,7 @@ from typing_extensions import override
 
 from stack.document import plain_value
 
-_FIRST = ("version", "services", "networks", "volumes", "secrets", "configs")
+_FIRST = ("version", "name", "services", "networks", "volumes", "secrets", "configs")
 
 
 def plain(manifest: dict[str, Any]) -> dict[str, Any]:
@@ -66,7 +66,10 @@ def _service(service: dict[str, Any]) -> dict[str, Any]:
             else list(dependencies)
         )
     if "env_file" in service:
-        found["env_file"] = [file["path"] for file in service["env_file"]]
+        found["env_file"] = [
+            {"path": file["path"], "required": False} if file.get("required") else file["path"]
+            for file in service["env_file"]
+        ]
     return {name: found[name] for name in sorted(found)}
 
 

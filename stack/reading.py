@@ -1,8 +1,8 @@
 """Functions that check values of compose files and convert them to their long form. Pure.
 
 Such a reader gets a value and its `Spot`, for error messages. All code after the readers only knows
-the long form. A text from a variable may also be read as a number or a boolean, other texts may
-not.
+the long form. As in Docker Compose, a text may stand for a number or a boolean. The readers of
+lists and mappings report an item's error and go on, so that all errors are found at once.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.text import did_you_mean, quoted
 from stack.document import Path, Position
-from stack.variables import Computed
+from stack.overrides import Effect, Override, Overrides
+from stack.report import Report
+from stack.variables import UNEXPANDED, Computed
 
 COMMAND_CHARACTERS_MAX = 262_144
 """How long a command may be that is split into words: twice what Linux allows for one of them."""
@@ -28,18 +30,53 @@ Reader = Callable[[Any, "Spot"], Any]
 _TRUE = frozenset({"1", "true", "y", "yes", "on"})
 _FALSE = frozenset({"0", "false", "n", "no", "off"})
 _WHOLE = re.compile(r"[-+]?[0-9]{1,18}")
+_DAYS = re.compile(r"([0-9]{1,6}(?:\.[0-9]{1,9})?)([dw])")
+_OCTAL = re.compile(r"(?:0o)?([0-7]{1,11})")
 _MAP_NAME = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 class Spot(NamedTuple):
-    """The path and the position of a value, for messages."""
+    """The path and the position of a value, for messages.
+
+    Attributes:
+        report: takes errors and warnings. Without it, the first error is raised.
+        overrides: takes the values of this file that cannot be merged.
+    """
 
     positions: Mapping[Path, Position]
     path: Path = ()
+    report: Report | None = None
+    overrides: Overrides | None = None
 
     def at(self, key: str | int) -> Spot:
         """Return the spot of an item of this value."""
-        return Spot(self.positions, (*self.path, key))
+        return Spot(self.positions, (*self.path, key), self.report, self.overrides)
+
+    def fail(self, error: InvalidError) -> None:
+        """Report an error, so that reading can go on."""
+        if self.report is None:
+            raise error
+        self.report.add(error)
+
+    def warn(self, sentence: str) -> None:
+        """Report a warning about this value, in the form of `wrong`."""
+        if self.report is not None:
+            self.report.warn(self.wrong(sentence).message)
+
+    def ignore(self, what: str, remark: str) -> None:
+        """Report that a kind of setting has no effect; all its uses get one warning."""
+        if self.report is not None:
+            self.report.ignored[what] = remark
+
+    def add_values(self, values: int) -> None:
+        """Count further values that this one stands for; see `Report.count`."""
+        if self.report is not None and values > 0:
+            self.report.count(values, self.wrong("").message.rstrip())
+
+    def override(self, effect: Effect) -> None:
+        """Record what this value does to that of an earlier file."""
+        if self.overrides is not None:
+            self.overrides.setdefault(self.path[:2], []).append(Override(self.path, effect))
 
     def wrong(self, sentence: str) -> InvalidError:
         """Return an error for this value; its message is the position, the path and `sentence`."""
@@ -72,7 +109,7 @@ def text_or_none(value: Any, spot: Spot) -> str | None:
 
 def flag(value: Any, spot: Spot) -> bool:
     """Read a boolean."""
-    if isinstance(value, Computed):
+    if isinstance(value, str):
         word = value.lower()
         if word in _TRUE | _FALSE:
             return word in _TRUE
@@ -80,8 +117,13 @@ def flag(value: Any, spot: Spot) -> bool:
     return plain_flag(value, spot)
 
 
+def is_false(value: Any) -> bool:
+    """Tell whether `flag` would read a value as false."""
+    return value is False or (isinstance(value, str) and value.lower() in _FALSE)
+
+
 def plain_flag(value: Any, spot: Spot) -> bool:
-    """Read a boolean, but not from a variable: Docker's client does not convert it here."""
+    """Read a boolean, but not from a text."""
     if not isinstance(value, bool):
         raise spot.wrong(f"must be true or false, not {_kind(value)}")
     return value
@@ -89,7 +131,7 @@ def plain_flag(value: Any, spot: Spot) -> bool:
 
 def whole(value: Any, spot: Spot) -> int:
     """Read a whole number."""
-    if isinstance(value, Computed) and _WHOLE.fullmatch(value):
+    if isinstance(value, str) and _WHOLE.fullmatch(value):
         return int(value)
     return plain_whole(value, spot)
 
@@ -111,7 +153,7 @@ def port(value: Any, spot: Spot) -> int | None:
 
 
 def plain_whole(value: Any, spot: Spot) -> int:
-    """Read a whole number, but not from a variable."""
+    """Read a whole number, but not from a text."""
     if isinstance(value, float) and value.is_integer():
         return int(value)
     if isinstance(value, bool) or not isinstance(value, int):
@@ -121,7 +163,7 @@ def plain_whole(value: Any, spot: Spot) -> int:
 
 def number(value: Any, spot: Spot) -> float:
     """Read a number."""
-    if isinstance(value, Computed):
+    if isinstance(value, str):
         try:
             return float(value)
         except ValueError:
@@ -131,22 +173,76 @@ def number(value: Any, spot: Spot) -> float:
     return value
 
 
+def cpus(value: Any, spot: Spot) -> str:
+    """Read a number of CPUs as a text. Compose prints it with the precision of a 32-bit float."""
+    if isinstance(value, float):
+        return f"{value:.6f}".rstrip("0").rstrip(".")
+    return str(value) if type(value) is int else text(value, spot)
+
+
+def file_mode(value: Any, spot: Spot) -> int:
+    """Read permissions. A text is octal, but one from a variable is decimal, as in Docker."""
+    if isinstance(value, Computed) and _WHOLE.fullmatch(value):
+        if value.startswith("0") and int(value):
+            spot.warn(f"comes from a variable, so {value} is decimal: write 0o{value[1:]}")
+        return int(value)
+    octal = _OCTAL.fullmatch(value) if isinstance(value, str) else None
+    return int(octal[1], 8) if octal else plain_whole(value, spot)
+
+
 def duration(value: Any, spot: Spot) -> str:
-    """Read a duration in Go's notation; a duration of 0 is omitted."""
+    """Read a duration in Go's notation, or with days and weeks; a duration of 0 is omitted."""
+    written = _DAYS.sub(
+        lambda part: f"{float(part[1]) * (24 if part[2] == 'd' else 168):f}h", text(value, spot)
+    )
     try:
-        nanoseconds = parse_duration(text(value, spot))
+        nanoseconds = parse_duration(written)
     except InvalidError as error:
         raise spot.wrong(f"must be a duration such as 1m30s: {error.message}") from None
     return format_duration(nanoseconds) if nanoseconds else ""
 
 
 def size(value: Any, spot: Spot) -> str:
-    """Read a size such as `64m`, and return the number of bytes as a text."""
+    """Read a size such as `64m`, and return the number of bytes as a text; -1 means no limit."""
+    if value in (-1, "-1"):
+        return ""
     try:
-        found = parse_bytes(text(value, spot))
+        found = parse_bytes(word(value, spot) if type(value) in {int, float} else text(value, spot))
     except InvalidError as error:
         raise spot.wrong(f"must be a size such as 64m: {error.message}") from None
     return str(found) if found else ""
+
+
+def ignored(reader: Reader, remark: str) -> Reader:
+    """Return the reader of a key that has no effect: it checks the value, warns and drops it."""
+
+    def read(value: Any, spot: Spot) -> None:
+        if not is_empty(reader(value, spot)):
+            spot.ignore(key_name(spot.path), remark)
+
+    return read
+
+
+def key_name(path: Path) -> str:
+    """Return the path of a key without the names of objects and the numbers of items."""
+    parts = [part for i, part in enumerate(path) if isinstance(part, str) and i != 1]
+    if parts[:2] in (["services", "networks"], ["services", "depends_on"]):
+        del parts[2:3]
+    return ".".join(parts).removeprefix("services.")
+
+
+_FAILED: Any = object()
+
+
+def _item(reader: Reader, value: Any, spot: Spot) -> Any:
+    """Read an item of a list or a mapping; `_FAILED` if it has an error, which is reported."""
+    if value is UNEXPANDED:
+        return _FAILED
+    try:
+        return reader(value, spot)
+    except InvalidError as error:
+        spot.fail(error)
+        return _FAILED
 
 
 def choice(*words: str) -> Reader:
@@ -161,19 +257,17 @@ def choice(*words: str) -> Reader:
 
 
 def items(reader: Reader, *, is_unique: bool = False) -> Reader:
-    """Return the reader of a list, whose items `reader` reads."""
+    """Return the reader of a list, whose items `reader` reads; `is_unique` drops repetitions."""
 
     def read(value: Any, spot: Spot) -> list[Any]:
         if not isinstance(value, list):
             raise spot.wrong(f"must be a list, not {_kind(value)}")
+        numbered: Iterable[tuple[int, Any]] = enumerate(value)
         if is_unique:
-            known = set()
-            for i, item in enumerate(value):
-                frozen = _frozen(item)
-                if frozen in known:
-                    raise spot.at(i).wrong(f"is in the list twice: {_kind(item)}")
-                known.add(frozen)
-        return [reader(item, spot.at(i)) for i, item in enumerate(value)]
+            # The last one counts, since a later `NAME=value` overrides an earlier one.
+            numbered = sorted({_frozen(item): (i, item) for i, item in numbered}.values())
+        found = (_item(reader, item, spot.at(i)) for i, item in numbered)
+        return [item for item in found if item is not _FAILED]
 
     return read
 
@@ -196,6 +290,8 @@ def one_or_more(value: Any, spot: Spot) -> list[str]:
 
 def command(value: Any, spot: Spot) -> list[str]:
     """Read a command, which is a list or a text that is split into words."""
+    if value is None:
+        return []
     if isinstance(value, str):
         if len(value) > COMMAND_CHARACTERS_MAX:
             raise spot.wrong(f"has more than {COMMAND_CHARACTERS_MAX} characters: use a list")
@@ -215,8 +311,10 @@ def mapping(reader: Reader, *, names: re.Pattern[str] | None = None) -> Reader:
             raise spot.wrong(f"must be a mapping, not {_kind(value)}")
         for name in value:
             if names is not None and not names.fullmatch(name):
-                raise spot.at(name).wrong("has a name that is not allowed: use letters and digits")
-        return {name: reader(item, spot.at(name)) for name, item in value.items()}
+                here = spot.at(name)
+                here.fail(here.wrong("has a name that is not allowed: use letters and digits"))
+        found = {name: _item(reader, item, spot.at(name)) for name, item in value.items()}
+        return {name: item for name, item in found.items() if item is not _FAILED}
 
     return read
 
@@ -233,11 +331,11 @@ def word(value: Any, spot: Spot) -> str:
 
 
 def word_or_none(value: Any, spot: Spot) -> str | None:
-    """Read a text, a number or no value."""
+    """Read a text, a number, a boolean or no value."""
     if value is None or isinstance(value, str):
         return None if value is None else str(value)
     if isinstance(value, bool):
-        raise spot.wrong(f'must be a string, a number or null; write "{str(value).lower()}"')
+        return str(value).lower()
     if isinstance(value, float):
         return _go_float(value)
     if isinstance(value, int):
@@ -256,7 +354,7 @@ def pairs(separator: str, reader: Reader = word, *, missing: str | None = "") ->
 
     def read(value: Any, spot: Spot) -> dict[str, Any]:
         if isinstance(value, dict):
-            return {name: reader(item, spot.at(name)) for name, item in value.items()}
+            return dict(mapping(reader)(value, spot))
         found: dict[str, Any] = {}
         for item in texts(value, spot):
             name, mark, content = item.partition(separator)
@@ -274,7 +372,7 @@ def fields(
     Args:
         table: the reader for the value of each key.
         required: the keys that must exist.
-        has_extensions: whether other keys are allowed if they begin with `x-`.
+        has_extensions: whether keys that begin with `x-` are kept; they are allowed anywhere.
     """
 
     def read(value: Any, spot: Spot) -> dict[str, Any]:
@@ -282,20 +380,31 @@ def fields(
             raise spot.wrong(f"must be a mapping, not {_kind(value)}")
         found: dict[str, Any] = {}
         for key, item in value.items():
-            reader = table.get(key)
-            if reader is None and has_extensions and key.startswith("x-"):
-                reader = anything
-            if reader is None:
-                raise spot.at(key).wrong(unknown_key(key, table))
-            content = reader(item, spot.at(key))
-            if not is_empty(content):
-                found[key] = content
+            reader, here = table.get(key), spot.at(key)
+            if reader is None and not key.startswith("x-"):
+                here.fail(here.wrong(unknown_key(key, table)))
+            elif reader is not None or has_extensions:
+                content = _item(reader or anything, item, here)
+                if is_empty(content):
+                    _note_empty(item, content, here)
+                elif content is not _FAILED:
+                    found[key] = content
         for key in required:
             if key not in value:
                 raise spot.wrong(f"needs the key {key}")
         return found
 
     return read
+
+
+def _note_empty(written: Any, content: Any, spot: Spot) -> None:
+    """Record what a value whose long form is empty does to that of an earlier file."""
+    is_zero = content == "" and written not in ("", None)
+    is_no_command = written == [] and spot.path[-1] in {"command", "entrypoint"}
+    if content is False or is_zero or is_no_command:
+        spot.override(Effect.REMOVES)
+    elif is_empty(written):
+        spot.override(Effect.NOTHING)
 
 
 def is_empty(value: Any) -> bool:

@@ -1,21 +1,23 @@
 """Expands variables in the values of a compose file: `$NAME`, `${NAME:-default}` and so on. Pure.
 
 Source: docker/cli `cli/compose/template`. Nested expressions and `${NAME:+value}` come from the
-Compose specification; Docker's client does not support them in stacks.
+Compose specification; Docker's client does not support them in stacks. As in Compose, a dollar sign
+that begins no expression stands for itself.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from typing_extensions import override
 
 from proto.errors import InvalidError
+from stack.report import LimitError
 
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
-_PLAIN = re.compile(r"[^$}]+")
+_PART = re.compile(rf"[^$}}]+|\$\$|\$(?P<name>{_NAME.pattern})|.")
 _OPERATOR = re.compile(r":?[-?+]")
 # Far more than people write, and far less than Python's stack holds.
 _DEPTH_MAX = 50
@@ -30,6 +32,10 @@ class Computed(str):
     __slots__ = ()
 
 
+UNEXPANDED = Computed()
+"""Stands for a text whose error has been reported."""
+
+
 class ExpressionError(InvalidError):
     """An expression is malformed, or a required variable is not set.
 
@@ -40,6 +46,10 @@ class ExpressionError(InvalidError):
     path: tuple[str | int, ...] = ()
 
 
+class ExpansionLimitError(ExpressionError, LimitError):
+    """Variables add too much text."""
+
+
 class Variables(Mapping[str, str]):
     """The variables that compose files may use; those of the environment override those of files.
 
@@ -47,6 +57,7 @@ class Variables(Mapping[str, str]):
 
     Attributes:
         used: the names of those that were taken from files.
+        unset: the names of those that expressions use without a default, and that are not set.
     """
 
     def __init__(self, environment: Mapping[str, str], *files: Mapping[str, str]) -> None:
@@ -55,11 +66,12 @@ class Variables(Mapping[str, str]):
         self._files = files
         self._added = [0]
         self.used: set[str] = set()
+        self.unset: set[str] = set()
 
     def with_file(self, file: Mapping[str, str]) -> Variables:
         """Return these variables with those of another file; their uses are counted together."""
         found = Variables(self._environment, *self._files, file)
-        found._added, found.used = self._added, self.used
+        found._added, found.used, found.unset = self._added, self.used, self.unset
         return found
 
     @override
@@ -89,7 +101,7 @@ class Variables(Mapping[str, str]):
         """
         self._added[0] += characters
         if self._added[0] > ADDED_CHARACTERS_MAX:
-            raise ExpressionError(
+            raise ExpansionLimitError(
                 f"variables and their files make the stack more than {ADDED_CHARACTERS_MAX} "
                 "characters longer"
             )
@@ -111,27 +123,35 @@ def expand(text: str, variables: Mapping[str, str]) -> str:
     return Computed(result) if expansion.has_variables else result
 
 
-def expand_all(value: Any, variables: Mapping[str, str]) -> Any:
+def expand_all(
+    value: Any, variables: Mapping[str, str], fail: Callable[[ExpressionError], None] | None = None
+) -> Any:
     """Expand the variables in all texts of a value, except in the keys of mappings.
+
+    Args:
+        value: the value.
+        variables: what the names stand for.
+        fail: takes each error instead of its being raised; its text becomes `UNEXPANDED`.
 
     Raises:
         ExpressionError: see `expand`; its `path` says in which text.
     """
-    if isinstance(value, str):
-        return expand(value, variables)
-    if isinstance(value, dict):
-        return {key: _within(key, item, variables) for key, item in value.items()}
-    if isinstance(value, list):
-        return [_within(i, item, variables) for i, item in enumerate(value)]
-    return value
 
+    def expanded(item: Any, path: tuple[str | int, ...]) -> Any:
+        if isinstance(item, dict):
+            return {key: expanded(inner, (*path, key)) for key, inner in item.items()}
+        if isinstance(item, list):
+            return [expanded(inner, (*path, i)) for i, inner in enumerate(item)]
+        try:
+            return expand(item, variables) if isinstance(item, str) else item
+        except ExpressionError as error:
+            error.path = path
+            if fail is None:
+                raise
+            fail(error)
+            return UNEXPANDED
 
-def _within(key: str | int, value: Any, variables: Mapping[str, str]) -> Any:
-    try:
-        return expand_all(value, variables)
-    except ExpressionError as error:
-        error.path = (key, *error.path)
-        raise
+    return expanded(value, ())
 
 
 class _Expansion:
@@ -154,43 +174,52 @@ class _Expansion:
             is_used: whether the result is used. If not, a required variable may be missing.
         """
         parts: list[str] = []
-        while self._at < len(self._text):
-            letter = self._text[self._at]
-            if letter == end:
-                self._at += 1
-                return "".join(parts)
-            if letter == "$":
-                parts.append(self._expression(is_used=is_used))
+        # The parts that are `$NAME` without braces, by position. In a default with a dollar sign
+        # that begins no expression, such as a bcrypt hash, they are literal, as in Docker.
+        bare: dict[int, str] = {}
+        has_lone_dollar = False
+        while not (end and self._text.startswith(end, self._at)):
+            if self._at == len(self._text):
+                if end:
+                    raise self._malformed()
+                break
+            if self._text.startswith("${", self._at):
+                parts.append(self._braced(is_used=is_used))
                 continue
-            plain = _PLAIN.match(self._text, self._at)
-            parts.append(letter if plain is None else plain[0])
-            self._at += len(parts[-1])
-        if end:
-            raise self._malformed()
+            part = _PART.match(self._text, self._at)
+            assert part is not None, "the pattern matches any character"
+            self._at = part.end()
+            has_lone_dollar |= part[0] == "$"
+            if part["name"]:
+                bare[len(parts)] = part["name"]
+            parts.append("$" if part[0] == "$$" else part[0])
+        self._at += len(end)
+        for position, name in () if end and has_lone_dollar else bare.items():
+            parts[position] = self._value(name) if is_used else ""
         return "".join(parts)
 
-    def _expression(self, *, is_used: bool) -> str:
-        self._begin = self._at
-        self._at += 1
-        if self._text.startswith("$", self._at):
-            self._at += 1
-            return "$"
+    def _value(self, name: str) -> str:
         self.has_variables = True
-        is_braced = self._text.startswith("{", self._at)
-        name = _NAME.match(self._text, self._at + is_braced)
+        value = self._variables.get(name)
+        if value is None and isinstance(self._variables, Variables):
+            self._variables.unset.add(name)
+        return value or ""
+
+    def _braced(self, *, is_used: bool) -> str:
+        self._begin = self._at
+        self.has_variables = True
+        name = _NAME.match(self._text, self._at + len("${"))
         if name is None:
             raise self._malformed()
         self._at = name.end()
-        value = self._variables.get(name[0])
-        if not is_braced:
-            return value or ""
         operator = _OPERATOR.match(self._text, self._at)
         if operator is None:
             if not self._text.startswith("}", self._at):
                 raise self._malformed()
             self._at += 1
-            return value or ""
+            return self._value(name[0]) if is_used else ""
         self._at = operator.end()
+        value = self._variables.get(name[0]) if is_used else None
         return self._chosen(name[0], value, operator[0], is_used=is_used)
 
     def _chosen(self, name: str, value: str | None, operator: str, *, is_used: bool) -> str:

@@ -1,6 +1,7 @@
-"""Checks that the keys of a compose file exist in the version that the file names. Pure.
+"""The versions of the compose file format, and which of them introduced each key. Pure.
 
-Docker's client reads a file with an old version by the schema of that version, too.
+As in Docker Compose, a file may use any key whatever its version. `stack config` prints a version
+that has them all, because Docker's client reads a file by the schema of its version.
 Source: the schemas 3.0 to 3.13 of docker/cli (`cli/compose/schema/data`).
 """
 
@@ -10,7 +11,6 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from proto.errors import InvalidError
-from proto.text import quoted
 from stack.document import Path
 from stack.reading import Spot
 
@@ -63,19 +63,20 @@ _DEPTHS = sorted({len(path) for path in _SINCE})
 
 
 def minor_of(version: Any, spot: Spot) -> int:
-    """Return the minor number of a file's version; without a version it is the latest.
+    """Return the minor number of a version 3.x; any other version, or none, is the latest.
 
     Raises:
-        InvalidError: the version does not exist.
+        InvalidError: the version is no string.
     """
     if not isinstance(version, str):
         raise spot.wrong('must be a string such as "3.8", or be omitted')
-    if version in {"", "3"}:
-        return LATEST
     major, _, minor = version.partition(".")
-    if major == "3" and minor in map(str, range(LATEST + 1)):
-        return int(minor)
-    raise spot.wrong(f"is {quoted(version)}, which is unsupported: omit it, or use 3.0 to 3.13")
+    return int(minor) if major == "3" and minor in map(str, range(LATEST + 1)) else LATEST
+
+
+def minor_needed(paths: Iterable[Path]) -> int:
+    """Return the minor number of the first version that has all these keys."""
+    return max((_SINCE.get(_pattern(path), 0) for path in paths if len(path) in _DEPTHS), default=0)
 
 
 def check_keys(paths: Iterable[Path], minor: int, spot: Spot) -> None:

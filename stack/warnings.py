@@ -5,8 +5,11 @@ Source: docker/cli `cli/compose/types` (UnsupportedProperties, DeprecatedPropert
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
 
+from stack.containerkeys import IGNORED
+from stack.duplicates import duplicated
 from stack.hostaccess import RESERVED_DEVICES, allowable, hint, is_honoured, keys_of
 from stack.loading import Manifest
 from stack.ports import common_address
@@ -16,6 +19,7 @@ UNSUPPORTED = frozenset(
         *("build", "cgroup_parent", "cgroupns_mode", "credential_spec", "develop", "devices"),
         *("domainname", "external_links", "ipc", "links", "mac_address", "network_mode", "pid"),
         *("privileged", "restart", "security_opt", "shm_size", "userns_mode", RESERVED_DEVICES),
+        *("uts", *IGNORED),
     )
 )
 DEPRECATED = {
@@ -36,7 +40,7 @@ def warnings_of(manifest: Manifest, allowed: Collection[str] = ()) -> Iterator[s
         key
         for service in services.values()
         for key in keys_of(service) & UNSUPPORTED
-        if not is_honoured(key, service, allowed)
+        if not is_honoured(key, service, allowed) and not _is_restart_applied(key, service)
     }
     if ignored:
         yield f"Ignoring unsupported options: {', '.join(sorted(ignored))}\n"
@@ -45,7 +49,28 @@ def warnings_of(manifest: Manifest, allowed: Collection[str] = ()) -> Iterator[s
     deprecated = [f"{key}: {DEPRECATED[key]}" for key in sorted(used & DEPRECATED.keys())]
     if deprecated:
         yield "Ignoring deprecated options:\n\n" + "\n".join(deprecated) + "\n"
+    for name, network in sorted(manifest.get("networks", {}).items()):
+        if network.get("driver") == "bridge" and not network.get("external"):
+            yield f"network {name}: a bridge network cannot span nodes, so overlay is used\n"
     for name, service in sorted(services.items()):
-        addresses = [port.get("host_ip", "") for port in service.get("ports", ())]
+        yield from (f"service {name}: {remark}\n" for remark in _remarks(service))
+        distinct = duplicated(service)
+        for key in distinct:
+            yield f"service {name}: {key} has several items for one place, and only one is used\n"
+        addresses = [port.get("host_ip", "") for port in (service | distinct).get("ports", ())]
         if any(addresses) and not common_address(addresses):
             yield f"service {name}: its ports are published on all addresses of all nodes\n"
+
+
+def _is_restart_applied(key: str, service: Mapping[str, Any]) -> bool:
+    has_policy = "restart_policy" in service.get("deploy", {})
+    return key == "restart" and not has_policy and service[key] != "no"
+
+
+def _remarks(service: Mapping[str, Any]) -> Iterator[str]:
+    """Yield what to write instead of ignored keys whose absence changes much."""
+    if service.get("network_mode") in {"host", "none"}:
+        mode = service["network_mode"]
+        yield f"to use the network {mode}, declare it as external and list it under networks"
+    if service.get("restart") == "no" and "restart_policy" not in service.get("deploy", {}):
+        yield "its tasks are restarted; to prevent that, set deploy.restart_policy.condition: none"

@@ -25,7 +25,7 @@ class _EmptyStackError(CommandError):
 def _deploy(console: Console, flags: Flags, arguments: list[str]) -> None:
     from cli.commands.stack_deploy import deploy  # noqa: PLC0415 -- see the top
 
-    deploy(console, flags, arguments[0])
+    deploy(console, flags, checked_name(arguments[0]) if arguments else "")
 
 
 def _config(console: Console, flags: Flags, _arguments: list[str]) -> None:
@@ -120,7 +120,11 @@ def _name_of(one: Mapping[str, Any]) -> str:
 
 
 _FILES = Flag(
-    "compose-file", "strings", 'Path to a Compose file, or "-" to read from stdin', "c", many=True
+    "compose-file",
+    "strings",
+    'Path to a Compose file, or "-" to read from stdin (default compose.yaml)',
+    "c",
+    many=True,
 )
 _ENV_FILE = Flag(
     "env-file", "string", 'Environment file for variable interpolation, or "none" (default ".env")'
@@ -149,8 +153,7 @@ DEPLOY = Spec(
         Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
         WITH_REGISTRY_AUTH,
     ),
-    "[OPTIONS] STACK",
-    least=1,
+    "[OPTIONS] [STACK]",
     most=1,
 )
 CONFIG = Spec(

@@ -49,11 +49,15 @@ STEPWISE_WARNING = (
 
 
 def deploy(console: Console, flags: Flags, stack: str) -> None:
-    """Deploy the files as the stack of a name, or say what that would change."""
-    checked_name(stack)
+    """Deploy the files as a stack, or say what that would change; "" means their `name`."""
+    if stack:
+        checked_name(stack)
     if flags.text("resolve-image") not in {"", ALWAYS, CHANGED, NEVER}:
         raise CommandError(f"Invalid option {flags.text('resolve-image')} for flag --resolve-image")
     loaded = load_stack(console, flags)
+    if not stack and "name" not in loaded.manifest:
+        raise CommandError("the stack has no name: give it as an argument, or set name in the file")
+    stack = stack or checked_name(loaded.manifest["name"])
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
         cluster = console.engine.get("/swarm")["Spec"]

@@ -13,6 +13,7 @@ from cli.commands.stack_objects import stack_filter
 from cli.errors import CommandError
 from cli.flags import Flags
 from cli.program import Console
+from proto.errors import InvalidError
 from proto.stacks import DEPLOYMENT_BYTES_MAX, IMAGE_LABEL
 from stack.conversion import NODE_NETWORKS, Body, Conversion
 
@@ -45,8 +46,11 @@ def deployment_request(
     Raises:
         SwarmError: a file cannot be read or converted, or the stack is too large.
     """
-    networks = conversion.networks()
-    specs = conversion.services({section: {} for section in SECTIONS})
+    try:
+        networks = conversion.networks()
+        specs = conversion.services({section: {} for section in SECTIONS})
+    except InvalidError as error:
+        raise CommandError("\n".join(conversion.faults()) or error.message) from None
     body: Body = {
         "Networks": _distinct(network.body for network in networks if network.body),
         "ExternalNetworks": [
@@ -76,7 +80,7 @@ def _distinct(specs: Iterable[Body]) -> list[Body]:
 
 def _files(section: str, loaded: LoadedStack, conversion: Conversion) -> list[Body]:
     files = conversion.files(section)
-    contents = file_contents(section, files, loaded.variables)
+    contents = file_contents(section, files, loaded.variables, DEPLOYMENT_BYTES_MAX)
     return [
         spec | {"Data": base64.b64encode(contents.get(spec["Name"], b"")).decode()}
         for spec in _distinct(wanted.body for wanted, _ in files.values() if wanted.body)

@@ -28,13 +28,9 @@ HERE = Path(__file__).parent
 PAGE = ROOT / "docs" / "stacks.md"
 KEYS = sorted({*(HERE / "stack-3.13.txt").read_text().split()}
     | {*(HERE / "compose-specification.txt").read_text().split()})  # fmt: skip
-EFFECTS = HONOURED, WARNED, IGNORED, REFUSED = (
-    "Supported",
-    "Ignored with a warning",
-    "Ignored",
-    "Rejected",
-)
-TABLE_HEAD = f"| Keys of | {' | '.join(EFFECTS)} |\n|{5 * '---|'}\n"
+EFFECTS = HONOURED, WARNED, REFUSED = ("Supported", "Ignored with a warning", "Rejected")
+IGNORED = "no effect with this value"
+TABLE_HEAD = f"| Keys of | {' | '.join(EFFECTS)} |\n|{4 * '---|'}\n"
 
 BASE = """
 services:
@@ -64,6 +60,8 @@ AROUND: dict[str, tuple[str, object]] = {
     "services.*.depends_on.*.required": ("services.other.profiles", ["x"]),
     "services.*.env_file.#": ("services.*.env_file.#", {"path": "env"}),
     "services.*.env_file.#.required": ("services.*.env_file.#", {"path": "gone"}),
+    "services.*.env_file.#.format": ("services.*.env_file.#", {"path": "quoted"}),
+    "services.*.memswap_limit": ("services.*.mem_limit", "8m"),
     "services.*.extends.file": ("services.*.extends", {"service": "other"}),
     "services.*.extends.service": ("services.*.extends", {"service": "other"}),
     "services.*.ports.#": ("services.*.ports.#", {"target": 80}),
@@ -118,6 +116,12 @@ EXAMPLES: dict[str, object] = {
     "services.*.env_file": "env",
     "services.*.env_file.#.path": "more",
     "services.*.env_file.#.required": False,
+    "services.*.env_file.#.format": "raw",
+    "services.*.label_file": "env",
+    "services.*.cgroup": "host",
+    "services.*.gpus": "all",
+    "services.*.volumes.#.image": {"subpath": "x"},
+    "networks.*.enable_ipv4": False,
     "services.*.extends": "other",
     "services.*.extends.service": "third",
     "services.*.extends.file": "y",
@@ -156,6 +160,7 @@ def requests(document: object) -> tuple[str, str]:
     files = {
         "/s/env": "A=1",
         "/s/more": "A=2",
+        "/s/quoted": "A='2'",
         "/y/.env": "A=3",
         **{
             f"/s/{name}": f"services: {{other: {{image: {name}$A}}, {name}: {{image: {name}$A}}}}"
@@ -169,16 +174,20 @@ def requests(document: object) -> tuple[str, str]:
         return files[path]
 
     variables = Variables({"x": "1"})
-    settings = LoadSettings(directory="/s", home="/h", variables=variables, read=read)
+    said = []
+    settings = LoadSettings(
+        directory="/s", home="/h", variables=variables, read=read, warn=said.append
+    )
     manifest = load([("f", yaml.safe_dump(document))], settings)
     conversion = Conversion("app", manifest)
     found = (
         manifest["version"],
+        manifest.get("name"),
         conversion.networks(),
         [conversion.files(section) for section in ("secrets", "configs")],
         conversion.services({"secrets": {}, "configs": {}}),
     )
-    return repr(found), "".join(warnings_of(manifest))
+    return repr(found), "".join([*said, *warnings_of(manifest)])
 
 
 def effect_of(key: str) -> str:
@@ -205,10 +214,11 @@ def effect_of(key: str) -> str:
             continue
         if before[0] != after[0]:
             return HONOURED
+        if before[1] and not after[1]:
+            return HONOURED  # It silences a warning.
         effects[WARNED if before[1] != after[1] else IGNORED] = ""
-    found = [effect for effect in (WARNED, IGNORED) if effect in effects]
-    assert found, f"{key} needs an example: {[*effects]}"
-    return found[0]
+    assert WARNED in effects, f"{key} is dropped silently, or needs an example: {[*effects]}"
+    return WARNED
 
 
 def table_rows() -> str:

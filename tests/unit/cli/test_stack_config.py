@@ -47,3 +47,63 @@ def test_a_file_without_an_end_is_refused(capfd: pytest.CaptureFixture[str]) -> 
     """Before it fills the memory."""
     assert run(["stack", "config", "-c", "/dev/zero"]) == 1
     assert capfd.readouterr().err == "open /dev/zero: it is larger than 16 MiB\n"
+
+
+@pytest.fixture
+def config(tmp_path, monkeypatch, capfd):
+    """Write files into the current directory, and run `stack config` without options."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("TAG", raising=False)
+
+    def write_and_run(files):
+        for name, data in files.items():
+            (tmp_path / name).write_bytes(data if isinstance(data, bytes) else data.encode())
+        return run(["stack", "config"]), *capfd.readouterr()
+
+    return write_and_run
+
+
+def test_the_usual_files_are_found(config):
+    """As in Docker Compose, with the override file, and the user is told."""
+    assert "has no compose.yaml" in config({})[2]
+    _, out, err = config(
+        {
+            "docker-compose.yml": "name: shop\nservices: {a: {image: i}}",
+            "docker-compose.override.yml": "services: {a: {image: j}}",
+        }
+    )
+    assert err == "Using docker-compose.yml and docker-compose.override.yml\n"
+    assert "name: shop\nservices:\n  a:\n    image: j\n" in out
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_files_from_windows_are_read(config, encoding):
+    """Compose files, `.env` and env files."""
+    texts = {
+        "compose.yaml": "services:\r\n  a: {image: 'i:$TAG', env_file: vars}\r\n",
+        ".env": "TAG=7\r\n",
+        "vars": "CITY=Köln\r\n",
+    }
+    _, out, _ = config({name: text.encode(encoding) for name, text in texts.items()})
+    assert "image: i:7\n" in out
+    assert "CITY: Köln\n" in out
+
+
+@pytest.mark.parametrize(
+    ("dotenv", "code", "said"),
+    [
+        (b"set -a\nTAG=7\n", 0, "line 1 is skipped"),
+        (b"# gr\xfcn\nCOLOUR=gr\xfcn\nURL=${HOST:?set it}\nTAG=7\n", 0, "from .env: TAG"),
+        (b"TAG=7$word\n", 0, "the value of TAG uses a variable that is not set"),
+        (b"TAG=gr\xfcn\n", 1, ".env:1: TAG is not valid UTF-8"),
+        (b'A=1\nTAG="7\n', 1, ".env:2: the value of TAG has an unterminated quote"),
+        (b"A=${B:?set it}\nTAG=$A\n", 1, ".env:1: A cannot be expanded"),
+    ],
+)
+def test_only_the_used_part_of_dotenv_has_to_be_valid(config, dotenv, code, said):
+    """A stack without variables does not read it at all."""
+    plain = config({".env": dotenv, "compose.yaml": "services: {a: {image: i}}"})
+    assert (plain[0], plain[2]) == (0, "Using compose.yaml\n")
+    found, out, err = config({"compose.yaml": "services: {a: {image: 'i:$TAG'}}"})
+    assert (found, "image: i:7\n" in out) == (code, not code)
+    assert said in err

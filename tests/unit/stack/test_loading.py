@@ -66,7 +66,7 @@ def read(*texts: str, profiles: frozenset[str] = frozenset(), **variables: str) 
             "services.a.ports[1] is not a valid port",
         ),
         ("services: {a: {deploy: {replicas: -1}}}", "a.deploy.replicas must be 0 or more, not -1"),
-        ("services: {a: {hostname: $}}", "use $$"),
+        ("services: {a: {hostname: '${A'}}", "use $$"),
         ("services: {a: {hostname: '${A:?set it}'}}", "the required variable A is missing"),
         (
             "services: {a: {hostname: '" + 5000 * "${A:-" + 5000 * "}" + "'}}",
@@ -77,8 +77,8 @@ def read(*texts: str, profiles: frozenset[str] = frozenset(), **variables: str) 
         ("include: [circle.yml]\nservices: {}", "includes circle.yml, which includes this"),
         ("version: [x]", "0.yml:1:1: version must be a string"),
         (
-            "services: {a: {cpus: 1}}",
-            "services.a.cpus is not supported in stacks: use deploy.resources.",
+            "services: {a: {volumes_from: [b]}}",
+            "services.a.volumes_from is not supported in stacks: use a top-level volume",
         ),
         ("services: {a: {env_file: [{path: ''}]}}", "a.env_file[0] refers to the file /s: "),
         (
@@ -106,10 +106,10 @@ def read(*texts: str, profiles: frozenset[str] = frozenset(), **variables: str) 
         ("include: [{path: []}]", "0.yml:1:11: include[0] needs the path of a file"),
         ("include: [{file: x}]", "0.yml:1:12: include[0].file is not a known key here"),
         (
-            "services:\n  web: {image: i, depends_on: [dbb]}\n  db: {image: i}",
+            "services:\n  web: {image: i, depends_on: {dbb: {}}}\n  db: {image: i}",
             (
-                "0.yml:2:32: services.web.depends_on[0] refers to the service dbb, which does not "
-                "exist"
+                "0.yml:2:32: services.web.depends_on.dbb refers to the service dbb, which does "
+                "not exist"
             ),
         ),
         (
@@ -117,10 +117,10 @@ def read(*texts: str, profiles: frozenset[str] = frozenset(), **variables: str) 
             "refers to the service b, which is only active with the profile x",
         ),
         (
-            "services: {a: {depends_on: [b]}, b: {depends_on: {a: {condition: service_healthy}}}}",
+            "services: {a: {depends_on: {b: {}}}, b: {depends_on: {a: {required: true}}}}",
             "creates a dependency cycle: a -> b -> a",
         ),
-        ("services: {a: {depends_on: [a]}}", "creates a dependency cycle: a -> a"),
+        ("services: {a: {depends_on: {a: {}}}}", "creates a dependency cycle: a -> a"),
     ],
 )
 def test_a_mistake_is_told_with_its_place(text: str, sentence: str) -> None:
@@ -135,15 +135,15 @@ def test_a_file_of_aliases_is_refused_at_once() -> None:
     lines = ["a: &a [x, x, x, x, x, x, x, x, x]"]
     for former, name in itertools.pairwise("abcdefghij"):
         lines.append(f"{name}: &{name} [{', '.join([f'*{former}'] * 9)}]")
-    with pytest.raises(InvalidError, match="aliases expand to more than 50000 values"):
+    with pytest.raises(InvalidError, match="more than 500000 values, with aliases expanded"):
         read("\n".join(lines))
 
 
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("x-a: &a {k: v}\nx-b: [" + 100_000 * "*a, " + "]", "aliases expand to more than 50000"),
-        ("x-a: &a {k: v}\nx-b: {<<: [" + 50_000 * "*a, " + "]}", "aliases expand to more than"),
+        ("x-a: &a {k: v}\nx-b: [" + 300_000 * "*a, " + "]", "with aliases expanded"),
+        ("x-a: &a {k: v}\nx-b: {<<: [" + 300_000 * "*a, " + "]}", "with aliases expanded"),
         ("x-a: " + 200 * "[" + 200 * "]", "values are nested more than 100 levels deep"),
         (
             "x-a0: &a0 []\n" + "".join(f"x-a{i}: &a{i} [*a{i - 1}]\n" for i in range(1, 200)),
@@ -156,18 +156,21 @@ def test_a_file_of_aliases_is_refused_at_once() -> None:
         ),
         (
             f"services:\n  s: {{image: a, dns: [{', '.join(f'd{i}' for i in range(1000))}]}}\n"
-            + "".join(f"  s{i}: {{extends: s}}\n" for i in range(100)),
-            "makes services inherit more than 50000 values",
+            + "".join(f"  s{i}: {{extends: s}}\n" for i in range(600)),
+            "more than 500000 values in the stack",
         ),
         ("include: [" + 101 * "empty.yml, " + "]\nservices: {}", "includes more than 100 files"),
         ("services: {a: {ports: ['1-65535:1-65535']}}", "has more than 10000 ports"),
         ("x-a: [" + 600_000 * "a," + "]", "0.yml:1:6: there are more than 500000 values"),
-        (f"x-a: &a {200_000 * 'x'}\nx-b: [" + 100 * "*a, " + "]", "aliases expand to more than"),
-        (f"x-a:\n  ? &a {200_000 * 'x'}\nx-b: [" + 100 * "{? *a }, " + "]", "aliases expand to"),
+        (f"x-a: &a {200_000 * 'x'}\nx-b: [" + 100 * "*a, " + "]", "with aliases expanded"),
+        (
+            f"x-a:\n  ? &a {200_000 * 'x'}\nx-b: [" + 100 * "{? *a }, " + "]",
+            "with aliases expanded",
+        ),
         (
             f"services:\n  s: {{image: a, labels: [{200_000 * 'x'}]}}\n"
             + "".join(f"  s{i}: {{extends: s}}\n" for i in range(100)),
-            "makes services inherit more than 50000 values",
+            "more than 500000 values in the stack",
         ),
         (f"services: {{a: {{command: '{300_000 * 'a '}'}}}}", "has more than 262144 characters"),
         ("services: {a: {command: !!python/object/apply:os.system [id]}}", "is not supported in"),

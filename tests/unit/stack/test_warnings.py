@@ -1,0 +1,170 @@
+"""Nothing in a compose file is dropped silently, and all errors are reported at once."""
+
+import pytest
+
+from proto.errors import InvalidError
+from stack.conversion import Conversion
+from stack.loading import LoadSettings, load
+from stack.variables import Variables, expand
+from stack.warnings import warnings_of
+
+FILES = {
+    "/s/quoted.env": 'TITLE="Corner shop"\nPLAIN=a#b\nNOTE=x # why\n',
+    "/s/large.yml": "x-a: &a [" + 999 * "a," + "]\nx-b: [" + 200 * "*a," + "]",
+}
+
+
+def read(*texts, **variables):
+    """Return the manifest and all warnings."""
+    said = []
+    settings = LoadSettings(
+        directory="/s",
+        home="/h",
+        variables=Variables(variables),
+        read=FILES.__getitem__,
+        warn=said.append,
+    )
+    manifest = load([(f"{i}.yml", text) for i, text in enumerate(texts)], settings)
+    return manifest, "\n".join([*said, *warnings_of(manifest)])
+
+
+def service(body):
+    """Return a file with one service."""
+    return f"services: {{a: {{image: i, {body}}}}}"
+
+
+@pytest.mark.parametrize(
+    ("texts", "warning"),
+    [
+        ([service("hostname: $GONE")], "are not set, and count as empty: GONE"),
+        ([service("env_file: quoted.env")], "quoted.env: env_file keeps quotes"),
+        ([service("env_file: quoted.env")], "check TITLE, NOTE"),
+        ([service("tmpfs: '/run:size=1m'")], "the text after ':' in tmpfs is ignored"),
+        ([service("volumes: ['/a:/b:ro,Z']")], "the volume option Z is ignored"),
+        ([service("volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 1}}]")], "volumes.tmpfs.mode"),
+        ([service("secrets: [{source: s, taget: x}]")], "secrets.taget is ignored"),
+        ([service("secrets: [{source: s, mode: '${M:-0400}'}]")], "is decimal: write 0o400"),
+        ([service("networks: {n: {priority: 1}}")], "networks.priority is ignored"),
+        ([service("pull_policy: always, cpu_shares: 2")], "options: cpu_shares, pull_policy"),
+        ([service("restart: 'no'")], "set deploy.restart_policy.condition: none"),
+        ([service("network_mode: host")], "declare it as external"),
+        (
+            [service("cpus: 1, deploy: {resources: {limits: {cpus: 2}}}")],
+            "cpus is ignored, because",
+        ),
+        ([service("depends_on: [gone]")], "0.yml:1:39: services.a.depends_on[0] is ignored"),
+        ([service("ports: ['0.0.0.0:80:80', '[::]:80:80']")], "ports has several items for one"),
+        ([service("depends_on: [a]")], "it is part of a dependency cycle"),
+        ([service("dns: !overide [x]")], 'the tag "!overide" is ignored'),
+        ([service("") + "\n---\nservices: {}"], "only the first YAML document is read"),
+        (["networks: {n: {external: true, internal: true}}"], "these keys are ignored: internal"),
+        (["networks: {n: {driver: bridge}}"], "so overlay is used"),
+        ([service("user: u"), service("user: ''")], "services.a.user is empty, so the earlier"),
+        ([service("ports: [80]"), service("ports: []")], "use !reset to remove it"),
+        ([service("ports: ['53:53']"), service("ports: ['53:53/udp']")], "ports loses 53/tcp"),
+        ([service("ports: [80]"), service("ports: [81]")], "ports loses 80/tcp"),
+        (["networks: {n: {internal: true}}", "networks: {n: {name: x}}"], "without internal"),
+        (
+            ["services: {a: {depends_on: [c]}, b: {extends: a}, c: {}}"],
+            "does not inherit depends_on",
+        ),
+    ],
+)
+def test_what_has_no_effect_gets_a_warning(texts, warning):
+    """It names the setting."""
+    assert warning in read(*texts)[1]
+
+
+def test_an_ordinary_file_gets_no_warning():
+    """Nor do defaults, a file that is declared raw, or a deliberate override."""
+    body = "restart: always, env_file: [{path: quoted.env, format: raw}], ports: ['${P:-80}:80']"
+    manifest, said = read(service(body) + "\n---\n", service("ports: ['80:81'], tty: false"))
+    assert said == ""
+    assert manifest["services"]["a"]["environment"]["TITLE"] == '"Corner shop"'
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("${H:-$2y$05$SET.x}", "$2y$05$SET.x"),
+        ("${R:-^/a$}", "^/a$"),
+        ("${R:-^/${SET}$}", "^/1$"),
+        ("${R:-$SET}", "1"),
+        ("${SET:-$2y$05$x}", "1"),
+        ("$(date) costs 5$ $$SET $SET$", "$(date) costs 5$ $SET 1$"),
+    ],
+)
+def test_a_dollar_sign_that_begins_no_expression_is_kept(text, value):
+    """In a default, it makes the names without braces literal too."""
+    variables = Variables({"SET": "1"})
+    assert (expand(text, variables), variables.unset) == (value, set())
+
+
+def test_all_errors_are_reported_at_once():
+    """In several files, services and sections, also those of variables."""
+    first = """services:
+  a:
+    imagee: x
+    ports: [80, 99999, nope]
+    hostname: ${A:?set it}
+    user: ${B:?this too}
+  b: {image: i, volumes_from: [a], tty: 1, tty: 2}
+  c: 5
+volumes: {v: {drivr: x}}
+surprise: 1
+"""
+    with pytest.raises(InvalidError) as caught:
+        read(first, "services: {d: {pid: 'service:a'}}")
+    places = sorted(line.split(": ")[0] for line in caught.value.message.splitlines())
+    assert places == sorted(
+        [
+            *("0.yml:3:5", "0.yml:4:17", "0.yml:4:24", "0.yml:5:5", "0.yml:6:5", "0.yml:7:17"),
+            *("0.yml:7:44", "0.yml:7:44", "0.yml:8:3", "0.yml:9:15", "0.yml:10:1", "1.yml:1:16"),
+        ]
+    )
+
+
+def test_an_error_about_indentation_names_the_tab():
+    """It is invisible in an editor."""
+    with pytest.raises(InvalidError, match=r"0.yml:2:1: this line has a tab"):
+        read("services:\n\ta: {image: i}\n")
+
+
+def many(body, count):
+    """Return a file with many services."""
+    return "services:\n" + "".join(f"  s{i}: {{image: i, {body}}}\n" for i in range(count))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        many("ports: ['1-9999:1-9999']", 100),
+        "include: [large.yml, large.yml, large.yml]",
+        many("volumes: ['data:/d']", 200) + f"volumes: {{data: {{labels: [{200_000 * 'x'}]}}}}",
+        f"x-a: &a {90 * 'x'}\nx-b: [" + 200_000 * "*a," + "]",
+    ],
+    ids=["ports", "includes", "definitions", "short aliases"],
+)
+def test_the_limit_counts_the_whole_stack_after_expansion(text):
+    """Each part alone is below it."""
+    with pytest.raises(InvalidError, match="more than 500000 values"):
+        read(text)
+
+
+def test_a_thousand_services_may_share_their_settings():
+    """Values from aliases have no smaller limit of their own."""
+    shared = "x-env: &env {" + ", ".join(f"V{i}: v" for i in range(60)) + "}\n"
+    manifest, _ = read(shared + many("environment: *env", 1000))
+    assert len(manifest["services"]) == 1000
+
+
+def test_keys_for_single_containers_become_those_of_a_service():
+    """The swap is what `memswap_limit` has beyond the memory."""
+    body = "cpus: 0.5, mem_limit: 8m, memswap_limit: 12m, pids_limit: 9, scale: 2, group_add: [7]"
+    (spec,) = Conversion("app", read(service(body))[0]).services({}).values()
+    assert spec["Mode"] == {"Replicated": {"Replicas": 2}}
+    assert spec["TaskTemplate"]["ContainerSpec"]["Groups"] == ["7"]
+    assert spec["TaskTemplate"]["Resources"] == {
+        "Limits": {"NanoCPUs": 500_000_000, "MemoryBytes": 8 << 20, "Pids": 9},
+        "SwapBytes": 4 << 20,
+    }
