@@ -56,6 +56,8 @@ def well_formed(name: str) -> str:
 def decoded_text(data: bytes, errors: str = "strict") -> str:
     """Decode a file as editors save it: UTF-8, UTF-16 or UTF-32, with or without a BOM.
 
+    Lines that end in a carriage return alone get line feeds.
+
     Raises:
         ValueError: it is none of these; the message has the line.
     """
@@ -67,11 +69,12 @@ def decoded_text(data: bytes, errors: str = "strict") -> str:
     elif data[:2].count(0) == 1 and len(data) % 2 == 0:  # It begins with an ASCII character.
         encoding = "utf-16-le" if data[0] else "utf-16-be"
     try:
-        return data.decode(encoding, errors)
+        text = data.decode(encoding, errors)
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         name = encoding.upper().removesuffix("-SIG")
         raise ValueError(f"line {line} is not valid {name}") from None
+    return text if "\n" in text else text.replace("\r", "\n")
 
 
 def lines_of(text: str) -> list[str]:

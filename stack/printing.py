@@ -23,17 +23,18 @@ def plain(manifest: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def to_yaml(manifest: dict[str, Any], *, is_expanded: bool = True) -> str:
+def to_yaml(manifest: dict[str, Any], *, is_expanded: bool = True, is_ascii: bool = False) -> str:
     """Write a manifest as YAML that can be read again.
 
-    Dollar signs are doubled for that, unless they still stand for variables.
+    Dollar signs are doubled for that, unless they still stand for variables. With `is_ascii`,
+    other characters are escaped.
     """
     found = plain(manifest)
     text: str = yaml.dump(
         _doubled(found) if is_expanded else found,
         Dumper=_Dumper,
         sort_keys=False,
-        allow_unicode=True,
+        allow_unicode=not is_ascii,
         width=1000,
     )
     return text

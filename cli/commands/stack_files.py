@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import codecs
 import math
 import os
+import sys
 from collections.abc import Callable, Mapping
 from functools import cache, partial
 from pathlib import Path
@@ -115,7 +117,8 @@ def config(console: Console, flags: Flags) -> None:
 
     manifest = load_stack(console, flags).manifest
     is_expanded = not flags.is_on("skip-interpolation")
-    console.write(to_yaml(manifest, is_expanded=is_expanded))
+    is_ascii = codecs.lookup(sys.stdout.encoding).name != "utf-8"
+    console.write(to_yaml(manifest, is_expanded=is_expanded, is_ascii=is_ascii))
     if is_expanded:
         faults = list(Conversion("stack", manifest, ALLOWABLE).faults())
         for warning in faults or warnings_of(manifest, ALLOWABLE):

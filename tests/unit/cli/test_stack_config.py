@@ -89,6 +89,12 @@ def test_files_from_windows_are_read(config, encoding):
     assert "CITY: Köln\n" in out
 
 
+def test_lines_may_end_in_a_carriage_return(config):
+    """Otherwise the first variable would have the whole file as its value."""
+    files = {"compose.yaml": "services: {a: {image: 'i:$TAG'}}", ".env": "TAG=7\rA=b\r"}
+    assert "image: i:7\n" in config(files)[1]
+
+
 @pytest.mark.parametrize(
     ("dotenv", "code", "said"),
     [
