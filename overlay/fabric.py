@@ -26,7 +26,7 @@ from overlay.neighbours import OVERHEAD_BYTES
 from overlay.nft import Nft
 from overlay.offers import NOTHING, Offer, offer_of, seen_by
 from overlay.placerecords import PlaceRecords
-from overlay.ports.shadows import Shadow
+from overlay.ports import shadows
 from overlay.removal import Removals
 from overlay.rtnetlink import IPAddress
 from overlay.state import NetworkState, StateChanges
@@ -146,6 +146,9 @@ class Fabric:
         changes = self.state.apply(update)
         if changes.networks:
             self._parents.follow(self.state.networks.values())
+            for member in self.members.values():
+                if not changes.networks.isdisjoint(member.places):
+                    member.node_rules = None
         self._use_port()
         self._underlay.guard_encrypted(self.state)
         if changes.networks:
@@ -477,8 +480,11 @@ class Fabric:
                 one.offers[service_id] = present[-1]
         if former == present:
             return
-        for container_id in sorted(one.containers):
-            member = self.members[container_id]
+        members = [self.members[container_id] for container_id in sorted(one.containers)]
+        if not any(offer.has_affinity for offer in (*former, *present)):
+            self._members.offer_to_all(members, seen_by("", present), seen_by("", former))
+            return
+        for member in members:
             client = client_of(member.places[network_id])
             self._members.offer(member, seen_by(client, present), seen_by(client, former))
 
@@ -523,29 +529,17 @@ class Fabric:
         """
         if self.state.version == 0:
             return
-        confined = {
-            names.link_name(container_id): member.attachment.address
-            for container_id, member in self.members.items()
-            if self._members.is_internal(member)
-        }
+        confined: dict[str, str] = {}
+        hidden: set[shadows.Element] = set()
+        for container_id, member in self.members.items():
+            if member.node_rules is None:
+                member.node_rules = self._members.node_rules(member)
+            is_confined, elements = member.node_rules
+            hidden.update(elements)
+            if is_confined:
+                confined[names.link_name(container_id)] = member.attachment.address
         self._underlay.confine(confined)
-        self._underlay.hide_clients(
-            [
-                Shadow(
-                    member.attachment.address,
-                    place.interfaces,
-                    self.state.networks[network_id].subnets,
-                    has_source_route=not (
-                        member.attachment.is_wanted or member.attachment.is_managed
-                    ),
-                )
-                for member in self.members.values()
-                for network_id, place in member.places.items()
-                if network_id in self.state.networks
-                and member.attachment.address
-                and self.state.networks[network_id].parent is None
-            ]
-        )
+        self._underlay.hide_clients(hidden)
 
     def _use_tunnel(self, name: str) -> int:
         """Connect the node with all others by encrypted tunnels; return the largest packet there.

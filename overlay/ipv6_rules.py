@@ -2,7 +2,7 @@
 
 Containers have an IPv6 address derived from their IPv4 address (`names.ipv6_of`), so nothing is
 given out or remembered here. `table ip6 swarm` does for IPv6 what `rules` describes for IPv4, in
-the same order. It is written, not read back: a chain named after the hash of the whole text tells
+the same order. It is written, not read back: a chain named after the hash of its contents tells
 that the kernel has it. [::1] is missing: the kernel lets no packet from there leave the
 node, so `localhost` relays it.
 """
@@ -13,6 +13,8 @@ import hashlib
 import ipaddress
 import re
 from collections.abc import Mapping
+
+import msgspec
 
 from overlay import rules
 from overlay.api import PublishedPort
@@ -50,6 +52,20 @@ def table_text(
     Returns:
         The name of the chain that is there once it is done, and the text.
     """
+    marker = marker_of(instance, gateway, ports)
+    text = _base_text(instance, gateway) + "".join(_port_changes(instance, {}, ports))
+    return marker, f"{text}add chain ip6 {instance.table} {marker}\n"
+
+
+def marker_of(
+    instance: Instance, gateway: ipaddress.IPv4Interface, ports: Mapping[Key, PublishedPort]
+) -> str:
+    """Name the chain that is there after `table_text`, without writing the rules of the ports."""
+    contents = msgspec.msgpack.encode((_base_text(instance, gateway), sorted(ports.items())))
+    return f"all-{hashlib.sha256(contents).hexdigest()[:_MARKER_CHARACTERS]}"
+
+
+def _base_text(instance: Instance, gateway: ipaddress.IPv4Interface) -> str:
     pool = ipv6_of(gateway).network
     refused = f"ct state new {_PORT} @refused {_TO_THE_NODE}"
     kept = f"{rules.IS_KEPT} accept"
@@ -80,9 +96,7 @@ def table_text(
     for chain, hook in _HOOKS.items():
         lines.append(f"add chain ip6 {instance.table} {chain} {{ {hook}; policy accept; }}")
         lines += [f"add rule ip6 {instance.table} {chain} {rule}" for rule in chains[chain]]
-    text = "\n".join(lines) + "\n" + "".join(_port_changes(instance, {}, ports))
-    marker = f"all-{hashlib.sha256(text.encode()).hexdigest()[:_MARKER_CHARACTERS]}"
-    return marker, f"{text}add chain ip6 {instance.table} {marker}\n"
+    return "\n".join(lines) + "\n"
 
 
 def changes(instance: Instance, current: InForce, wanted: InForce) -> list[str]:
@@ -99,7 +113,8 @@ def _port_changes(
     instance: Instance, current: Mapping[Key, PublishedPort], wanted: Mapping[Key, PublishedPort]
 ) -> list[str]:
     """Rewrite what `rules` does for IPv4, whose order is what lets no connection fail."""
-    before, after = rules.by_ipv6(current), rules.by_ipv6(wanted)
+    before = rules.by_ipv6({key: port for key, port in current.items() if wanted.get(key) != port})
+    after = rules.by_ipv6({key: port for key, port in wanted.items() if current.get(key) != port})
     texts = rules.port_changes(instance, before, after, (), is_ipv6=True)
     return [
         _TARGET.sub(_derived, text.replace(f" ip {instance.table} ", f" ip6 {instance.table} "))

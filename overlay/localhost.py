@@ -41,12 +41,14 @@ class LocalhostRelay:
     """Relays a set of ports of [::1], which may be another relay's as well.
 
     Args:
-        name: of the table with these ports; the relay's table is named after it.
+        table: the IPv6 table of the daemon's NAT bridge.
+        name: of the relay's chain there.
     """
 
-    def __init__(self, name: str = "swarm") -> None:
+    def __init__(self, table: str = "swarm", name: str = "relay") -> None:
         """Relay nothing yet."""
-        self._table = Table("ip6", f"{name}_relay")
+        self._table = Table("ip6", table, only=(name,))
+        self._name = name
         self._server: asyncio.Server | None = None
         self._ports: Sequence[range] = ()
         self._direct: Sequence[PortRange] = ()
@@ -79,7 +81,7 @@ class LocalhostRelay:
             own = self._server.sockets[0].getsockname()[1]
             redirect = f"ip6 daddr ::1 tcp dport {{ {numbers} }} redirect to :{own}"
             hook = "type nat hook output priority -100"
-            chains = [chain("output", hook, f"{IS_KEPT} accept", redirect)]
+            chains = [chain(self._name, hook, f"{IS_KEPT} accept", redirect)]
         if chains != self._chains:
             self._chains = chains
             await self._write(chains)
@@ -120,7 +122,7 @@ class LocalhostRelay:
             mark_as_relay(listener)
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             # The same port after each restart, so that the rules stay as they are.
-            preferred = _OWN_PORTS[zlib.crc32(self._table.name.encode()) % len(_OWN_PORTS)]
+            preferred = _OWN_PORTS[zlib.crc32(repr(self._table).encode()) % len(_OWN_PORTS)]
             try:
                 listener.bind(("::1", preferred))
             except OSError:

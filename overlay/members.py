@@ -6,7 +6,7 @@ Like all of `fabric`, which alone uses it, this blocks and is called once at a t
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -17,6 +17,8 @@ from overlay.api import Attachment
 from overlay.macvlan import ParentLinks
 from overlay.offers import Offer, seen_by
 from overlay.parents import gateways_of
+from overlay.ports import shadows
+from overlay.rtnetlink import Message
 from overlay.state import NetworkState
 from proto.ids import ContainerID, NetworkID
 from proto.networks import OverlayNetwork
@@ -32,6 +34,7 @@ class ConnectedContainer(msgspec.Struct):
         generation: of the rules in its namespace, when they were as they ought to be.
         was_changed: whether the last check found that somebody else had changed them.
         chains: the chains that certainly exist in these rules.
+        node_rules: what `NetworkMembers.node_rules` returned; None if its networks have changed.
     """
 
     attachment: Attachment
@@ -39,6 +42,7 @@ class ConnectedContainer(msgspec.Struct):
     generation: int = -1
     was_changed: bool = False
     chains: frozenset[str] = frozenset()
+    node_rules: tuple[bool, tuple[shadows.Element, ...]] | None = None
 
 
 class KernelNetwork(msgspec.Struct):
@@ -149,6 +153,42 @@ class NetworkMembers:
             self._note_gone(member)
         else:
             member.chains = chains | service_rules.chains_of(desired)
+
+    def offer_to_all(
+        self,
+        members: Iterable[ConnectedContainer],
+        desired: dict[str, tuple[str, ...]],
+        present: dict[str, tuple[str, ...]],
+    ) -> None:
+        """Do the same `offer` in many containers, packing its messages only once."""
+        needed = service_rules.chains_of(desired)
+        packed: dict[frozenset[str], list[list[Message]]] = {}
+        for member in members:
+            chains, member.chains = member.chains, frozenset()
+            existing = chains & needed
+            if existing not in packed:
+                changes = service_rules.changes(present, desired, existing)
+                packed[existing] = [change.messages() for change in changes]
+            try:
+                member.generation = segment.transact(member.attachment.netns_path, packed[existing])
+            except FileNotFoundError:
+                self._note_gone(member)
+            else:
+                member.chains = chains | needed
+
+    def node_rules(self, member: ConnectedContainer) -> tuple[bool, tuple[shadows.Element, ...]]:
+        """Return whether the node confines a container, and which clients it hides from it."""
+        attachment = member.attachment
+        has_route = not (attachment.is_wanted or attachment.is_managed)
+        found: list[shadows.Element] = []
+        for network_id, place in member.places.items() if attachment.address else ():
+            network = self._state.networks.get(network_id)
+            if network is not None and network.parent is None:
+                own, subnets = place.interfaces[0], network.subnets
+                found += shadows.elements(
+                    attachment.address, own, subnets, has_source_route=has_route
+                )
+        return self.is_internal(member), tuple(found)
 
     @staticmethod
     def _note_gone(member: ConnectedContainer) -> None:

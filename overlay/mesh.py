@@ -34,7 +34,7 @@ from overlay.netlink import NetlinkError, NetlinkSocket
 from overlay.nft import Nft
 from overlay.ports import range_rules
 from overlay.ports.range_rules import MeshRanges
-from overlay.ports.ranges import numbers_of, written
+from overlay.ports.ranges import numbers_of, runs_of, written
 from overlay.probing import Way
 from overlay.sharing import ports_of_others
 from overlay.state import NetworkState, StateChanges
@@ -199,24 +199,32 @@ class Mesh:
         """
         wanted = mesh_rules.routes(state.ports, state.peers, self._node_id)
         netns.enter_namespace(self._home)
+        held = ports_of_others(self._instance, self._nft)
         left = {
-            key: other
-            for (protocol, number), other in ports_of_others(self._instance, self._nft).items()
-            if (key := (number, protocol)) in wanted
+            (number, port.protocol): other
+            for port in (state.ports.values() if held else ())
+            for number in port.numbers
+            if (other := held.get((port.protocol, number))) is not None
             # Two that began at the same moment both have it: the first by name keeps it.
-            and (not self._has(key) or other.suffix < self._instance.suffix)
+            and (not self._has((number, port.protocol)) or other.suffix < self._instance.suffix)
         }
-        new = numbers_of((protocol, number) for number, protocol in left.keys() - self._left)
+        new = numbers_of((protocol, number) for number, protocol in set(left) - self._left)
         for protocol, spans in sorted(new.items()):
             for span in spans:
-                table = left[span[0], protocol].table
+                table = held[protocol, span[0]].table
                 log.warning(
                     "port_left_to_other_daemon", port=(written(span), protocol), instance=table
                 )
         self._left = frozenset(left)
-        for key in left:
-            del wanted[key]
-        return range_rules.split_routes(wanted)
+        return range_rules.split_routes(
+            (port.protocol, numbers, wanted[key])
+            for key, port in state.ports.items()
+            for numbers in (
+                runs_of(n for n in port.numbers if (n, port.protocol) not in left)
+                if left
+                else (port.numbers,)
+            )
+        )
 
     def _has(self, key: Key) -> bool:
         return key in self._routes or any(

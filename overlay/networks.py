@@ -29,9 +29,9 @@ from overlay.localhost import LocalhostRelay
 from overlay.members import ConnectedContainer
 from overlay.netns import in_new_thread, uncancelled
 from overlay.nft import Nft, open_nft
-from overlay.node import CHECK_SECONDS, DEFAULT_RUN
+from overlay.node import CHECK_SECONDS, CHECK_SHARE_MAX, DEFAULT_RUN
 from overlay.ports.kept import KeptPorts
-from overlay.ports.ranges import numbers_of
+from overlay.ports.ranges import merged
 from overlay.probes import receptions
 from overlay.probing import probe
 from overlay.rtnetlink import Interface, IPAddress
@@ -41,14 +41,12 @@ from proto.clock import SystemClock
 from proto.errors import InvalidError, RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.examination import NetworkExamination, NetworkReports
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import NetworkPlace, NetworkUpdate
+from proto.networks import MeshPort, NetworkPlace, NetworkUpdate
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 # The managers' update with a network may come a little after the container that needs it.
 NETWORK_SECONDS_MAX = 10.0
-# A node with very many endpoints is compared less often, so that it takes this part of one core.
-_CHECK_SHARE_MAX = 0.04
 
 T = TypeVar("T")
 
@@ -80,7 +78,7 @@ class OverlayNetworks(Overlays):
         self._home: int | None = None
         self._lock = asyncio.Lock()
         self._updated = asyncio.Condition()
-        self._localhost = LocalhostRelay(instance.mesh_table)
+        self._localhost = LocalhostRelay(instance.table, "mesh_relay")
         self._kept = KeptPorts(instance.mesh_table)
         self._published: dict[str, list[range]] | None = None
         self._leaving: list[ContainerID] = []
@@ -151,13 +149,22 @@ class OverlayNetworks(Overlays):
 
     async def _follow_ports(self, state: NetworkState, update: NetworkUpdate) -> None:
         """Prepare for the mesh's ports as they are after an update, before its rules exist."""
-        keys: set[tuple[int, str]] = {(port.published_port, port.protocol) for port in update.ports}
+        ports: dict[tuple[int, str], MeshPort] = {
+            (port.published_port, port.protocol): port for port in update.ports
+        }
         if not update.is_complete:
-            is_same = not update.removed_ports and keys <= state.ports.keys()
+            is_same = not update.removed_ports and all(
+                key in state.ports and state.ports[key].count == port.count
+                for key, port in ports.items()
+            )
             if is_same and self._published is not None:
                 return
-            keys |= state.ports.keys() - set(update.removed_ports)
-        self._published = numbers_of((protocol, number) for number, protocol in keys)
+            removed = set(update.removed_ports)
+            ports = {key: port for key, port in state.ports.items() if key not in removed} | ports
+        spans: dict[str, list[range]] = {}
+        for port in ports.values():
+            spans.setdefault(port.protocol, []).append(port.numbers)
+        self._published = {protocol: merged(found) for protocol, found in spans.items()}
         await self._kept.follow(self._published)
         await self._localhost.serve_ranges(self._published.get("tcp", ()))
 
@@ -356,7 +363,7 @@ class OverlayNetworks(Overlays):
             except SwarmError as error:
                 log.warning("overlay_networks_not_repaired", reason=reason_of(error))
             else:
-                pause = max(CHECK_SECONDS, cost / _CHECK_SHARE_MAX)
+                pause = max(CHECK_SECONDS, cost / CHECK_SHARE_MAX)
 
     async def _forget_for_ever(self) -> None:
         """Forget connections to endpoints that are gone, so that their clients notice.

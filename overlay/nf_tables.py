@@ -25,7 +25,7 @@ _BATCH_HEADER = struct.pack(">BBH", 0, 0, _NF_TABLES)
 
 _LIST_TABLE, _LIST_MAP, _LIST_ELEMENTS = 1, 2, 3
 _LIST_ELEMENT = 1
-_ELEMENT_KEY, _ELEMENT_DATA = 1, 2
+_ELEMENT_KEY, _ELEMENT_DATA, _ELEMENT_KEY_END = 1, 2, 10
 _DATA_VALUE, _DATA_VERDICT = 1, 2
 _VERDICT_CODE, _VERDICT_CHAIN = 1, 2
 _GOTO, _DROP = struct.pack(">i", -4), struct.pack(">i", 0)
@@ -61,6 +61,15 @@ def element(key: bytes, value: bytes = b"") -> bytes:
     return nested(_LIST_ELEMENT, nested(_ELEMENT_KEY, attribute(_DATA_VALUE, key)), value)
 
 
+def interval(first: bytes, last: bytes) -> bytes:
+    """Pack an element of a set of concatenated intervals, from its lowest and its highest key."""
+    return nested(
+        _LIST_ELEMENT,
+        nested(_ELEMENT_KEY, attribute(_DATA_VALUE, first)),
+        nested(_ELEMENT_KEY_END, attribute(_DATA_VALUE, last)),
+    )
+
+
 def address_value(address: bytes) -> bytes:
     """Pack the value of an element that leads to an address."""
     return nested(_ELEMENT_DATA, attribute(_DATA_VALUE, address))
@@ -86,6 +95,15 @@ class Picking(msgspec.Struct, frozen=True):
     is_ipv6: bool
     count: int
     map: str
+
+
+def flushing(table: str, maps: Iterable[str]) -> list[Message]:
+    """Write the messages that empty sets or maps; they go after the first of a `transaction`."""
+    where = attribute(_LIST_TABLE, _text(table))
+    return [
+        Message(_DELETE_ELEMENTS, 0, _HEADER + where + attribute(_LIST_MAP, _text(name)))
+        for name in maps
+    ]
 
 
 def transaction(

@@ -14,6 +14,7 @@ import functools
 import ipaddress
 import os
 import threading
+import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
@@ -39,6 +40,7 @@ from overlay.nft import Nft, NftError, closing_soon, open_nft
 from overlay.observed import Observed
 from overlay.ports import range_rules, ranges, return_path
 from overlay.ports.kept import KeptPorts
+from overlay.ports.tables import Table
 from overlay.sharing import refuse_held, refuse_same_mark
 from proto.errors import (
     ConflictError,
@@ -56,6 +58,8 @@ DEFAULT_RUN = Path("/run/swarm/netns")
 ATTACHES_AT_ONCE_MAX = max(2, os.cpu_count() or 1)
 # Changes by other programs are noticed and repaired within this time.
 CHECK_SECONDS = 3.0
+# A node with very many containers is compared less often, so that it takes this part of one core.
+CHECK_SHARE_MAX = 0.02
 # How long a start waits for the host's firewalls; a reload of firewalld may take longer.
 FIREWALL_SECONDS_MAX = 5.0
 
@@ -460,14 +464,14 @@ class BridgeNetwork(NodeNetwork):
         assert self._nft is not None
         if not links.forward_ipv6(self._instance, gateway):
             return
-        marker, text = ipv6_rules.table_text(self._instance, gateway, ports)
-        chains = self._nft.list_json("list chains ip6")
-        if f'"{marker}"' not in chains:
+        marker = ipv6_rules.marker_of(self._instance, gateway, ports)
+        table = Table("ip6", self._instance.table)
+        if not table.has_chain(marker):
             former, _ = self._ports6
-            is_known = bool(former) and f'"{former}"' in chains
-            texts = [text]
-            if is_known:
+            if former and table.has_chain(former):
                 texts = ipv6_rules.changes(self._instance, self._ports6, (marker, ports))
+            else:
+                texts = [ipv6_rules.table_text(self._instance, gateway, ports)[1]]
             self._ports6 = "", {}
             for one in texts:
                 self._nft.run(one)
@@ -539,11 +543,20 @@ class BridgeNetwork(NodeNetwork):
 
     async def _check_for_ever(self) -> None:
         """Repair what other programs have changed; after a failure the next round tries again."""
+        pause = CHECK_SECONDS
+
+        def timed(live: frozenset[ContainerID]) -> tuple[list[ContainerID], list[ContainerID]]:
+            nonlocal pause
+            begun = time.thread_time()
+            found = self._repair(live)
+            pause = max(CHECK_SECONDS, (time.thread_time() - begun) / CHECK_SHARE_MAX)
+            return found
+
         while True:
-            await asyncio.sleep(CHECK_SECONDS)
+            await asyncio.sleep(pause)
             try:
                 async with self._publish_lock:
-                    repair = functools.partial(self._repair, frozenset(self._attached))
+                    repair = functools.partial(timed, frozenset(self._attached))
                     lost, switched = await self._kernel("repair the node's network", repair)
                     await self._localhost.serve_ranges(*self._in_force().relayed())
                     await self._localhost.check()
@@ -640,7 +653,7 @@ class BridgeNetwork(NodeNetwork):
         if rules.has_table(self._instance, self._nft.list_json("list tables bridge")):
             self._nft.run(isolation_rules.delete_text(self._instance))
         range_rules.bridge_table(self._instance).write(self._nft, ())
-        return_path.remove(self._instance, self._nft)
+        return_path.remove(self._instance)
         self._is_filtered = False
         self._openings.remove()
         if self._subnet is not None:

@@ -48,6 +48,8 @@ _IDENTIFIER_ATTEMPTS_MAX = 25
 _IDENTIFIER_PAUSE_SECONDS = 0.02
 # The generation of the rules in a new namespace, raised by every transaction.
 _NO_RULES_YET = 1
+# A new table with more services than this is filled by netlink messages, which are faster.
+_SERVICES_AS_TEXT_MAX = 8
 # A routing table of containers, for what they send from their address on the NAT bridge.
 _BRIDGE_ROUTES = 1000
 
@@ -573,6 +575,15 @@ def offer(
         return rules_generation(rules.netfilter)
 
 
+def transact(netns_path: str, transactions: Sequence[Sequence[rt.Message]]) -> int:
+    """Run packed changes of a container's virtual addresses; see `offer`."""
+    netns.enter_namespace(Path(netns_path))
+    with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+        for messages in transactions:
+            netfilter.transact(messages)
+        return rules_generation(netfilter)
+
+
 def observe_services(netns_path: str) -> service_rules.Services | None:
     """Read the virtual addresses that a container reaches; None if its table is not as we write it.
 
@@ -624,6 +635,11 @@ class _Rules:
         if present is not None:
             for transaction in service_rules.changes(present, desired):
                 self.run(transaction)
+            return
+        if not has_table and len(desired) > _SERVICES_AS_TEXT_MAX:
+            # Until its elements follow, the table lets packets to them pass, as its absence did.
+            self.nft.run(service_rules.table_text())
+            self.netfilter.transact(service_rules.filling(desired))
             return
         # One transaction, so that no packet finds the table without its services.
         removal = service_rules.delete_text() if has_table else ""

@@ -21,6 +21,7 @@ by rendezvous hashing, so that clients of other backends stay where they are whe
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import socket
 import struct
@@ -47,6 +48,8 @@ _HOOKS = ("output", "prerouting")
 # How many rules a chain has, which shows that nobody else changed it.
 _RULES_EACH = 2
 _RULES_OF_HOOKS = 3
+# Limits of the cache of packed services: at most about 2 MB.
+_PACKED_SERVICES_MAX, _PACKED_SLOTS_MAX = 1_024, 16
 
 # Virtual address to the backends' addresses in slot order.
 Services = Mapping[str, tuple[str, ...]]
@@ -151,9 +154,47 @@ def changes(
     return [one for one in (switch, end) if one.is_needed]
 
 
+def filling(services: Services) -> list[Message]:
+    """Write the netlink messages that put services into a table without any.
+
+    Each new container gets all services of its networks, so their packed elements are cached.
+    """
+    chains: set[tuple[str, int]] = set()
+    elements: dict[str, list[bytes]] = {}
+    for address, slots in services.items():
+        pack = _packed_service if len(slots) <= _PACKED_SLOTS_MAX else _packed_service.__wrapped__
+        chain, parts = pack(address, slots)
+        chains.add(chain)
+        for name, packed in parts:
+            elements.setdefault(name, []).extend(packed)
+    pickings = [
+        Picking(f"{family}-{count}", family == "ip6", count, _slots_of(family))
+        for family, count in sorted(chains)
+        if count > 1  # `table_text` has the others.
+    ]
+    added = [
+        Elements(name, is_added=True, packed=tuple(elements[name]))
+        for name in sorted(elements)
+        if elements[name]
+    ]
+    return transaction(TABLE, pickings, added)
+
+
+@functools.lru_cache(maxsize=_PACKED_SERVICES_MAX)
+def _packed_service(
+    address: str, slots: tuple[str, ...]
+) -> tuple[tuple[str, int], tuple[tuple[str, tuple[bytes, ...]], ...]]:
+    """Return the family and size of a service's chain, and its elements by map."""
+    backends = tuple(_packed((address, number), backend) for number, backend in enumerate(slots))
+    switch = (_packed((address, None), _chain_name(address, slots)),)
+    parts = ((_map(_SLOTS, address), backends), (_map(_SWITCH, address), switch))
+    return (_family(address), len(slots)), parts
+
+
 def chains_of(services: Services) -> frozenset[str]:
     """Name the chains that services use; once made they stay."""
-    return frozenset(_chain_name(address, slots) for address, slots in services.items())
+    examples = {(":" in address, len(slots)): address for address, slots in services.items()}
+    return frozenset(_chain_name(address, services[address]) for address in examples.values())
 
 
 def _change(

@@ -19,6 +19,7 @@ from overlay.links import owner_of
 from overlay.nft import Nft, NftError
 from overlay.ports import range_rules
 from overlay.ports.ranges import PortRange, keys_of
+from overlay.ports.tables import chain_names
 from proto.errors import ConflictError
 from proto.objects import are_addresses_apart
 
@@ -78,14 +79,15 @@ def ports_of_others(own: Instance, nft: Nft) -> dict[rules.Key, Instance]:
 
 def _ports_of_swarms(own: Instance, nft: Nft) -> dict[rules.Key, str]:
     """Return the ports of this node that a swarm needs for itself, each with its purpose."""
-    tables = _tables(nft, "inet")
+    chains = chain_names("inet")
+    tables = {table for table, _ in chains}
     found: dict[rules.Key, str] = {}
     for one in (own, *others_of(own, tables)):
         if one.ports_table in tables:
             listing = nft.list_json(firewall_rules.listened_on(one))
             for port in firewall_rules.listed_ports(listing):
                 found["tcp", port] = "reserved for its swarm manager"
-    for port in underlay_rules.used_ports(nft.list_json("list chains inet")):
+    for port in underlay_rules.ports_in(name for _, name in chains):
         found["udp", port] = "reserved for overlay network traffic"
     return found
 

@@ -8,18 +8,18 @@ are sent. Like `fabric`, which calls it, everything here blocks.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable
 
 import structlog
 
 from overlay import netns, underlay_rules
+from overlay.conntrack import NETLINK_NETFILTER
 from overlay.instance import Instance
 from overlay.links import owner_of
-from overlay.nft import Nft, NftError
+from overlay.netlink import NetlinkError, NetlinkSocket
+from overlay.nft import Nft, NftError, closing_soon
 from overlay.ports import shadows
-from overlay.ports.shadows import Shadow
 from overlay.state import NetworkState
-from proto.errors import ConflictError
+from proto.errors import ConflictError, reason_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -44,8 +44,8 @@ class Underlay:
         self._confined: dict[str, str] | None = None
         # The VNIs of encrypted networks that the rules know; None: not known.
         self._encrypted: frozenset[int] | None = None
-        # The elements of `shadows` in force, by what they follow from; None: not known.
-        self._shadows: dict[Shadow, tuple[shadows.Element, ...]] | None = None
+        # The elements of `shadows` in force; None: not known.
+        self._shadows: set[shadows.Element] | None = None
 
     def adopt(self) -> None:
         """Take over the rules of a former daemon."""
@@ -107,14 +107,19 @@ class Underlay:
             self._nft.run(underlay_rules.confined_text(self._instance, sorted(confined.values())))
             self._check_sources(confined)
 
-    def hide_clients(self, wanted: Iterable[Shadow]) -> None:
+    def hide_clients(self, wanted: set[shadows.Element]) -> None:
         """Masquerade exactly the clients to which containers cannot reply; see `shadows`."""
         former, self._shadows = self._shadows, None  # Not known, should the kernel refuse.
-        known = former or {}
-        elements = {shadow: known.get(shadow) or shadow.elements() for shadow in wanted}
-        if text := shadows.changes(self._instance, former, elements):
-            self._nft.run(text)
-        self._shadows = elements
+        if messages := shadows.changes(self._instance, former, wanted):
+            netns.enter_namespace(self._home)
+            with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+                try:
+                    netfilter.transact(messages)
+                except NetlinkError as error:
+                    # The next check writes the table again; all other clients are served.
+                    log.warning("hidden_clients_not_served", reason=reason_of(error))
+                    return
+        self._shadows = wanted
 
     def remove(self) -> None:
         """Remove all rules."""

@@ -146,6 +146,13 @@ def used_ports(listing: str) -> frozenset[int]:
     return frozenset(port for _, used in _ports(listing) for port in (used, *tunnel_ports(used)))
 
 
+def ports_in(chains: Iterable[str]) -> frozenset[int]:
+    """Read the same as `used_ports` from the names of all chains."""
+    texts = (name.removeprefix(_PORT) for name in chains if name.startswith(_PORT))
+    used = (int(text) for text in texts if text.isdecimal())
+    return frozenset(port for first in used for port in (first, *tunnel_ports(first)))
+
+
 def _ports(listing: str) -> list[tuple[str, int]]:
     """Read tables with the port that each is for."""
     chains = [item.get("chain", {}) for item in msgspec.json.decode(listing)["nftables"]]

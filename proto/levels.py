@@ -47,8 +47,9 @@ ABSENCE_LEVEL = 4
 STACK_LEVEL = 5
 """From this level on the leader deploys a stack as one change, which may span log entries."""
 
-LISTENERS_LEVEL = GROWTH_LEVEL = 5
-"""From this level on nodes report the ports of their programs, and networks can gain subnets."""
+LISTENERS_LEVEL = GROWTH_LEVEL = PORT_RANGES_LEVEL = 5
+"""From this level on nodes report the ports of their programs, networks can gain subnets, and nodes
+understand ranges of ports in the routing mesh."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),

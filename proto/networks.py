@@ -21,6 +21,9 @@ import msgspec
 from proto.ids import NetworkID, NodeID
 from proto.objects.network import DATA_PATH_PORT, OVERLAY
 
+RANGE_PORTS_MIN = 16
+"""From how many consecutive published ports on they are handled as one range."""
+
 
 class Subnet(msgspec.Struct, frozen=True):
     """A subnet of a network; no container gets the address `gateway`."""
@@ -158,6 +161,8 @@ class MeshPort(msgspec.Struct, frozen=True, kw_only=True):
         source: with "source" tasks see the client's own address; with "masquerade" they see the
             address of the node that got the connection; with "local" only nodes with a task answer.
         address: the only address of a node at which the port answers; "" means all.
+        count: for how many consecutive ports it stands; `target_port` is that of the first. Always
+            1 while a node of the cluster has a feature level below `PORT_RANGES_LEVEL`.
     """
 
     published_port: int
@@ -167,6 +172,12 @@ class MeshPort(msgspec.Struct, frozen=True, kw_only=True):
     weights: tuple[tuple[NodeID, int], ...] = ()
     source: Literal["source", "masquerade", "local"] = "source"
     address: str = ""
+    count: int = 1
+
+    @property
+    def numbers(self) -> range:
+        """The published ports that it stands for."""
+        return range(self.published_port, self.published_port + self.count)
 
 
 class NetworkUpdate(msgspec.Struct, frozen=True, kw_only=True):

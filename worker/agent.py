@@ -160,7 +160,7 @@ class Agent:
             log_driver=log_driver,
         )
         self._contents = FileContents()
-        self._networks = NetworkFollower(self._follow_networks)
+        self._networks = NetworkFollower(self._follow_networks, self._table.count_starting)
         self._runner = Runner(
             runtime=runtime,
             images=images,

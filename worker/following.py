@@ -17,6 +17,11 @@ PAUSE_SHARE = 2.0
 """How long to pause after an update, as a multiple of the time that it took."""
 PAUSE_SECONDS_MAX = 0.2
 """So much later does a new task have clients at most, and is one stopped that has to go."""
+CROWD_TASKS_MIN = 16
+"""While so many tasks are starting, the longer pauses below apply. Otherwise the work would grow
+with the square of their number."""
+CROWD_PAUSE_SHARE = 20.0
+CROWD_PAUSE_SECONDS_MAX = 2.0
 
 
 class NetworkFollower:
@@ -26,8 +31,18 @@ class NetworkFollower:
         followed: how many updates it was given.
     """
 
-    def __init__(self, apply: Callable[[NetworkUpdate], Awaitable[None]]) -> None:
-        """Begin without updates; `apply` deals with failures itself."""
+    def __init__(
+        self,
+        apply: Callable[[NetworkUpdate], Awaitable[None]],
+        count_starting: Callable[[], int] = int,
+    ) -> None:
+        """Begin without updates.
+
+        Args:
+            apply: deals with failures itself.
+            count_starting: returns how many of the node's tasks are not running yet.
+        """
+        self._count_starting = count_starting
         self._apply = apply
         # Each with the number of the last update in it.
         self._waiting: list[tuple[int, NetworkUpdate]] = []
@@ -75,7 +90,17 @@ class NetworkFollower:
                 self._has_applied = asyncio.Event()
             if self._applied >= self._urgent:
                 self._is_urgent.clear()
-            pause = min((loop.time() - begun) * PAUSE_SHARE, PAUSE_SECONDS_MAX)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause):
-                    await self._is_urgent.wait()
+            took = loop.time() - begun
+            await self._pause(min(took * PAUSE_SHARE, PAUSE_SECONDS_MAX))
+            end = begun + min(took * CROWD_PAUSE_SHARE, CROWD_PAUSE_SECONDS_MAX)
+            while loop.time() < end and not self._is_urgent.is_set() and self.is_crowded():
+                await self._pause(min(end - loop.time(), PAUSE_SECONDS_MAX))
+
+    def is_crowded(self) -> bool:
+        """Tell whether so many tasks are starting that changes should be applied in batches."""
+        return self._count_starting() >= CROWD_TASKS_MIN
+
+    async def _pause(self, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._is_urgent.wait()

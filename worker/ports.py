@@ -66,13 +66,36 @@ def ports_of(assignment: Assignment) -> tuple[PortConfig, ...]:
 
 def published_ports(claims: Iterable[Claim]) -> tuple[PublishedPort, ...]:
     """Return all published ports of this node, sorted; their backends are in the order of slots."""
-    groups: dict[PortKey, list[tuple[Claim, PortConfig]]] = {}
+    # A service has the same ports in all its tasks, so its backends are sorted only once.
+    by_ports: dict[tuple[PortConfig, ...], list[Claim]] = {}
     for claim in claims:
-        for port in claim.ports:
-            if port.published_port and claim.address:
-                key = (port.published_port, port.protocol)
-                groups.setdefault(key, []).append((claim, port))
-    return tuple(_published(groups[key]) for key in sorted(groups))
+        if claim.address:
+            by_ports.setdefault(claim.ports, []).append(claim)
+    found: dict[PortKey, PublishedPort] = {}
+    shared: set[PortKey] = set()
+    for ports, members in by_ports.items():
+        members.sort(key=lambda claim: (claim.slot, claim.task_id))
+        backends = tuple(claim.address for claim in members)
+        host_address = max(members, key=lambda claim: claim.created_at).host_address
+        for port in ports:
+            key = (port.published_port, port.protocol)
+            if key in found:
+                shared.add(key)
+            elif port.published_port:
+                found[key] = PublishedPort(
+                    published_port=port.published_port,
+                    protocol=port.protocol,
+                    target_port=port.target_port,
+                    backends=backends,
+                    address=host_address if port.publish_mode is PortMode.HOST else "",
+                )
+    groups: dict[PortKey, list[tuple[Claim, PortConfig]]] = {}
+    for ports, members in by_ports.items() if shared else ():
+        for port in ports:
+            if (key := (port.published_port, port.protocol)) in shared:
+                groups.setdefault(key, []).extend((claim, port) for claim in members)
+    found |= {key: _published(group) for key, group in groups.items()}
+    return tuple(found[key] for key in sorted(found))
 
 
 def _published(members: list[tuple[Claim, PortConfig]]) -> PublishedPort:
@@ -96,7 +119,16 @@ def conflict(wanted: Claim, held: Iterable[Claim]) -> PortConfig | None:
 
     Tasks of the same service can share a port of mode ingress. All other cases are conflicts.
     """
-    taken = _taken(held)
+    is_ingress_only = all(port.publish_mode is PortMode.INGRESS for port in wanted.ports)
+    taken = _taken(
+        claim
+        for claim in held
+        if not (
+            is_ingress_only and (claim.service_id, claim.ports) == (wanted.service_id, wanted.ports)
+        )
+    )
+    if not taken:
+        return None
     for port in wanted.ports:
         owners = taken.get((port.published_port, port.protocol), ())
         for owner, mode in owners:
@@ -122,6 +154,8 @@ def with_host_ports(wanted: Claim, held: Iterable[Claim]) -> tuple[PortConfig, .
     Returns:
         The ports in their order. A number stays 0 only if no port is free.
     """
+    if all(port.published_port or port.publish_mode is not PortMode.HOST for port in wanted.ports):
+        return wanted.ports
     host_ports = HostPorts(
         # A task's number counts as taken on all addresses of the node.
         (
@@ -145,16 +179,18 @@ def with_known_numbers(
     ports: tuple[PortConfig, ...], known: tuple[PortConfig, ...]
 ) -> tuple[PortConfig, ...]:
     """Add the numbers of host ports that were chosen before (`known`)."""
-    numbers = [p for p in known if p.publish_mode is PortMode.HOST]
+    if not known or all(port.published_port for port in ports):
+        return ports
+    numbers: dict[tuple[int, str], list[int]] = {}
+    for port in reversed(known):
+        if port.publish_mode is PortMode.HOST:
+            numbers.setdefault((port.target_port, port.protocol), []).append(port.published_port)
     filled: list[PortConfig] = []
     for port in ports:
         chosen = port
-        if port.publish_mode is PortMode.HOST and not port.published_port:
-            for candidate in numbers:
-                if (candidate.target_port, candidate.protocol) == (port.target_port, port.protocol):
-                    chosen = msgspec.structs.replace(port, published_port=candidate.published_port)
-                    numbers.remove(candidate)
-                    break
+        is_open = port.publish_mode is PortMode.HOST and not port.published_port
+        if is_open and (candidates := numbers.get((port.target_port, port.protocol))):
+            chosen = msgspec.structs.replace(port, published_port=candidates.pop())
         filled.append(chosen)
     return tuple(filled)
 

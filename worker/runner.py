@@ -99,6 +99,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 PREPARATIONS_MAX = max(4, 2 * (os.cpu_count() or 1))
 PUBLISH_ATTEMPTS_MAX = 3
 PUBLISH_PAUSE_SECONDS = 0.1
+BATCH_SECONDS_PER_PORT, BATCH_SECONDS_MAX = 0.005, 1.0
 HEALTHCHECK_OUTPUT_CHARACTERS_MAX = 4096
 HEALTHCHECK_NOT_RUN = -1
 NOT_SWAPPED = "cannot swap its secrets and configs, so the task is replaced"
@@ -606,6 +607,9 @@ class Runner:
                     return
                 await asyncio.sleep(PUBLISH_PAUSE_SECONDS)
             else:
+                if self._networks.is_crowded():
+                    # Each change costs in proportion to all ports, so let the next one gather more.
+                    await asyncio.sleep(min(len(ports) * BATCH_SECONDS_PER_PORT, BATCH_SECONDS_MAX))
                 self._emit(PortsApplied())
                 return
 

@@ -12,11 +12,14 @@ from functools import cache, partial
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 
 import msgspec
+from msgspec import structs
 from typing_extensions import override
 
 from engine.schema.exceptions import BESIDES, CHECKS, FORMS, Given
 from engine.schema.members import JsonMember, is_enumeration, is_struct, members_of
 from engine.schema.words import choices, word_of
+from proto.address import PORT_MAX
+from proto.objects import PortConfig
 from proto.objects.notes import Rule
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -171,7 +174,7 @@ def _reader(kind: Any, member: JsonMember) -> Read:
     if get_origin(kind) is Literal:
         return partial(_word, {word: word for word in get_args(kind)}, member.noun, str)
     if get_origin(kind) is tuple and is_struct(item := get_args(kind)[0]):
-        return partial(_items, partial(read, item))
+        return _ports if item is PortConfig else partial(_items, partial(read, item))
     if is_struct(kind):
         return partial(read, kind)
     if is_enumeration(kind):
@@ -189,6 +192,24 @@ def _items(one: Read, value: Any) -> tuple[Any, ...]:
             error.path = f"[{index}]{error.path}"
             raise
     return tuple(items)
+
+
+def _ports(value: Any) -> tuple[Any, ...]:
+    """Read published ports; those of a range differ only in their numbers, and are copied."""
+    last: list[Any] = []
+
+    def port(item: Any) -> Any:
+        if last and type(item) is dict:
+            target, published = item.get("TargetPort"), item.get("PublishedPort")
+            if type(target) is type(published) is int and target > 0 and published > 0:
+                last[0]["TargetPort"], last[0]["PublishedPort"] = target, published
+                if item == last[0] and max(target, published) <= PORT_MAX:
+                    return structs.replace(last[1], target_port=target, published_port=published)
+        found = read(PortConfig, item)
+        last[:] = (dict(item), found) if type(item) is dict else ()
+        return found
+
+    return _items(port, value)
 
 
 def _text(value: Any) -> str:

@@ -10,9 +10,12 @@ in which to remove the service.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
 from manager.store import View
+from manager.store.tables import MANY_PORTS
 from proto.address import split_port
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import ServiceID
@@ -47,19 +50,25 @@ def allocate_ports(
     """
     wanted = spec.ports if spec is not None else ()
     needed = _needed_ports(view) if wanted else {}
+    owners = _Owners(view, service_id, len(wanted))
     for port in wanted:
-        if purpose := needed.get((port.protocol, port.published_port)):
+        key = (port.protocol, port.published_port)
+        if purpose := needed.get(key):
             raise PreconditionError(
                 f"port {port.published_port}/{port.protocol} is {purpose}: publish a different port"
             )
-        _check_free(view, service_id, port)
+        for owner, mode in owners.of(key):
+            _check_shared(port, owner, mode)
+    if all(port.published_port for port in wanted):
+        return wanted
     dynamic = [port for port in old if _is_dynamic(port)]
     ports = list(with_allocated_numbers(wanted, dynamic))
     taken: set[_Key] = {(port.protocol, port.published_port) for port in ports} | needed.keys()
+    lowest: dict[str, int] = {}
     for position, port in enumerate(ports):
         if not port.published_port and port.publish_mode is PortMode.INGRESS:
-            number = _lowest_free(view, service_id, port, taken)
-            taken.add((port.protocol, number))
+            number = _lowest_free(owners, port, taken, lowest.get(port.protocol, DYNAMIC_PORT_MIN))
+            lowest[port.protocol] = number + 1
             ports[position] = msgspec.structs.replace(port, published_port=number)
     return tuple(ports)
 
@@ -83,10 +92,10 @@ def _is_dynamic(port: PortConfig) -> bool:
     return DYNAMIC_PORT_MIN <= port.published_port <= DYNAMIC_PORT_MAX
 
 
-def _lowest_free(view: View, service_id: ServiceID, port: PortConfig, taken: set[_Key]) -> int:
-    for number in range(DYNAMIC_PORT_MIN, DYNAMIC_PORT_MAX + 1):
+def _lowest_free(owners: _Owners, port: PortConfig, taken: set[_Key], start: int) -> int:
+    for number in range(start, DYNAMIC_PORT_MAX + 1):
         key = (port.protocol, number)
-        if key not in taken and not _owners(view, service_id, key):
+        if key not in taken and not owners.of(key):
             return number
     raise ResourceExhaustedError(
         f"no free port from {DYNAMIC_PORT_MIN} to {DYNAMIC_PORT_MAX} for target port "
@@ -94,32 +103,45 @@ def _lowest_free(view: View, service_id: ServiceID, port: PortConfig, taken: set
     )
 
 
-def _owners(view: View, service_id: ServiceID, key: _Key) -> list[Service]:
-    found = view.services.find("published_port", key)
-    others = (service for service in found if service.id != service_id)
-    return sorted(others, key=lambda service: service.id)
+class _Owners:
+    """Finds the other services that have published a port, for `count` ports of one service."""
+
+    def __init__(self, view: View, service_id: ServiceID, count: int) -> None:
+        self._view = view
+        self._service_id = service_id
+        # Reading all services is cheaper than a lookup in the index for each of very many ports.
+        self._has_all = count > len(view.services)
+        listed = (
+            view.services if self._has_all else view.services.find("published_port", MANY_PORTS)
+        )
+        self._read = self._by_port(listed if count else ())
+
+    def of(self, key: _Key) -> list[tuple[Service, PortMode]]:
+        """Return the services with a port, each with its mode there."""
+        found = self._read.get(key, [])
+        if self._has_all:
+            return found
+        return found + self._by_port(self._view.services.find("published_port", key)).get(key, [])
+
+    def _by_port(self, services: Iterable[Service]) -> dict[_Key, list[tuple[Service, PortMode]]]:
+        found: dict[_Key, list[tuple[Service, PortMode]]] = {}
+        for service in sorted(services, key=lambda row: row.id):
+            for port in service.endpoint.ports if service.id != self._service_id else ():
+                if port.published_port:
+                    key = (port.protocol, port.published_port)
+                    found.setdefault(key, []).append((service, port.publish_mode))
+        return found
 
 
-def _check_free(view: View, service_id: ServiceID, port: PortConfig) -> None:
+def _check_shared(port: PortConfig, owner: Service, mode: PortMode) -> None:
     """Refuse a port that another service has published, unless both ports are of mode host.
 
     Two services may have the same host port, because the scheduler keeps their tasks on different
     nodes.
     """
-    if not port.published_port:
-        return
-    key = (port.protocol, port.published_port)
-    for owner in _owners(view, service_id, key):
-        for held in owner.endpoint.ports:
-            if (held.protocol, held.published_port) != key:
-                continue
-            if held.publish_mode is PortMode.INGRESS:
-                kind = "an ingress port"
-            elif port.publish_mode is PortMode.INGRESS:
-                kind = "a host-published port"
-            else:
-                continue
-            raise PreconditionError(
-                f"port '{port.published_port}' is already in use by service "
-                f"'{owner.spec.name}' ({owner.id}) as {kind}"
-            )
+    if PortMode.INGRESS in {mode, port.publish_mode}:
+        kind = "an ingress port" if mode is PortMode.INGRESS else "a host-published port"
+        raise PreconditionError(
+            f"port '{port.published_port}' is already in use by service "
+            f"'{owner.spec.name}' ({owner.id}) as {kind}"
+        )

@@ -2,12 +2,17 @@
 
 Every node is sent every port that is published in mode ingress, with the number of tasks that serve
 it on each node. It distributes connections to the nodes in proportion to these numbers.
+
+Consecutive ports of a service are one entry. An earlier version would publish only the first of
+them, so each port has its own entry while the cluster has such a node.
 """
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from operator import attrgetter
 
 import msgspec
 
@@ -15,8 +20,9 @@ from manager.dispatcher.versioned_map import VersionedMap
 from manager.store.tables import View
 from proto.choices import PUBLISH_ADDRESS, client_source
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.networks import MeshPort
-from proto.objects import NodeState, PortMode, Service, Task
+from proto.levels import PORT_RANGES_LEVEL
+from proto.networks import RANGE_PORTS_MIN, MeshPort
+from proto.objects import Node, NodeState, PortMode, Service, Task
 from proto.states import TaskState
 
 PortKey = tuple[int, str]
@@ -39,6 +45,9 @@ class MeshPorts:
         # Tasks that have ended while their node's daemon is away, so that it still uses them.
         self._dead: dict[ServiceID, dict[TaskID, NodeID]] = {}
         self._stale: set[ServiceID] = set()
+        # The keys in `ports` of each service.
+        self._keys: dict[ServiceID, Collection[PortKey]] = {}
+        self._outdated = {node.id for node in view.nodes if _is_outdated(node)}
         for service in view.services:
             checkpoint()
             self.put_service(view, service)
@@ -50,18 +59,7 @@ class MeshPorts:
 
     def put_service(self, view: View, service: Service, *, is_gone: bool = False) -> None:
         """Record that a service was created, changed or removed."""
-        published: dict[PortKey, MeshPort] = {
-            (port.published_port, port.protocol): MeshPort(
-                published_port=port.published_port,
-                protocol=port.protocol,
-                target_port=port.target_port,
-                service_id=service.id,
-                source=client_source(service.spec.labels),
-                address=PUBLISH_ADDRESS.of(service.spec.labels),
-            )
-            for port in (() if is_gone else service.endpoint.ports)
-            if port.publish_mode is PortMode.INGRESS
-        }
+        published = {} if is_gone else _ports_of(service, as_ranges=not self._outdated)
         if published == self._published.get(service.id, {}):
             return
         self._stale.add(service.id)
@@ -71,6 +69,16 @@ class MeshPorts:
             self._serving[service.id], self._dead[service.id] = {}, {}
             for task in view.tasks.find("service_id", service.id):
                 self.put_task(view, task)
+
+    def put_node(self, view: View, node: Node, *, is_gone: bool = False) -> None:
+        """Record that a node was created, changed or removed."""
+        had_outdated = bool(self._outdated)
+        self._outdated.discard(node.id)
+        if not is_gone and _is_outdated(node):
+            self._outdated.add(node.id)
+        for service_id in sorted(self._published) if had_outdated != bool(self._outdated) else ():
+            if (service := view.services.get(service_id)) is not None:
+                self.put_service(view, service)
 
     def put_task(self, view: View, task: Task, *, is_gone: bool = False) -> None:
         """Record that a task was created, changed or removed."""
@@ -91,7 +99,10 @@ class MeshPorts:
     def settle(self, version: int) -> bool:
         """Update `ports` with all recorded changes; return whether a port has changed."""
         wanted: dict[PortKey, MeshPort | None] = {
-            key: None for key, port in self.ports.current.items() if port.service_id in self._stale
+            key: None
+            for service_id in sorted(self._stale)
+            for key in self._keys.pop(service_id, ())
+            if (port := self.ports.current.get(key)) is not None and port.service_id == service_id
         }
         for service_id in self._stale:
             counts = sorted(Counter(self._serving[service_id].values()).items())
@@ -99,11 +110,45 @@ class MeshPorts:
             weights = tuple(pair for pair in counts if pair[0] not in avoided) or tuple(counts)
             for key, port in self._published[service_id].items():
                 wanted[key] = msgspec.structs.replace(port, weights=weights)
-            if not self._published[service_id]:
+            if self._published[service_id]:
+                self._keys[service_id] = self._published[service_id].keys()
+            else:
                 del self._published[service_id], self._serving[service_id], self._dead[service_id]
         self._stale.clear()
         are_new = [self.ports.put(key, port, version) for key, port in wanted.items()]
         return any(are_new)
+
+
+def _is_outdated(node: Node) -> bool:
+    return node.description.engine.feature_level < PORT_RANGES_LEVEL
+
+
+def _ports_of(service: Service, *, as_ranges: bool) -> dict[PortKey, MeshPort]:
+    ports = [port for port in service.endpoint.ports if port.publish_mode is PortMode.INGRESS]
+    if not ports:
+        return {}
+    ports.sort(key=attrgetter("published_port"))
+    ports.sort(key=attrgetter("protocol"))
+    starts = [
+        position
+        for position, (before, port) in enumerate(itertools.pairwise(ports), 1)
+        if port.published_port != before.published_port + 1 or port.protocol != before.protocol
+    ]
+    source, address = client_source(service.spec.labels), PUBLISH_ADDRESS.of(service.spec.labels)
+    found: dict[PortKey, MeshPort] = {}
+    for start, stop in itertools.pairwise((0, *starts, len(ports))):
+        count = stop - start if as_ranges and stop - start >= RANGE_PORTS_MIN else 1
+        for port in ports[start:stop:count]:
+            found[port.published_port, port.protocol] = MeshPort(
+                published_port=port.published_port,
+                protocol=port.protocol,
+                target_port=port.target_port,
+                service_id=service.id,
+                source=source,
+                address=address,
+                count=count,
+            )
+    return found
 
 
 def _is_ended_unseen(view: View, task: Task) -> bool:

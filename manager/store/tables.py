@@ -102,7 +102,14 @@ def _node_hostnames(node: Node) -> tuple[Hashable, ...]:
     return (hostname.lower(),) if hostname else ()
 
 
+MANY_PORTS = "many"
+"""The only key in the index `published_port` of a service with a large range of ports."""
+_INDEXED_PORTS_MAX = 64
+
+
 def _published_ports(service: Service) -> tuple[Hashable, ...]:
+    if len(service.endpoint.ports) > _INDEXED_PORTS_MAX:
+        return (MANY_PORTS,)
     keys = {
         (port.protocol, port.published_port)
         for port in service.endpoint.ports

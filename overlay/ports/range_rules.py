@@ -25,10 +25,11 @@ from overlay.mesh_rules import PortRoute
 from overlay.names import ipv6_of
 from overlay.netlink import NetlinkSocket
 from overlay.nft import Nft, closing_soon
-from overlay.ports.ranges import RANGE_PORTS_MIN, PortRange, runs_of, written
+from overlay.ports.ranges import PortRange, merged, runs_of, written
 from overlay.ports.tables import Chain, Rule, Table, chain
 from overlay.rtnetlink import IPAddress
 from overlay.rules import IS_KEPT, MASQUERADE_MARK, TO_THE_NODE
+from proto.networks import RANGE_PORTS_MIN
 from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6
 
 MeshRanges = Mapping[tuple[str, range], PortRoute]
@@ -112,16 +113,16 @@ def bridge_chains(ranges: Iterable[PortRange]) -> list[Chain]:
 
 
 def split_routes(
-    routes: Mapping[mesh_rules.Key, PortRoute],
+    routes: Iterable[tuple[str, range, PortRoute]],
 ) -> tuple[dict[mesh_rules.Key, PortRoute], MeshRanges]:
-    """Sort the routes of the mesh into those of single ports and those of ranges."""
-    groups: dict[tuple[str, PortRoute], list[int]] = {}
-    for (number, protocol), route in routes.items():
-        groups.setdefault((protocol, route), []).append(number)
+    """Sort the mesh's ports, each with protocol and route, into single ones and ranges."""
+    groups: dict[tuple[str, PortRoute], list[range]] = {}
+    for protocol, numbers, route in routes:
+        groups.setdefault((protocol, route), []).append(numbers)
     singles: dict[mesh_rules.Key, PortRoute] = {}
     ranges: dict[tuple[str, range], PortRoute] = {}
-    for (protocol, route), numbers in groups.items():
-        for run in runs_of(numbers):
+    for (protocol, route), spans in groups.items():
+        for run in merged(spans):
             if len(run) >= RANGE_PORTS_MIN:
                 ranges[protocol, run] = route
             else:

@@ -17,9 +17,8 @@ import msgspec
 from overlay import rules
 from overlay.api import PortKey, PublishedPort
 from proto.errors import InvalidError
+from proto.networks import RANGE_PORTS_MIN
 from proto.objects import ALL_ADDRESSES6, are_addresses_apart
-
-RANGE_PORTS_MIN = 16
 
 
 class PortRange(msgspec.Struct, frozen=True, kw_only=True, order=True):

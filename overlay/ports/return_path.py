@@ -22,6 +22,7 @@ from overlay.nft import Nft
 from overlay.ports.tables import Chain, Table, chain
 from overlay.rules import MASQUERADE_MARK
 
+_CHAIN = "return_path"
 _RETURN_MARK = 0x52000000
 _WHOLE_MARK = 0xFFFFFFFF
 _TABLE_OFFSET = 0x100
@@ -58,9 +59,8 @@ def ensure(instance: Instance, nft: Nft, links: Iterable[rt.Link]) -> None:
     _table(instance).ensure(nft, chains(instance, ranges))
 
 
-def remove(instance: Instance, nft: Nft) -> None:
-    """Remove rules and routes, whatever exists of them."""
-    _table(instance).write(nft, ())
+def remove(instance: Instance) -> None:
+    """Remove the routes and their rule; the chain goes with the bridge's table."""
     with NetlinkSocket() as route:
         _ignoring(errno.ENOENT, route, [rt.delete_mark_rule(*_rule(instance))])
         _set_routes(route, _routing_table(instance), route.dump(rt.list_routes()), set())
@@ -78,7 +78,7 @@ def chains(instance: Instance, ranges: Collection[ipaddress.IPv4Network]) -> lis
     both = MASQUERADE_MARK | 1
     return [
         chain(
-            "prerouting",
+            _CHAIN,
             "type filter hook prerouting priority -90",
             f"ct direction reply ct mark {{ {_RETURN_MARK:#x}, {both:#x} }} "
             f"meta mark set {_packet_mark(instance):#x}",
@@ -89,7 +89,7 @@ def chains(instance: Instance, ranges: Collection[ipaddress.IPv4Network]) -> lis
 
 
 def _table(instance: Instance) -> Table:
-    return Table("ip", f"{instance.table}_return")
+    return Table("ip", instance.table, only=(_CHAIN,))
 
 
 def _routing_table(instance: Instance) -> int:

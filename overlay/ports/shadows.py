@@ -12,17 +12,16 @@ The sets and rules are part of the table of `overlay.underlay_rules`.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Iterable
 
-import msgspec
-
+from overlay import nf_tables
 from overlay.instance import Instance
 from overlay.names import ipv6_of
-from overlay.rtnetlink import Interface
+from overlay.rtnetlink import Interface, Message
 from proto.networks import Subnet
 
-Element = tuple[str, str]
-"""The name of a set, and an element of it: a container's address on the bridge, and clients."""
+Element = tuple[str, bytes]
+"""The name of a set, and a packed element: a container's address on the bridge, and clients."""
 
 _ALWAYS, _ALWAYS6, _BUT_TCP = "hidden4", "hidden6", "hidden4_but_tcp"
 _TYPES = {_ALWAYS: "ipv4_addr", _ALWAYS6: "ipv6_addr", _BUT_TCP: "ipv4_addr"}
@@ -34,34 +33,29 @@ RULES = (
 )
 
 
-class Shadow(msgspec.Struct, frozen=True):
-    """The subnets of one network, which hide clients from one container.
+def elements(
+    backend: str, own: Interface, subnets: Iterable[Subnet], *, has_source_route: bool
+) -> list[Element]:
+    """Return the elements that masquerade the clients which one network hides from a container.
 
-    Attributes:
+    Args:
         backend: the container's IPv4 address on the NAT bridge.
-        interfaces: its addresses on the network.
+        own: its first address on the network.
+        subnets: the network's.
         has_source_route: whether what it sends from `backend` always leaves by the bridge.
     """
-
-    backend: str
-    interfaces: tuple[Interface, ...]
-    subnets: tuple[Subnet, ...]
-    has_source_route: bool
-
-    def elements(self) -> tuple[Element, ...]:
-        """Return the elements that masquerade these clients."""
-        found = []
-        for subnet in self.subnets:
-            if ":" in subnet.cidr:
-                backend = ipv6_of(ipaddress.IPv4Interface(self.backend)).ip
-                found.append((_ALWAYS6, f"{backend} . {ipaddress.IPv6Network(subnet.cidr)}"))
-            else:
-                name = _BUT_TCP if self.has_source_route else _ALWAYS
-                found.append((name, f"{self.backend} . {ipaddress.IPv4Network(subnet.cidr)}"))
-        own = self.interfaces[0]
-        if self.has_source_route and isinstance(own, ipaddress.IPv4Interface):
-            found.append((_ALWAYS, f"{self.backend} . {own.ip}"))
-        return tuple(found)
+    address = ipaddress.IPv4Interface(backend)
+    found = []
+    for clients in (ipaddress.ip_network(subnet.cidr) for subnet in subnets):
+        if isinstance(clients, ipaddress.IPv6Network):
+            name, key = _ALWAYS6, ipv6_of(address).packed
+        else:
+            name, key = _BUT_TCP if has_source_route else _ALWAYS, address.packed
+        found.append((name, nf_tables.interval(key + clients[0].packed, key + clients[-1].packed)))
+    if has_source_route and isinstance(own, ipaddress.IPv4Interface):
+        key = address.packed + own.packed
+        found.append((_ALWAYS, nf_tables.interval(key, key)))
+    return found
 
 
 def sets(instance: Instance) -> list[str]:
@@ -73,18 +67,18 @@ def sets(instance: Instance) -> list[str]:
 
 
 def changes(
-    instance: Instance,
-    current: Mapping[Shadow, tuple[Element, ...]] | None,
-    wanted: Mapping[Shadow, tuple[Element, ...]],
-) -> str:
+    instance: Instance, current: set[Element] | None, wanted: set[Element]
+) -> list[Message]:
     """Write the transaction from the elements in force, None if unknown, to those wanted."""
-    table = f"inet {instance.overlay_table}"
-    lines = [f"flush set {table} {name}" for name in _TYPES] if current is None else []
-    known = current or {}
-    before = {element for shadow in known if shadow not in wanted for element in known[shadow]}
-    after = {element for shadow in wanted if shadow not in known for element in wanted[shadow]}
-    for verb, elements in (("delete", before - after), ("add", after - before)):
-        for name in sorted({owner for owner, _ in elements}):
-            texts = sorted(text for owner, text in elements if owner == name)
-            lines.append(f"{verb} element {table} {name} {{ {', '.join(texts)} }}")
-    return "".join(f"{line}\n" for line in lines)
+    known = current or set()
+    steps = [
+        nf_tables.Elements(name, is_added, packed)
+        for is_added, changed in ((False, known - wanted), (True, wanted - known))
+        for name in _TYPES
+        if (packed := tuple(sorted(data for owner, data in changed if owner == name)))
+    ]
+    if not steps and current is not None:
+        return []
+    begin, *rest = nf_tables.transaction(instance.overlay_table, (), steps)
+    flushes = nf_tables.flushing(instance.overlay_table, _TYPES if current is None else ())
+    return [begin, *flushes, *rest]

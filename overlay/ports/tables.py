@@ -7,6 +7,7 @@ microseconds, whatever the table's maps hold, so the kernel is the only record.
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import struct
 from collections.abc import Sequence
@@ -20,7 +21,8 @@ from overlay.netlink import NetlinkSocket
 from overlay.nft import Nft, closing_soon
 
 # Source: linux/netfilter/nf_tables.h; libnftnl's udata.h for the comment.
-_GET_RULES = 10 << 8 | 7
+_GET_CHAIN, _GET_RULES = 10 << 8 | 4, 10 << 8 | 7
+_CHAIN_TABLE, _CHAIN_NAME = 1, 3
 _RULE_TABLE, _RULE_CHAIN, _RULE_USERDATA = 1, 2, 7
 _FAMILIES = {"inet": 1, "ip": 2, "ip6": 10}
 _HEADER = struct.Struct("=BBH")
@@ -55,10 +57,18 @@ def chain(name: str, hook: str, *rules: str) -> Chain:
 
 
 class Table(msgspec.Struct, frozen=True):
-    """A table that exists only while it has rules."""
+    """A table that exists only while it has rules, or some chains of a table that others own.
+
+    Each table makes every command of libnftables slower, so only rules that are rarely needed get
+    one of their own.
+
+    Attributes:
+        only: the chains that are meant; empty for the whole table.
+    """
 
     family: str
     name: str
+    only: tuple[str, ...] = ()
 
     @override
     def __str__(self) -> str:
@@ -70,6 +80,17 @@ class Table(msgspec.Struct, frozen=True):
         comments = (comment for found in self._comments().values() for comment in found)
         return [note for comment in comments if (note := comment.rpartition("#")[0])]
 
+    def has_chain(self, name: str) -> bool:
+        """Tell whether the table has a chain, without listing the others."""
+        body = _HEADER.pack(_FAMILIES[self.family], 0, 0)
+        body += rt.attribute(_CHAIN_TABLE, self.name.encode() + b"\0")
+        body += rt.attribute(_CHAIN_NAME, name.encode() + b"\0")
+        with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+            errors = netfilter.attempt([rt.Message(_GET_CHAIN, 0, body)])
+        if errors and errors[0].errno != errno.ENOENT:
+            raise errors[0]
+        return not errors
+
     def has(self, chains: Sequence[Chain]) -> bool:
         """Tell whether the kernel has exactly these rules."""
         wanted = {
@@ -78,15 +99,21 @@ class Table(msgspec.Struct, frozen=True):
         return self._comments() == wanted
 
     def write(self, nft: Nft, chains: Sequence[Chain]) -> None:
-        """Replace all rules in one transaction; without chains, remove the table.
+        """Replace all rules in one transaction; without chains, remove the table or the chains.
 
         Raises:
             NftError: the kernel refused.
         """
         lines = [f"add table {self}", f"{'flush' if chains else 'delete'} table {self}"]
+        if self.only:
+            gone = sorted(self._comments().keys() - {chain.name for chain in chains})
+            lines[1:] = [
+                f"{verb} chain {self} {name}" for name in gone for verb in ("flush", "delete")
+            ]
         for chain in chains:
             hook = f" {{ {chain.hook}; policy accept; }}" if chain.hook else ""
             lines.append(f"add chain {self} {chain.name}{hook}")
+            lines.append(f"flush chain {self} {chain.name}")
             lines += [
                 f'add rule {self} {chain.name} {rule.text} comment "{rule.comment}"'
                 for rule in chain.rules
@@ -104,7 +131,12 @@ class Table(msgspec.Struct, frozen=True):
         body = _HEADER.pack(_FAMILIES[self.family], 0, 0)
         body += rt.attribute(_RULE_TABLE, self.name.encode() + b"\0")
         with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
-            rules = netfilter.dump(rt.Message(_GET_RULES, rt.NLM_F_DUMP, body))
+            filters = [rt.attribute(_RULE_CHAIN, name.encode() + b"\0") for name in self.only]
+            rules = [
+                rule
+                for chosen in filters or [b""]
+                for rule in netfilter.dump(rt.Message(_GET_RULES, rt.NLM_F_DUMP, body + chosen))
+            ]
         found: dict[str, list[str]] = {}
         for rule in rules:
             parts = dict(rt.attributes(rule[_HEADER.size :]))
@@ -112,6 +144,15 @@ class Table(msgspec.Struct, frozen=True):
             comment = data[2 : 2 + data[1]] if len(data) > 1 and data[0] == _COMMENT else b""
             found.setdefault(_text(parts[_RULE_CHAIN]), []).append(_text(comment))
         return found
+
+
+def chain_names(family: str) -> list[tuple[str, str]]:
+    """List the chains of a family, each with its table; libnftables would read all families."""
+    body = _HEADER.pack(_FAMILIES[family], 0, 0)
+    with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+        listed = netfilter.dump(rt.Message(_GET_CHAIN, rt.NLM_F_DUMP, body))
+    chains = (dict(rt.attributes(entry[_HEADER.size :])) for entry in listed)
+    return [(_text(parts[_CHAIN_TABLE]), _text(parts[_CHAIN_NAME])) for parts in chains]
 
 
 def _text(data: bytes) -> str:

@@ -86,7 +86,9 @@ def _check_texts(value: object) -> None:
     if isinstance(value, str):
         check_plain(value)
     elif isinstance(value, msgspec.Struct):
-        _check_texts(msgspec.structs.astuple(value))
+        for field in msgspec.structs.astuple(value):
+            if field and not isinstance(field, int):
+                _check_texts(field)
     elif isinstance(value, Mapping | tuple | list):
         if len(value) > ENTRIES_MAX:
             raise InvalidError(f"a part has {len(value)} entries: the limit is {ENTRIES_MAX}")

@@ -50,9 +50,13 @@ class HostPorts:
         self._former = {
             (port.target_port, port.protocol, port.address): port.published_port for port in former
         }
-        self._addresses: dict[tuple[str, int], set[str]] = {}
+        # Tuples, since a set for each port of a large range would take megabytes.
+        self._addresses: dict[tuple[str, int], tuple[str, ...]] = {}
         for protocol, number, address in taken:
-            self._addresses.setdefault((protocol, number), set()).add(address)
+            key = (protocol, number)
+            self._addresses[key] = (*self._addresses.get(key, ()), address)
+        # How many numbers at the start of some candidates are known to be taken.
+        self._skipped: dict[tuple[str, range, str], int] = {}
 
     def candidates(self, port: WantedPort) -> Iterator[int]:
         """Return the numbers that a port may get, the preferred one first."""
@@ -63,13 +67,27 @@ class HostPorts:
 
     def allocate(self, port: WantedPort) -> int | None:
         """Take the first free number for a port; None if there is none."""
-        for number in self.candidates(port):
-            others = self._addresses.get((port.protocol, number))
-            # Only a number that the user has asked for is shared, and only between addresses.
-            if not others or (port.numbers and are_addresses_apart({port.address}, others)):
-                self._addresses.setdefault((port.protocol, number), set()).add(port.address)
-                return number
+        if len(port.numbers) == 1:
+            return port.numbers[0] if self._take(port, port.numbers[0]) else None
+        preferred = next(self.candidates(port), None)
+        if preferred is not None and self._take(port, preferred):
+            return preferred
+        numbers = port.numbers or self._dynamic
+        key = (port.protocol, port.numbers, port.address)
+        for position in range(self._skipped.get(key, 0), len(numbers)):
+            self._skipped[key] = position + 1
+            if self._take(port, numbers[position]):
+                return numbers[position]
         return None
+
+    def _take(self, port: WantedPort, number: int) -> bool:
+        key = (port.protocol, number)
+        others = self._addresses.get(key, ())
+        # Only a number that the user has asked for is shared, and only between addresses.
+        if others and not (port.numbers and are_addresses_apart({port.address}, set(others))):
+            return False
+        self._addresses[key] = (*others, port.address)
+        return True
 
 
 def allocated_message(number: int, address: str = "") -> str:

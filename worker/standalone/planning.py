@@ -174,8 +174,9 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
     Raises:
         InvalidError: a port or an address is not valid.
     """
-    wanted: list[WantedPort] = []
-    bindings = frozenset(spec.host.port_bindings)
+    wanted: dict[WantedPort, None] = {}
+    has_addresses = any(binding.host_ip for binding in spec.host.port_bindings)
+    bindings = frozenset(spec.host.port_bindings if has_addresses else ())
     for binding in spec.host.port_bindings:
         match = _HOST_PORTS.fullmatch(binding.host_port) if binding.host_port else None
         if binding.host_port and match is None:
@@ -185,14 +186,13 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
             numbers = range(int(match[1]), int(match[2] or match[1]) + 1)
             if not numbers or numbers[-1] > _PORT_MAX:
                 raise InvalidError(f"invalid port specification: {quoted(binding.host_port)}")
-        port = _port(binding.port, numbers, _node_address(binding, bindings))
-        if port not in wanted:
-            wanted.append(port)
+        address = _node_address(binding, bindings) if binding.host_ip else ""
+        wanted[_port(binding.port, numbers, address)] = None
     if spec.host.publish_all_ports:
         known = {(one.target, one.protocol) for one in wanted}
         exposed = (pair for pair in exposed_ports_of(spec) if 0 < pair[0] <= _PORT_MAX)
         found = [_port(f"{number}/{protocol}", range(0)) for number, protocol in exposed]
-        wanted += [one for one in found if (one.target, one.protocol) not in known]
+        wanted |= {port: None for port in found if (port.target, port.protocol) not in known}
     return tuple(wanted)
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from operator import attrgetter
 
 import msgspec
 
@@ -56,6 +57,8 @@ from worker.task.events import (
     Withdrawn,
 )
 from worker.task.machine import TaskMachine
+
+_NUMBER = attrgetter("published_port")
 
 PORTS_RETRY_SECONDS = 2.0
 STRAY_RETRY_SECONDS = 10.0
@@ -310,7 +313,7 @@ class TaskTable:
     def _start(self, machine: TaskMachine, start: Start, now: float) -> list[Instruction]:
         if machine.has_ports:
             self._number_host_ports(machine)
-            refused = conflict(self._claim(machine), self._other_claims(machine))
+            refused = conflict(self._claim(machine), self._rivals(machine))
             if refused is not None:
                 return self._give(StartFailed(machine.task_id, conflict_sentence(refused)), now)
         return [start]
@@ -319,8 +322,26 @@ class TaskTable:
         ports = with_host_ports(self._claim(machine), self._other_claims(machine))
         machine.host_ports = tuple(p for p in ports if p.publish_mode is PortMode.HOST)
 
-    def _other_claims(self, machine: TaskMachine) -> list[Claim]:
-        return [self._claim(other) for other in self._holders() if other is not machine]
+    def _other_claims(self, machine: TaskMachine) -> Iterator[Claim]:
+        return (self._claim(other) for other in self._holders() if other is not machine)
+
+    def _rivals(self, machine: TaskMachine) -> Iterator[Claim]:
+        """Return the claims of the other tasks that have one of a task's port numbers."""
+        numbers = {port.published_port for port in (*machine.ports, *machine.host_ports)}
+        return (
+            self._claim(other)
+            for other in self._holders()
+            if other is not machine
+            and not numbers.isdisjoint(map(_NUMBER, other.ports + other.host_ports))
+        )
+
+    def count_starting(self) -> int:
+        """Count the tasks that are to run, and do not yet."""
+        return sum(
+            machine.status.state < TaskState.RUNNING
+            and machine.assignment.task.desired_state is TaskState.RUNNING
+            for machine in self.machines.values()
+        )
 
     def _forget(self, machine: TaskMachine, now: float) -> list[Instruction]:
         task_id = machine.task_id

@@ -188,7 +188,7 @@ def test_an_honest_description_stays_as_it_is():
         TaskStatus(container_id="c" * 129),
         TaskStatus(host_ports=(PortConfig(target_port=65_536),)),
         TaskStatus(host_ports=(PortConfig(name="\x1b"),)),
-        TaskStatus(host_ports=(PortConfig(),) * 1_025),
+        TaskStatus(host_ports=(PortConfig(),) * 10_001),
     ],
 )
 def test_a_status_out_of_range_is_refused(status):
