@@ -9,6 +9,7 @@ It is meant for people and checks on the node itself: its connections end with t
 
 from __future__ import annotations
 
+import abc
 import asyncio
 import contextlib
 import socket
@@ -16,6 +17,7 @@ import zlib
 from collections.abc import Mapping, Sequence
 
 import structlog
+from typing_extensions import override
 
 from overlay.links import has_ipv6
 from overlay.netns import in_new_thread, uncancelled
@@ -37,54 +39,23 @@ _OWN_PORTS = range(61_000, 65_536)
 _ORIGINAL_DESTINATION, _ADDRESS_BYTES = 80, 28
 
 
-class LocalhostRelay:
-    """Relays a set of ports of [::1], which may be another relay's as well.
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
-    Args:
-        table: the IPv6 table of the daemon's NAT bridge.
-        name: of the relay's chain there.
-    """
 
-    def __init__(self, table: str = "swarm", name: str = "relay") -> None:
+class Relay(abc.ABC):
+    """A socket at an IPv6 `address`, and the chains in `table` that redirect connections there."""
+
+    def __init__(self, table: Table, address: str) -> None:
         """Relay nothing yet."""
-        self._table = Table("ip6", table, only=(name,))
-        self._name = name
+        self._table = table
+        self._address = address
         self._server: asyncio.Server | None = None
-        self._ports: Sequence[range] = ()
-        self._direct: Sequence[PortRange] = ()
         self._chains: list[Chain] | None = None
         self._connections: set[asyncio.Task[None]] = set()
 
-    async def serve(self, ports: Mapping[int, tuple[str, int] | None]) -> None:
-        """Relay exactly these ports, except for those that another program uses.
-
-        Each leads to its address and port, or without them to the same port of 127.0.0.1.
-        """
-        direct = [
-            PortRange(protocol="tcp", first=port, last=port, target=to[1], backends=(to[0],))
-            for port, to in ports.items()
-            if to is not None
-        ]
-        await self.serve_ranges(runs_of(ports), direct)
-
-    async def serve_ranges(self, ports: Sequence[range], direct: Sequence[PortRange] = ()) -> None:
-        """Relay exactly these ports to 127.0.0.1, and those of `direct` to their first backend."""
-        self._ports, self._direct = merged((*ports, *(span.numbers for span in direct))), direct
-        if self._ports and self._server is None and has_ipv6():
-            try:
-                await self._listen()
-            except OSError as error:
-                log.info("localhost_ports_not_relayed", reason=reason_of(error))
-        chains = []
-        if self._ports and self._server is not None:
-            numbers = ", ".join(map(written, self._ports))
-            own = self._server.sockets[0].getsockname()[1]
-            redirect = f"ip6 daddr ::1 tcp dport {{ {numbers} }} redirect to :{own}"
-            hook = "type nat hook output priority -100"
-            chains = [chain(self._name, hook, f"{IS_KEPT} accept", redirect)]
-        if chains != self._chains:
-            self._chains = chains
-            await self._write(chains)
+    @abc.abstractmethod
+    async def _connect(self, address: str, number: int) -> Streams | None:
+        """Connect to where an address and port of the node lead; None if they are not published."""
 
     async def check(self) -> None:
         """Write the rules again if another program has changed them."""
@@ -105,6 +76,11 @@ class LocalhostRelay:
         await self.close()
         await self._write([])
 
+    async def _set_rules(self, chains: list[Chain]) -> None:
+        if chains != self._chains:
+            self._chains = chains
+            await self._write(chains)
+
     async def _write(self, chains: list[Chain]) -> None:
         def write() -> None:
             if not self._table.has(chains):
@@ -114,19 +90,31 @@ class LocalhostRelay:
         try:
             await uncancelled(in_new_thread(write))
         except (OSError, NftError) as error:
-            log.warning("localhost_ports_not_relayed", reason=reason_of(error))
+            log.warning("ports_not_relayed", address=self._address, reason=reason_of(error))
+
+    async def _own_port(self) -> int | None:
+        """Return the socket's port, after opening it if necessary; None if that is impossible."""
+        if self._server is None and has_ipv6():
+            try:
+                await self._listen()
+            except OSError as error:
+                log.debug("ports_not_relayed", address=self._address, reason=reason_of(error))
+        return None if self._server is None else int(self._server.sockets[0].getsockname()[1])
 
     async def _listen(self) -> None:
         listener = socket.socket(socket.AF_INET6, socket.SOCK_STREAM)
         try:
             mark_as_relay(listener)
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             # The same port after each restart, so that the rules stay as they are.
-            preferred = _OWN_PORTS[zlib.crc32(repr(self._table).encode()) % len(_OWN_PORTS)]
+            name = f"{self._table} {self._table.only[0]}"
             try:
-                listener.bind(("::1", preferred))
+                listener.bind(
+                    (self._address, _OWN_PORTS[zlib.crc32(name.encode()) % len(_OWN_PORTS)])
+                )
             except OSError:
-                listener.bind(("::1", 0))
+                listener.bind((self._address, 0))
             self._server = await asyncio.start_server(
                 self._accept, sock=listener, limit=_CHUNK_BYTES, backlog=_WAITING_MAX
             )
@@ -135,48 +123,86 @@ class LocalhostRelay:
             raise
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        target = self._target_of(writer)
-        if target is None or len(self._connections) >= CONNECTIONS_MAX:
+        if len(self._connections) >= CONNECTIONS_MAX:
             writer.transport.abort()
             return
-        connection = asyncio.create_task(_relay(reader, writer, target))
+        connection = asyncio.create_task(self._relay(reader, writer))
         self._connections.add(connection)
         connection.add_done_callback(self._connections.discard)
+        connection.add_done_callback(lambda _: writer.close())
 
-    def _target_of(self, writer: asyncio.StreamWriter) -> tuple[str, int] | None:
-        """Return where a connection leads; None if it did not ask for a published port."""
+    async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Pass bytes both ways until both sides have ended; a failure of one resets the other."""
         try:
             asked = writer.get_extra_info("socket").getsockopt(
                 socket.IPPROTO_IPV6, _ORIGINAL_DESTINATION, _ADDRESS_BYTES
             )
+            address = socket.inet_ntop(socket.AF_INET6, asked[8:24])
+            far = await self._connect(address, int.from_bytes(asked[2:4], "big"))
         except OSError:
-            return None
-        number = int.from_bytes(asked[2:4], "big")
+            far = None
+        if far is None:
+            writer.transport.abort()
+            return
+        far_reader, far_writer = far
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(_pass(reader, far_writer))
+                group.create_task(_pass(far_reader, writer))
+        except* OSError:
+            writer.transport.abort()
+            far_writer.transport.abort()
+        finally:
+            far_writer.close()
+
+
+class LocalhostRelay(Relay):
+    """Relays a set of ports of [::1], which may be another relay's as well.
+
+    Args:
+        table: the IPv6 table of the daemon's NAT bridge.
+        name: of the relay's chain there.
+    """
+
+    def __init__(self, table: str = "swarm", name: str = "relay") -> None:
+        """Relay nothing yet."""
+        super().__init__(Table("ip6", table, only=(name,)), "::1")
+        self._ports: Sequence[range] = ()
+        self._direct: Sequence[PortRange] = ()
+
+    async def serve(self, ports: Mapping[int, tuple[str, int] | None]) -> None:
+        """Relay exactly these ports, except for those that another program uses.
+
+        Each leads to its address and port, or without them to the same port of 127.0.0.1.
+        """
+        direct = [
+            PortRange(protocol="tcp", first=port, last=port, target=to[1], backends=(to[0],))
+            for port, to in ports.items()
+            if to is not None
+        ]
+        await self.serve_ranges(runs_of(ports), direct)
+
+    async def serve_ranges(self, ports: Sequence[range], direct: Sequence[PortRange] = ()) -> None:
+        """Relay exactly these ports to 127.0.0.1, and those of `direct` to their first backend."""
+        self._ports, self._direct = merged((*ports, *(span.numbers for span in direct))), direct
+        own = await self._own_port() if self._ports else None
+        chains = []
+        if own is not None:
+            numbers = ", ".join(map(written, self._ports))
+            redirect = f"ip6 daddr ::1 tcp dport {{ {numbers} }} redirect to :{own}"
+            hook = "type nat hook output priority -100"
+            chains = [chain(self._table.only[0], hook, f"{IS_KEPT} accept", redirect)]
+        await self._set_rules(chains)
+
+    @override
+    async def _connect(self, address: str, number: int) -> Streams | None:
         for span in self._direct:
             if number in span.numbers:
-                return (span.backends6 or span.backends)[0], span.port(number).target_port
-        return ("127.0.0.1", number) if any(number in span for span in self._ports) else None
-
-
-async def _relay(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: tuple[str, int]
-) -> None:
-    """Pass bytes both ways until both sides have ended; a failure of one resets the other."""
-    try:
-        far_reader, far_writer = await asyncio.open_connection(*target)
-    except OSError:
-        writer.transport.abort()
-        return
-    try:
-        async with asyncio.TaskGroup() as group:
-            group.create_task(_pass(reader, far_writer))
-            group.create_task(_pass(far_reader, writer))
-    except* OSError:
-        for one in (writer, far_writer):
-            one.transport.abort()
-    finally:
-        for one in (writer, far_writer):
-            one.close()
+                backend = (span.backends or span.backends6)[0]
+                return await asyncio.open_connection(backend, span.port(number).target_port)
+        if any(number in span for span in self._ports):
+            return await asyncio.open_connection("127.0.0.1", number)
+        return None
 
 
 async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -39,6 +39,7 @@ from overlay.netns import in_new_thread, uncancelled
 from overlay.nft import Nft, NftError, closing_soon, open_nft
 from overlay.observed import Observed
 from overlay.ports import range_rules, ranges, return_path
+from overlay.ports.ipv4_only import Ipv4Fallback
 from overlay.ports.kept import KeptPorts
 from overlay.ports.tables import Table
 from overlay.sharing import refuse_held, refuse_same_mark
@@ -124,6 +125,7 @@ class BridgeNetwork(NodeNetwork):
         self._filter_error = ""
         self._return_error = ""
         self._localhost = LocalhostRelay(instance.table)
+        self._fallback = Ipv4Fallback(instance.table)
         self._kept = KeptPorts(instance.table)
         # The ranges of ports in force; `_table` has the single ones.
         self._ranges: tuple[ranges.PortRange, ...] = ()
@@ -195,7 +197,7 @@ class BridgeNetwork(NodeNetwork):
         self._note_backends()
         self._wanted = self._in_force()
         await self._kept.follow(self._wanted.numbers())
-        await self._localhost.serve_ranges(*self._wanted.relayed())
+        await self._relay(self._wanted)
         self._upkeep = asyncio.create_task(self._check_for_ever())
         opened = asyncio.Event()
         self._opening = asyncio.create_task(self._keep_firewalls_open(opened))
@@ -323,7 +325,7 @@ class BridgeNetwork(NodeNetwork):
             new = ranges.widened(wanted, self._in_force())
             await self._kept.follow(wanted.numbers())
             await self._put_into_force(wanted, new)
-            await self._localhost.serve_ranges(*wanted.relayed())
+            await self._relay(wanted)
             self._note_backends()
             begun = {number for protocol, number in new if protocol == "udp"}
             if begun:
@@ -336,6 +338,7 @@ class BridgeNetwork(NodeNetwork):
         await self._stop_checks()
         await self._kept.close()
         await self._localhost.close()
+        await self._fallback.close()
         if self._nft is not None:
             # It waits for a command that is running, and the event loop must not.
             await in_new_thread(self._nft.close)
@@ -359,9 +362,14 @@ class BridgeNetwork(NodeNetwork):
             self._nft = open_nft()
         await self._kept.destroy()
         await self._localhost.destroy()
+        await self._fallback.destroy()
         await self._kernel("remove the node's network", self._destroy)
         await self.close()
         log.info("node_network_destroyed")
+
+    async def _relay(self, ports: ranges.Ports) -> None:
+        await self._localhost.serve_ranges(*ports.relayed())
+        await self._fallback.serve(ports.spans())
 
     async def _stop_checks(self) -> None:
         tasks = [task for task in (self._upkeep, self._opening) if task is not None]
@@ -439,16 +447,16 @@ class BridgeNetwork(NodeNetwork):
             for chain in rules.forward_obstacles(self._nft.list_json("list chains")):
                 log.warning("forward_chain_drops", chain=chain, remedy=rules.forward_remedy(chain))
         self._ranges = range_rules.read(range_rules.bridge_table(self._instance))
-        self._serve_all_clients(links.observe(self._instance, self._run, self._table))
+        self._serve_all_clients()
         self._table = _read_table(self._instance, self._nft)
         return plan, gateway
 
-    def _serve_all_clients(self, observed: Observed) -> None:
+    def _serve_all_clients(self) -> None:
         """Prepare for unusual clients; after a failure all others are served nevertheless."""
         assert self._nft is not None
         try:
             links.keep_half_closed()
-            return_path.ensure(self._instance, self._nft, observed.links)
+            return_path.ensure(self._instance, self._nft)
         except (OSError, NftError) as error:
             if reason_of(error) != self._return_error:
                 log.warning("return_path_not_set", reason=reason_of(error))
@@ -533,6 +541,7 @@ class BridgeNetwork(NodeNetwork):
             except ConflictError:
                 self._apply_ports(former)
                 raise
+            self._serve_all_clients()  # A port may lead to a new bridge.
 
         try:
             await self._kernel("publish ports", apply)
@@ -558,8 +567,9 @@ class BridgeNetwork(NodeNetwork):
                 async with self._publish_lock:
                     repair = functools.partial(timed, frozenset(self._attached))
                     lost, switched = await self._kernel("repair the node's network", repair)
-                    await self._localhost.serve_ranges(*self._in_force().relayed())
+                    await self._relay(self._in_force())
                     await self._localhost.check()
+                    await self._fallback.check()
                 for container_id in switched:
                     await self._rewire(container_id, "isolate", links.change_isolation)
                 for container_id in lost:
@@ -600,7 +610,7 @@ class BridgeNetwork(NodeNetwork):
                 links.forget_untranslated(udp)
         if self._generation != generation or plan.operations:
             self._ensure_ipv6(gateway, self._wanted.singles)
-        self._serve_all_clients(observed)
+        self._serve_all_clients()
         # What was repaired just now is read once more by the next check.
         self._generation = generation
         switched = diff.wrongly_isolated(observed, is_filtered=self._is_filtered)

@@ -10,16 +10,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from types import MappingProxyType
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from manager.store import View
 from proto.checks import Check, some_of
 from proto.choices import PUBLISH_ADDRESS
 from proto.ids import NodeID, ServiceID
 from proto.objects import Listener, Node, PortMode, Service, Task, are_addresses_apart
 from proto.states import TaskState
-from scheduler.place import eligible
+
+if TYPE_CHECKING:
+    from manager.store import View
 
 REMEDY = "stop the program, or publish a different port"
 
@@ -64,6 +66,8 @@ class KeptPorts:
         if not kept:
             return []
         if host_nodes is None:
+            from scheduler.place import eligible  # noqa: PLC0415 -- workers load this module too
+
             host_nodes = eligible(service.spec.task, self._nodes.values())
         hosts = set(host_nodes)
         places = [

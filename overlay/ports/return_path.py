@@ -13,11 +13,11 @@ from __future__ import annotations
 import errno
 import ipaddress
 import struct
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
 from overlay import rtnetlink as rt
 from overlay.instance import Instance
-from overlay.netlink import NetlinkSocket
+from overlay.netlink import NetlinkError, NetlinkSocket
 from overlay.nft import Nft
 from overlay.ports.tables import Chain, Table, chain
 from overlay.rules import MASQUERADE_MARK
@@ -36,18 +36,18 @@ _TABLE, _VIA = 15, 18
 _COPIED = (_DESTINATION, _INTERFACE, _GATEWAY, _PRIORITY, _METRICS, _MULTIPATH, _VIA)
 
 
-def ensure(instance: Instance, nft: Nft, links: Iterable[rt.Link]) -> None:
+def ensure(instance: Instance, nft: Nft) -> None:
     """Bring rules and routes in line with the node's links and its main routing table.
 
     Raises:
         NftError: the kernel refused.
         OSError: the same.
     """
-    ours = {link.index for link in links if link.alias.startswith("swarm ")}
     number = _routing_table(instance)
     with NetlinkSocket() as route:
         bodies = route.dump(rt.list_routes())
         main = [(found, body) for body in bodies if (found := rt.parse_route(body)) is not None]
+        ours = {index for index in {r.index for r, _ in main} if index and _is_ours(route, index)}
         ranges = list(ipaddress.collapse_addresses(r.network for r, _ in main if r.index in ours))
         wanted = {
             _copy(body, number)
@@ -86,6 +86,16 @@ def chains(instance: Instance, ranges: Collection[ipaddress.IPv4Network]) -> lis
             f"{is_routed_away} ct mark 0 ct mark set {_RETURN_MARK:#x}",
         )
     ]
+
+
+def _is_ours(route: NetlinkSocket, index: int) -> bool:
+    try:
+        (body,) = route.request(rt.get_link(index))
+    except NetlinkError as error:
+        if error.errno != errno.ENODEV:
+            raise
+        return True  # It has just been deleted, so its routes are not to be copied.
+    return rt.parse_link(body).alias.startswith("swarm ")
 
 
 def _table(instance: Instance) -> Table:

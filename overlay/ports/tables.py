@@ -64,11 +64,13 @@ class Table(msgspec.Struct, frozen=True):
 
     Attributes:
         only: the chains that are meant; empty for the whole table.
+        declarations: the commands that create the sets which the rules use.
     """
 
     family: str
     name: str
     only: tuple[str, ...] = ()
+    declarations: tuple[str, ...] = ()
 
     @override
     def __str__(self) -> str:
@@ -110,6 +112,7 @@ class Table(msgspec.Struct, frozen=True):
             lines[1:] = [
                 f"{verb} chain {self} {name}" for name in gone for verb in ("flush", "delete")
             ]
+        lines += self.declarations if chains else ()
         for chain in chains:
             hook = f" {{ {chain.hook}; policy accept; }}" if chain.hook else ""
             lines.append(f"add chain {self} {chain.name}{hook}")

@@ -25,13 +25,15 @@ class Backends(msgspec.Struct, frozen=True):
 
 def published(ports: Iterable[NodePort], backends: Backends) -> tuple[PublishedPort, ...]:
     """Describe the ports of one container."""
+    ipv4 = (backends.address,) if backends.address else ()
+    ipv6 = (backends.address6,) if backends.address6 else ()
     return tuple(
         PublishedPort(
             published_port=port.published_port,
             protocol=port.protocol,
             target_port=port.target_port,
-            backends=(backends.address,) if backends.address else (),
-            backends6=(backends.address6,) if backends.address6 else (),
+            backends=ipv4,
+            backends6=ipv6,
             address=port.address,
         )
         for port in ports

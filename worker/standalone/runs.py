@@ -40,7 +40,7 @@ from worker.runtime.api import (
 )
 from worker.standalone import cdi
 from worker.standalone.container import StandaloneContainer
-from worker.standalone.hostports import is_used
+from worker.standalone.hostports import used_among
 from worker.standalone.links import ContainerLink, aliases_of, bridge_lines, read_link, variables_of
 from worker.standalone.networks import StandaloneNetworks
 from worker.standalone.planning import (
@@ -434,10 +434,9 @@ class ContainerRuns:
             and (each.is_up or each.is_starting or self._networks.has_ports(each.id))
             for port in each.record.ports
         ]
-        chosen = {(one.protocol, number) for one in wanted for number in one.numbers}
         for attempt in range(_PORT_ATTEMPTS_MAX):
             ports = numbered(wanted, one.record.ports, taken, _DYNAMIC_PORTS)
-            while used := [port for port in ports if is_used(port)]:
+            while used := used_among(ports):
                 taken += used
                 ports = numbered(wanted, one.record.ports, taken, _DYNAMIC_PORTS)
             one.change(ports=ports)
@@ -445,7 +444,7 @@ class ContainerRuns:
                 await self._networks.publish(one.id, ports)
             except ConflictError:
                 # A task may have a number that this node has chosen.
-                own = [one for one in ports if (one.protocol, one.published_port) not in chosen]
+                own = [port for asked, port in zip(wanted, ports, strict=True) if not asked.numbers]
                 if not own or attempt == _PORT_ATTEMPTS_MAX - 1:
                     raise
                 taken += own
