@@ -29,7 +29,8 @@ def new_cluster(
     return NewCluster(
         spec=spec,
         availability=request.availability,
-        description=describe(machine),
+        # A new cluster cannot store the listeners yet; they come with the first session.
+        description=msgspec.structs.replace(describe(machine), listeners=()),
         advertise_addr=advertise_addr,
         default_address_pool=request.default_addr_pool or ("10.0.0.0/8",),
         subnet_size=request.subnet_size or 24,

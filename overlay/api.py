@@ -43,7 +43,7 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     is_managed: bool = False
 
 
-class PublishedPort(msgspec.Struct, frozen=True, kw_only=True, order=True):
+class PublishedPort(msgspec.Struct, frozen=True, kw_only=True, order=True, gc=False):
     """A port of this node and the container addresses behind it, in slot order; sorted by port.
 
     With no backend the node refuses the connection at once instead of letting it hang. With

@@ -41,7 +41,7 @@ from overlay.observed import Observed
 from overlay.ports import range_rules, ranges, return_path
 from overlay.ports.ipv4_only import Ipv4Fallback
 from overlay.ports.kept import KeptPorts
-from overlay.ports.tables import Table
+from overlay.ports.tables import Table, table_names
 from overlay.sharing import refuse_held, refuse_same_mark
 from proto.errors import (
     ConflictError,
@@ -414,7 +414,7 @@ class BridgeNetwork(NodeNetwork):
     def _has_isolation_rules(self) -> bool:
         assert self._nft is not None
         table = self._instance.table
-        if not rules.has_table(self._instance, self._nft.list_json("list tables bridge")):
+        if table not in table_names("bridge"):
             return False
         return isolation_rules.is_complete(self._nft.list_json(f"list table bridge {table}"))
 
@@ -780,8 +780,7 @@ class _Locks:
 
 
 def _read_table(instance: Instance, nft: Nft) -> rules.TableState:
-    tables = nft.list_json("list tables ip")
-    if not rules.has_table(instance, tables):
+    if instance.table not in table_names("ip"):
         return rules.TableState()
     return rules.parse_table(nft.list_json(f"list table ip {instance.table}"))
 

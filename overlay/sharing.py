@@ -10,8 +10,6 @@ import functools
 from collections.abc import Collection, Mapping, Sequence
 from types import MappingProxyType
 
-import msgspec
-
 from overlay import firewall_rules, mesh_rules, rules, underlay_rules
 from overlay.api import PublishedPort
 from overlay.instance import Instance, described, others_of
@@ -19,12 +17,12 @@ from overlay.links import owner_of
 from overlay.nft import Nft, NftError
 from overlay.ports import range_rules
 from overlay.ports.ranges import PortRange, keys_of
-from overlay.ports.tables import chain_names
+from overlay.ports.tables import chain_names, table_names
 from proto.errors import ConflictError
 from proto.objects import are_addresses_apart
 
 
-def refuse_same_mark(own: Instance, nft: Nft) -> None:
+def refuse_same_mark(own: Instance, nft: Nft) -> None:  # noqa: ARG001 -- a released signature
     """Refuse to begin beside a daemon whose packets have the same marks: one in 128 does.
 
     Raises:
@@ -34,7 +32,7 @@ def refuse_same_mark(own: Instance, nft: Nft) -> None:
     """
     if not own.has_peers:
         return  # Only the routing mesh depends on a mark of its own.
-    others = others_of(own, _tables(nft, "ip"))
+    others = others_of(own, table_names("ip"))
     without_mesh = {
         sibling.suffix
         for daemon in (own, *others)
@@ -48,18 +46,13 @@ def refuse_same_mark(own: Instance, nft: Nft) -> None:
             )
 
 
-def _tables(nft: Nft, family: str) -> set[str]:
-    listing = msgspec.json.decode(nft.list_json(f"list tables {family}"))["nftables"]
-    return {item["table"]["name"] for item in listing if "table" in item}
-
-
 def ports_of_others(own: Instance, nft: Nft) -> dict[rules.Key, Instance]:
     """Return each port that another daemon has published, with that daemon.
 
     Raises:
         NftError: the kernel refused.
     """
-    tables = _tables(nft, "ip")
+    tables = table_names("ip")
     found: dict[rules.Key, Instance] = {}
     for other in others_of(own, tables):
         found |= dict.fromkeys(keys_of(range_rules.held_by(other)), other)

@@ -31,7 +31,6 @@ from engine.routes.nodes import NODE
 from engine.routes.services import SERVICE
 from manager.allocator.collisions import TaskCollisions
 from manager.allocator.kept_ports import KeptPorts
-from manager.control import Control
 from proto.errors import NotFoundError
 from proto.ids import ServiceID
 from proto.objects import ReplicatedJobMode, Service, ServiceSpec, Task, is_job

@@ -263,7 +263,11 @@ def _without_nulls(value: Any) -> Any:
     if isinstance(value, list):
         return [_without_nulls(item) for item in value]
     if isinstance(value, dict):
-        return {key: _without_nulls(item) for key, item in value.items() if item is not None}
+        return {
+            key: item if type(item) is str else _without_nulls(item)
+            for key, item in value.items()
+            if item is not None
+        }
     return value
 
 

@@ -16,8 +16,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from manager.allocator.fixed import holder_of, kept_addresses
-from manager.allocator.growth import grow, obstacle
-from manager.store import Transaction, View
+from manager.store import View
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.fixed_addresses import IPAddress
 from proto.ids import NetworkID, ServiceID
@@ -180,6 +179,10 @@ class AddressAllocator:
                 if found := self._free_in(network, addresses, owner):
                     return found
                 self._exhausted.add((network.id, addresses))
+        # Workers use `range_of`, and are not to load the store and the scheduler.
+        from manager.allocator.growth import grow, obstacle  # noqa: PLC0415 -- see above
+        from manager.store import Transaction  # noqa: PLC0415 -- the same
+
         remedy = "use a network with a larger --subnet"
         if ranges[0].is_ipv4:
             remedy = obstacle(self._view, self._view.networks.get(network.id) or network)

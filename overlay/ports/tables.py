@@ -22,9 +22,10 @@ from overlay.nft import Nft, closing_soon
 
 # Source: linux/netfilter/nf_tables.h; libnftnl's udata.h for the comment.
 _GET_CHAIN, _GET_RULES = 10 << 8 | 4, 10 << 8 | 7
+_GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
 _CHAIN_TABLE, _CHAIN_NAME = 1, 3
 _RULE_TABLE, _RULE_CHAIN, _RULE_USERDATA = 1, 2, 7
-_FAMILIES = {"inet": 1, "ip": 2, "ip6": 10}
+_FAMILIES = {"inet": 1, "ip": 2, "bridge": 7, "ip6": 10}
 _HEADER = struct.Struct("=BBH")
 _COMMENT = 0
 _DIGEST_BYTES = 4
@@ -147,6 +148,14 @@ class Table(msgspec.Struct, frozen=True):
             comment = data[2 : 2 + data[1]] if len(data) > 1 and data[0] == _COMMENT else b""
             found.setdefault(_text(parts[_RULE_CHAIN]), []).append(_text(comment))
         return found
+
+
+def table_names(family: str) -> set[str]:
+    """List the tables of a family; libnftables would read all their rules and elements."""
+    body = _HEADER.pack(_FAMILIES[family], 0, 0)
+    with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+        listed = netfilter.dump(rt.Message(_GET_TABLE, rt.NLM_F_DUMP, body))
+    return {_text(dict(rt.attributes(entry[_HEADER.size :]))[_TABLE_NAME]) for entry in listed}
 
 
 def chain_names(family: str) -> list[tuple[str, str]]:

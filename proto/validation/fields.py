@@ -87,7 +87,9 @@ def _check_texts(value: object) -> None:
         check_plain(value)
     elif isinstance(value, msgspec.Struct):
         for field in msgspec.structs.astuple(value):
-            if field and not isinstance(field, int):
+            if isinstance(field, str):
+                check_plain(field)
+            elif field and not isinstance(field, int):
                 _check_texts(field)
     elif isinstance(value, Mapping | tuple | list):
         if len(value) > ENTRIES_MAX:

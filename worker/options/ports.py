@@ -16,7 +16,7 @@ DYNAMIC_PORT_MIN = 32768
 DYNAMIC_PORT_MAX = 60999
 
 
-class WantedPort(msgspec.Struct, frozen=True):
+class WantedPort(msgspec.Struct, frozen=True, gc=False):
     """A port to publish.
 
     `numbers` are those of the node that may be taken, none meaning any; `address` is the node's

@@ -98,6 +98,12 @@ _HOST_PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
 # This node has one of them, and clients name the other one by habit.
 _RUNTIMES = frozenset({"", "runc", "crun", "io.containerd.runc.v2"})
 _PORT_MAX = 65_535
+_PROTOCOLS: dict[str | None, Literal["tcp", "udp", "sctp"]] = {
+    None: "tcp",
+    "tcp": "tcp",
+    "udp": "udp",
+    "sctp": "sctp",
+}
 
 
 def check_container_name(name: str) -> None:
@@ -178,14 +184,7 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
     has_addresses = any(binding.host_ip for binding in spec.host.port_bindings)
     bindings = frozenset(spec.host.port_bindings if has_addresses else ())
     for binding in spec.host.port_bindings:
-        match = _HOST_PORTS.fullmatch(binding.host_port) if binding.host_port else None
-        if binding.host_port and match is None:
-            raise InvalidError(f"invalid port specification: {quoted(binding.host_port)}")
-        numbers = range(0)
-        if match is not None and int(match[1]):
-            numbers = range(int(match[1]), int(match[2] or match[1]) + 1)
-            if not numbers or numbers[-1] > _PORT_MAX:
-                raise InvalidError(f"invalid port specification: {quoted(binding.host_port)}")
+        numbers = _numbers(binding.host_port)
         address = _node_address(binding, bindings) if binding.host_ip else ""
         wanted[_port(binding.port, numbers, address)] = None
     if spec.host.publish_all_ports:
@@ -194,6 +193,19 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
         found = [_port(f"{number}/{protocol}", range(0)) for number, protocol in exposed]
         wanted |= {port: None for port in found if (port.target, port.protocol) not in known}
     return tuple(wanted)
+
+
+def _numbers(text: str) -> range:
+    """Read the node's ports of a binding; an empty range means any."""
+    if text.isascii() and text.isdecimal() and len(text) <= len("65535"):
+        first = last = int(text)  # Most are like this, and a large range has thousands.
+    elif match := _HOST_PORTS.fullmatch(text or "0"):
+        first, last = int(match[1]), int(match[2] or match[1])
+    else:
+        raise InvalidError(f"invalid port specification: {quoted(text)}")
+    if first and not first <= last <= _PORT_MAX:
+        raise InvalidError(f"invalid port specification: {quoted(text)}")
+    return range(first, last + 1) if first else range(0)
 
 
 def exposed_ports_of(spec: StandaloneSpec) -> tuple[tuple[int, str], ...]:
@@ -232,14 +244,10 @@ def _node_address(binding: PortBinding, bindings: Collection[PortBinding]) -> st
 
 def _port(text: str, numbers: range, address: str = "") -> WantedPort:
     match = _PORT.fullmatch(text)
-    if match is None or not 0 < int(match[1]) <= _PORT_MAX:
+    target = int(match[1]) if match else 0
+    if match is None or not 0 < target <= _PORT_MAX:
         raise InvalidError(f"invalid port specification: {quoted(text)}")
-    protocol: Literal["tcp", "udp", "sctp"] = "tcp"
-    if match[2] == "udp":
-        protocol = "udp"
-    elif match[2] == "sctp":
-        protocol = "sctp"
-    return WantedPort(int(match[1]), protocol, numbers, address)
+    return WantedPort(target, _PROTOCOLS[match[2]], numbers, address)
 
 
 def numbered(
