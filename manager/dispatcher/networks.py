@@ -68,9 +68,13 @@ class KnownNetworks(msgspec.Struct, frozen=True):
 
 
 class _Contents:
-    """The endpoints and services on one network; `nodes` counts the endpoints on each node."""
+    """The endpoints and services on one network; `nodes` counts the endpoints on each node.
+
+    `changed` is the version at which the network itself last changed.
+    """
 
     def __init__(self) -> None:
+        self.changed = 0
         self.entries: VersionedMap[_Key, Endpoint | ServiceAddress] = VersionedMap()
         self.nodes: Counter[NodeID] = Counter()
 
@@ -163,6 +167,10 @@ class NetworkDirectory:
                 return touched | self._put_attachments(row, is_gone=is_gone)
             case Network():
                 self._put_network(row, is_gone=is_gone)
+                if not is_gone and row.id in self._contents:
+                    # It may have gained a subnet.
+                    self._contents[row.id].changed = self.version
+                    return {row.id}
             case _:
                 pass
         return set()
@@ -211,7 +219,7 @@ class NetworkDirectory:
         for network_id in sorted(here):
             contents = self._contents[network_id]
             is_new = network_id not in known.networks
-            if is_new:
+            if is_new or contents.changed > known.version:
                 networks.append(self._describe(network_id))
             for key, part in contents.entries.since(0 if is_new else known.version):
                 if isinstance(part, Endpoint):
