@@ -64,7 +64,7 @@ bench: setup
 
 # Compares Swarm with Debian 13's Docker Swarm, which it downloads once: tests/bench/README.md.
 PEER ?= tests/peers/docker_swarm
-.PHONY: bench-peer peers
+.PHONY: bench-peer peers same-as-docker
 bench-peer: setup
 	@test ! -e $(PEER)/up.sh || tools/need iptables
 	@$(PY) tests/bench/measure_peer.py $(PEER) $(OPTIONS)
@@ -72,6 +72,10 @@ bench-peer: setup
 # The tests that run that Docker: tests/peers/docker_swarm/README.md.
 peers: setup
 	$(PY) -m pytest -rs tests/peers
+
+# The same containers and bridge networks on that Docker and here; docs/differences.md lists what differs.
+same-as-docker: setup
+	$(PY) -m pytest -rs tests/peers/test_same_as_docker.py
 
 # Real members of the replicated log under faults; PySyncObj is the control that must lose writes.
 torture: setup

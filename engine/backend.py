@@ -205,11 +205,13 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
 class NodeBridge(msgspec.Struct, frozen=True):
     """The bridge that connects a node's containers to the outside by NAT.
 
-    `subnet` is in CIDR notation.
+    `subnet` is in CIDR notation, and `interface` is the bridge's name on the node.
     """
 
     subnet: str
     gateway: str
+    interface: str = "gwbr"
+    containers: tuple[ContainerPlace, ...] = ()
 
 
 class ContainerPlace(msgspec.Struct, frozen=True, kw_only=True):

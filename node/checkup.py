@@ -21,6 +21,7 @@ from node.identity import read_identity
 from node.install.requirements import mesh_problem
 from node.limits import low_limits
 from overlay import rules
+from overlay.bridges.devices import bridge_names
 from overlay.hostfirewall.host import Obstacles, obstacles
 from overlay.instance import is_node_link
 from overlay.links import has_link_kind
@@ -110,7 +111,7 @@ def _read(config: DaemonConfig, containers: Sequence[ContainerSummary]) -> NodeR
         nftables_error=nftables_error,
         # The daemon switches it on with the first container that has a network.
         is_forwarding=bool(_setting("net/ipv4/ip_forward")) or not _has_bridge(),
-        dropping_chains={chain: rules.forward_remedy(chain) for chain in blocked.forwarding},
+        dropping_chains={chain: _forward_remedy(config, chain) for chain in blocked.forwarding},
         blocked_ports=blocked.ports,
         low_limits=low_limits(),
         open_files_max=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
@@ -159,18 +160,25 @@ def _room(path: Path) -> DiskRoom:
     )
 
 
+def _forward_remedy(config: DaemonConfig, chain: str) -> str:
+    names = bridge_names(config.instance.of_user_bridges())
+    more = f"; do the same for the bridge networks ({', '.join(names)})" if names else ""
+    return rules.forward_remedy(chain) + more
+
+
 def _obstacles(config: DaemonConfig) -> Obstacles:
     """Read what the host's firewalls block of this daemon's bridges and its manager's ports."""
     own = config.instance
     links = {name for _, name in socket.if_nameindex()}
     bridges = [one for one in (own, own.of_bridge(), own.of_networks()) if one.bridge in links]
+    user_bridges = bridge_names(own.of_user_bridges())
     identity = read_identity(config.identity_file)
     if identity is None or identity.role != "manager":
-        return obstacles(bridges, ())
+        return obstacles(bridges, (), user_bridges=user_bridges)
     port = split_port(identity.listen_addr, "address")[1]
     is_ipv6 = ":" in split_port(identity.advertise_addr, "address")[0]
     # The node port is the next one.
-    return obstacles(bridges, (port, port + 1), "ip6" if is_ipv6 else "ip")
+    return obstacles(bridges, (port, port + 1), "ip6" if is_ipv6 else "ip", user_bridges)
 
 
 async def _why_closed(address: str) -> str:

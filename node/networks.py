@@ -11,7 +11,7 @@ from proto.assignments import Assignment
 from proto.ids import ContainerID, NetworkID, endpoint_id_of
 from proto.names import task_name
 from proto.networks import OverlayNetwork
-from proto.objects import Network, NetworkSpec, SubnetConfig
+from proto.objects import GWBRIDGE_NAME, Network, NetworkSpec, SubnetConfig
 from worker.networking import ContainerNetworks
 from worker.summary import ContainerSummary
 
@@ -24,6 +24,7 @@ class LocalNetworks:
         is_in_swarm: whether the node is a member of a cluster.
         assignments: returns the assignment of each container of a task.
         others: returns the containers without a task.
+        bridge_name: the name of the NAT bridge on the node.
     """
 
     def __init__(
@@ -32,19 +33,31 @@ class LocalNetworks:
         is_in_swarm: Callable[[], bool],
         assignments: Callable[[], Mapping[ContainerID, Assignment]],
         others: Callable[[], Sequence[ContainerSummary]],
+        bridge_name: str = "gwbr",
     ) -> None:
         """Keep the sources."""
         self._network = network
         self._is_in_swarm = is_in_swarm
         self._assignments = assignments
         self._others = others
+        self._bridge_name = bridge_name
 
     def bridge(self) -> NodeBridge | None:
         """Describe the node's NAT bridge; None if the node is in no swarm."""
         interface = self._network.gateway if self._is_in_swarm() else None
         if interface is None:
             return None
-        return NodeBridge(subnet=str(interface.network), gateway=str(interface.ip))
+        containers = tuple(
+            _place(
+                place.container_id,
+                f"gateway_{place.container_id[:12]}",
+                NetworkID(GWBRIDGE_NAME),
+                (f"{place.address}/{place.prefix_length}",),
+                place.mac,
+            )
+            for place in self._network.bridged()
+        )
+        return NodeBridge(str(interface.network), str(interface.ip), self._bridge_name, containers)
 
     def here(self) -> Sequence[Network]:
         """Return the cluster's networks that this node knows: its containers', and the ingress."""

@@ -447,6 +447,7 @@ class SwarmNode:
             lambda: self._life.identity is not None,
             self._parts.resources.assignments,
             self._parts.resources.standalone_containers,
+            self._parts.config.instance.bridge,
         )
 
     @property

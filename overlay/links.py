@@ -56,6 +56,7 @@ class Wiring(msgspec.Struct, frozen=True, kw_only=True):
     bridge_index: int
     is_filtered: bool = False
     interface: str = ""
+    is_hairpin: bool = False
 
 
 def observe(instance: Instance, run: Path, table: TableState) -> Observed:
@@ -252,6 +253,9 @@ def reconnect(wiring: Wiring) -> None:
         OSError: the kernel refused.
     """
     name = names.link_name(wiring.owner.container_id)
+    # With br_netfilter, a connection to a container's own published port stays in the bridge.
+    is_hairpin = wiring.instance.is_open and has_bridge_netfilter()
+    wiring = msgspec.structs.replace(wiring, is_hairpin=is_hairpin)
     with NetlinkSocket() as host:
         delete_links(host, [name])  # an incomplete link of an earlier attempt
         netns.enter_namespace(wiring.namespace)
@@ -395,7 +399,13 @@ def _finish(host: NetlinkSocket, name: str, wiring: Wiring) -> None:
         not wiring.instance.is_open,
     )
     host.request(
-        rt.finish_port(name, alias, is_isolated=is_isolated, is_filtered=wiring.is_filtered)
+        rt.finish_port(
+            name,
+            alias,
+            is_isolated=is_isolated,
+            is_filtered=wiring.is_filtered,
+            is_hairpin=wiring.is_hairpin,
+        )
     )
 
 

@@ -17,13 +17,13 @@ import msgspec
 
 from overlay.instance import Instance
 from overlay.rtnetlink import Interface, IPAddress
+from proto import linknames
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID, NetworkID
 
 CONTAINER_LINK = "eth0"
 
-# `struct ifreq` leaves room for 15 characters and the closing zero.
-LINK_NAME_LENGTH_MAX = 15
+LINK_NAME_LENGTH_MAX = linknames.LINK_NAME_LENGTH_MAX
 _PREFIX = "sw"
 _ID_CHARACTERS = 12
 _ID = re.compile(r"[0-9a-z]{12,64}")

@@ -15,6 +15,7 @@ from proto.choices import PUBLISH_ADDRESS
 from proto.dependencies import DEPENDS_ON
 from proto.errors import InvalidError
 from proto.fixed_addresses import IPV4_OPTION, IPV6_OPTION
+from proto.linknames import OPTION_INTERFACE
 from proto.names import NAMESPACE_LABEL
 from proto.references import parse_reference, with_tag
 from proto.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
@@ -261,7 +262,11 @@ class Conversion:
             if target not in NODE_NETWORKS:
                 body["Aliases"] = aliases
             options = {**(attachment or {}).get("driver_opts", {})}
-            for member, option in (("ipv4_address", IPV4_OPTION), ("ipv6_address", IPV6_OPTION)):
+            for member, option in (
+                ("ipv4_address", IPV4_OPTION),
+                ("ipv6_address", IPV6_OPTION),
+                ("interface_name", OPTION_INTERFACE),
+            ):
                 if attachment and member in attachment:
                     options[option] = attachment[member]
             if options:

@@ -116,6 +116,7 @@ _ATTACHMENT = fields(
     {
         "aliases": texts,
         "driver_opts": mapping(word),
+        "interface_name": text,
         "ipv4_address": text,
         "ipv6_address": text,
         **dict.fromkeys(

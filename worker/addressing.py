@@ -14,13 +14,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from overlay.bridges.options import link_name_fault
 from overlay.ipam import NETWORK_PREFIX_MAX, AddressPools, choose_pool
 from overlay.names import free_mac, mac_of, refuse_taken_mac, uncommon_mac
 from overlay.parents import MODES, OPTION_PARENT, gateways_of, parent_link, refuse_shared
 from overlay.rtnetlink import Interface
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, NetworkID, NodeID
+from proto.linknames import OPTION_INTERFACE, link_name_fault
 from proto.macs import parse_mac
 from proto.mtu import mtu_of
 from proto.networks import (
@@ -38,7 +38,6 @@ CONFIG_DRIVER = "null"
 """The driver that clients are shown for a network that only holds settings."""
 
 BRIDGE_NAME = "bridge"
-OPTION_INTERFACE = "com.docker.network.endpoint.ifname"
 OPTION_SYSCTLS = "com.docker.network.endpoint.sysctls"
 HERE = NodeID("this node")
 _LOOPBACK = "127.0.0.1"
@@ -212,8 +211,13 @@ def without_network(spec: StandaloneSpec, names: Collection[str]) -> StandaloneS
 
 
 def with_network(spec: StandaloneSpec, name: str, settings: object) -> StandaloneSpec:
-    """Put a container on one more network."""
-    endpoints = {**endpoints_of(spec), name: settings or {}}
+    """Put a container on one more network, or add to its settings for one that it is on."""
+    endpoints = endpoints_of(spec)
+    former = endpoints.get(name)
+    if isinstance(former, dict) and isinstance(settings, dict | None):
+        # Clients send every member, also those that their user has not set.
+        settings = former | {key: value for key, value in (settings or {}).items() if value}
+    endpoints[name] = settings or {}
     host = spec.host
     if host.network_mode == "none":
         host = msgspec.structs.replace(host, network_mode=name)
@@ -342,6 +346,8 @@ def new_network(
         subnets.append(_ipv4_subnet(wanted, known, occupied, pools))
     if asked6 or spec.has_ipv6:
         subnets.append(_ipv6_subnet(next(iter(asked6), SubnetConfig()), network_id, known))
+    if spec.driver == BRIDGE_NAME:
+        subnets = _with_gateways_in_ranges(subnets, (*asked, *asked6))
     if parent is not None:
         subnets = _with_given_gateways(subnets, (*asked, *asked6))
     return Network(
@@ -358,6 +364,22 @@ def _with_given_gateways(
         one if given.get(":" in one.subnet) else msgspec.structs.replace(one, gateway="")
         for one in subnets
     ]
+
+
+def _with_gateways_in_ranges(
+    subnets: Iterable[SubnetConfig], asked: Iterable[SubnetConfig]
+) -> list[SubnetConfig]:
+    """Give a gateway that no user has named the first free address of the range, as Docker does."""
+    given = {":" in config.subnet: config.gateway for config in asked}
+    found = []
+    for config in subnets:
+        pool = ipaddress.ip_network(config.subnet)
+        taken = {str(pool[0]), str(pool[-1]), *_reserved(config)}
+        area = map(str, ipaddress.ip_network(config.ip_range or config.subnet))
+        gateway = next((text for text in area if text not in taken), config.gateway)
+        is_given = given.get(":" in config.subnet)
+        found.append(config if is_given else msgspec.structs.replace(config, gateway=gateway))
+    return found
 
 
 def parents_of(networks: Iterable[Network]) -> dict[str, ParentLink]:
@@ -427,7 +449,7 @@ def placed(
     Args:
         network: the network.
         request: what the container wants.
-        names: the names that all containers have: its own, and the beginning of its ID.
+        names: the names that all containers have: its own, the beginning of its ID, its host name.
         taken: the addresses of others, without prefix length.
         macs: the MAC addresses of others, and those that the container has on other networks.
 
@@ -517,7 +539,9 @@ def _free_address(
     forbidden = taken | {subnet.gateway or str(pool[1]), str(pool[0]), *_reserved(subnet)}
     if isinstance(pool, ipaddress.IPv4Network):
         forbidden |= {str(pool[-1])}
-    free = next((one for one in area.hosts() if str(one) not in forbidden), None)
+    # On a LAN the ends of a range are left out, which were the ends of a subnet for some machine.
+    candidates = area.hosts() if network.spec.driver in MODES else iter(area)
+    free = next((one for one in candidates if str(one) not in forbidden), None)
     if free is None:
         raise ResourceExhaustedError(
             f"network {network.spec.name} has no free IP address in {area}: remove containers, or "

@@ -14,6 +14,7 @@ Source: moby daemon/cluster/executor/container/container.go and daemon/commit.go
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -23,6 +24,7 @@ from gotext.placeholders import task_fields
 from proto.errors import InvalidError
 from proto.hostaccess import Device, HostAccess, host_access_of
 from proto.ids import ImageID, NodeID, container_id_of
+from proto.linknames import OPTION_INTERFACE, link_name_fault
 from proto.logdrivers import with_default_format
 from proto.names import check_hostname, task_name
 from proto.networks import NetworkPlace
@@ -101,6 +103,7 @@ __all__ = [
     "limits_of",
     "log_of",
     "merged_env",
+    "named_places",
     "named_volumes",
     "node_network_of",
     "places_of",
@@ -446,6 +449,22 @@ def places_of(task: Task) -> tuple[NetworkPlace, ...]:
         NetworkPlace(network_id=one.network_id, addresses=one.addresses)
         for one in task.networks
         if one.network_id not in NODE_NETWORKS
+    )
+
+
+def named_places(assignment: Assignment) -> tuple[NetworkPlace, ...]:
+    """Return `places_of` a task, with the interface names that its service has chosen."""
+    options = {asked.target: asked.driver_options for asked in assignment.spec.task.networks}
+    places = places_of(assignment.task)
+    names = [options.get(place.network_id, {}).get(OPTION_INTERFACE, "") for place in places]
+    # A spec that an earlier version has stored may have any text there.
+    chosen = {name: i for i, name in enumerate(names) if not link_name_fault(name)}
+    if not chosen:
+        return places
+    free = (name for number in itertools.count() if (name := f"eth{number}") not in chosen)
+    return tuple(
+        msgspec.structs.replace(place, interface=name if chosen.get(name) == i else next(free))
+        for i, (place, name) in enumerate(zip(places, names, strict=True))
     )
 
 

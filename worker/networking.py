@@ -85,6 +85,9 @@ class ContainerNetworks(Protocol):
     def here(self) -> Sequence[OverlayNetwork]:
         """Return the cluster's networks that have a container on this node."""
 
+    def bridged(self) -> Sequence[Attachment]:
+        """Return the places of containers on the node's bridge."""
+
     async def start(
         self,
         live: frozenset[ContainerID],
@@ -189,7 +192,7 @@ class Networking(ContainerNetworks):
         self._guests: set[ContainerID] = set()
         # The addresses outside that this node answers for until their containers do.
         self._claims: dict[ContainerID, list[Claim]] = {}
-        self._bridged: set[ContainerID] = set()
+        self._bridged: dict[ContainerID, Attachment] = {}
         self._is_started = False
         self._steps = BlockingSteps("the kernel")
 
@@ -228,6 +231,10 @@ class Networking(ContainerNetworks):
         return tuple(self._overlays.state.networks.values())
 
     @override
+    def bridged(self) -> Sequence[Attachment]:
+        return tuple(self._bridged.values())
+
+    @override
     async def start(
         self,
         live: frozenset[ContainerID],
@@ -258,7 +265,7 @@ class Networking(ContainerNetworks):
         attached = await self._bridge.start(live, avoided)
         joined = {**attached, **guests}
         self._joined, self._guests = set(joined), guests.keys() - attached.keys()
-        self._bridged = set(attached)
+        self._bridged = dict(attached)
         if self._node_made is not None:
             self._node_made.adopt(joined)
         await overlays.start(joined)
@@ -303,7 +310,7 @@ class Networking(ContainerNetworks):
         if attachment is None:
             attach = partial(self._bridge.attach, container_id, namespace)
             attachment = await (attach(interface=interface) if interface else attach())
-            self._bridged.add(container_id)
+            self._bridged[container_id] = attachment
         elif container_id not in self._bridged:
             self._guests.add(container_id)
         has_resolver = self._make_resolver is not None and not attachment.is_managed
@@ -421,7 +428,7 @@ class Networking(ContainerNetworks):
             self._guests.discard(container_id)
         else:
             await self._bridge.detach(container_id)
-            self._bridged.discard(container_id)
+            self._bridged.pop(container_id, None)
 
     @override
     async def refuse_taken(self, ports: frozenset[PortKey]) -> None:

@@ -40,6 +40,7 @@ from worker.container import (
     Templates,
     container_config,
     container_mount,
+    named_places,
     node_network_of,
     places_of,
     planned_mounts,
@@ -429,7 +430,7 @@ class Runner:
 
     async def _joined(self, assignment: Assignment, container_id: ContainerID) -> None:
         """Connect a container to the cluster's networks."""
-        places = places_of(assignment.task)
+        places = named_places(assignment)
         if not places:
             return
         dns = assignment.spec.task.container.dns_config

@@ -94,6 +94,8 @@ def container_to_json(
             "IpcMode": spec.host.ipc_mode or "private",
             "ShmSize": spec.host.shm_size or SHM_BYTES,
             "MemorySwap": limits_of(spec.host).swap_bytes or 0,
+            # The docker client sends -1 for "not set".
+            "MemorySwappiness": limits_of(spec.host).memory_swappiness,
             "LogConfig": {
                 "Type": spec.host.log_driver or "json-file",
                 "Config": dict(spec.host.log_options),
@@ -109,6 +111,7 @@ def container_to_json(
             "Cmd": settings["Cmd"] or None,
         },
         "NetworkSettings": {
+            "SandboxID": container.id if _namespace_of(container, config) else "",
             "SandboxKey": _namespace_of(container, config),
             "Ports": {**exposed, **published},
             "Networks": dict(networks),

@@ -110,7 +110,9 @@ def membership_to_json(place: NetworkMembership, container_id: ContainerID) -> J
         "DNSNames": list(place.names) or None,
         "MacAddress": place.mac,
         "NetworkID": place.network_id,
-        "EndpointID": endpoint_id_of(container_id, NetworkID(place.network_id)) if address else "",
+        "EndpointID": endpoint_id_of(container_id, NetworkID(place.network_id))
+        if address or address6
+        else "",
         "Gateway": place.gateway,
         "IPAddress": address,
         "IPPrefixLen": int(length or 0),

@@ -15,6 +15,7 @@ from engine.schema.exceptions import IPAM_DRIVER, LOCAL_SCOPE
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
 from manager.allocator.addresses import range_of
+from overlay.bridges.options import ICC, MASQUERADE, NAME
 from proto.fixed_addresses import IPAddress
 from proto.ids import NetworkID, container_id_of, endpoint_id_of
 from proto.objects import (
@@ -167,10 +168,13 @@ def bridge_to_json(bridge: NodeBridge, network_id: str) -> Json:
     spec = NetworkSpec(
         name=GWBRIDGE_NAME,
         driver="bridge",
-        options={"com.docker.network.bridge.enable_icc": "false"},
+        options={ICC: "false", MASQUERADE: "true", NAME: bridge.interface},
         subnets=(SubnetConfig(subnet=bridge.subnet, gateway=bridge.gateway),),
     )
-    return _network(network_id, LOCAL_SCOPE, spec)
+    containers: dict[str, Json] = {
+        place.container_id: _place_to_json(place) for place in bridge.containers
+    }
+    return _network(network_id, LOCAL_SCOPE, spec, containers=containers)
 
 
 def own_network_to_json(network: Network, containers: Iterable[ContainerSummary] = ()) -> Json:
@@ -186,7 +190,7 @@ def own_network_to_json(network: Network, containers: Iterable[ContainerSummary]
         }
         for one in containers
         for place in one.memberships
-        if place.network_id == network.id and place.address
+        if place.network_id == network.id and (place.address or place.address6)
     }
     return _network(network.id, LOCAL_SCOPE, spec, created_at=network.created_at, containers=places)
 

@@ -113,6 +113,7 @@ class Route(msgspec.Struct, frozen=True):
         audit_details: returns further values for the audit log from the request and its body.
         outlives_revocation: whether a client gets the response although its certificate is revoked
             meanwhile, as by this request.
+        aliases: other spellings of the path that Docker serves too.
     """
 
     method: str
@@ -133,6 +134,7 @@ class Route(msgspec.Struct, frozen=True):
     audit_details: Callable[[web.Request, Any], Mapping[str, str]] | None = None
     outlives_revocation: bool = False
     doc: Doc | None = None
+    aliases: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Reject a declaration that is incomplete or contradicts itself."""

@@ -25,8 +25,9 @@ def add_routes(app: web.Application, routes: Iterable[Route], *, has_versions: b
     for route in routes:
         _check_type(route)
         for prefix in ("", VERSION_PREFIX) if has_versions else ("",):
-            added = app.router.add_route(route.method, prefix + route.path, route.handler)
-            app[DECLARED][added] = route
+            for path in (route.path, *route.aliases):
+                added = app.router.add_route(route.method, prefix + path, route.handler)
+                app[DECLARED][added] = route
 
 
 def _check_type(route: object) -> None:

@@ -81,9 +81,11 @@ from proto.errors import (
 )
 from proto.ids import NetworkID
 from proto.names import check_own_network_name
-from proto.objects import GWBRIDGE_NAME, NODE_NETWORKS, OVERLAY, Network
+from proto.objects import GWBRIDGE_NAME, NODE_NETWORKS, OVERLAY, PREDEFINED_NETWORKS, Network
 from proto.states import TaskState
 from worker.standalone.addressing import BRIDGE_NAME, place_request
+from worker.standalone.netchecks import warning_of
+from worker.standalone.networks import BRIDGE_ID
 
 if TYPE_CHECKING:
     from manager.control import Control
@@ -165,7 +167,7 @@ def _local_network(request: web.Request, name: str) -> Json | None:
 
 async def lookup_cluster_network(request: web.Request, name: str) -> Resource:
     """Find a network of the cluster for the gate."""
-    return resource_of("network", NODE_NETWORKS.get(name) or _cluster_network(request, name))
+    return resource_of("network", PREDEFINED_NETWORKS.get(name) or _cluster_network(request, name))
 
 
 async def _lookup_inspected(request: web.Request, name: str) -> Resource:
@@ -210,11 +212,14 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a network, with this node's containers on it."""
     name = request.match_info["name"]
     scope = request.query.get("scope", "")
+    standalone = standalone_of(request)
+    if standalone is not None and name in {BRIDGE_NAME, BRIDGE_ID} and scope != SWARM_SCOPE:
+        await standalone.networks.create_default()  # Scripts read its gateway on a new node.
     local = _local_network(request, name)
     if local is not None:
         return json_response(_without_hidden(request, local | _own_status(request, local["Id"])))
-    if scope == SWARM_SCOPE and name in NODE_NETWORKS:
-        return json_response(node_network_to_json(NODE_NETWORKS[name], SWARM_SCOPE))
+    if scope == SWARM_SCOPE and name in PREDEFINED_NETWORKS:
+        return json_response(node_network_to_json(PREDEFINED_NETWORKS[name], SWARM_SCOPE))
     if scope not in {"", SWARM_SCOPE}:
         raise NotFoundError("network", name, f"network {name} not found")
     backend, found = backend_of(request), _cluster_network(request, name)
@@ -288,7 +293,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         own_id = NetworkID(f"{request.app[RNG].getrandbits(256):064x}")
         await to_the_end(request, standalone.networks.create(spec, own_id))
         request.app[JOURNAL].network_changed("create", standalone.networks.find(own_id))
-        return json_response({"Id": own_id, "Warning": ""}, 201)
+        return json_response({"Id": own_id, "Warning": warning_of(spec)}, 201)
     if spec.driver != OVERLAY and is_alone(request):
         raise NotFoundError(
             "plugin",
@@ -412,6 +417,7 @@ ROUTES = (
         "network.list",
         listed("network"),
         consistency=Consistency.FRESH,
+        aliases=("/networks/",),
     ),
     Route(
         "POST",

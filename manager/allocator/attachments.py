@@ -18,7 +18,7 @@ from overlay.names import mac_of, refuse_taken_mac
 from proto.errors import ConflictError, DeniedError, InvalidError, SwarmError
 from proto.ids import NodeID
 from proto.objects import (
-    NODE_NETWORKS,
+    PREDEFINED_NETWORKS,
     AttachedContainer,
     AttachmentRequest,
     Network,
@@ -68,12 +68,12 @@ def _attached(
     try:
         network = network_of(view, request.network)
         name = network.spec.name
-        if network.id in NODE_NETWORKS or network.spec.is_ingress:
+        if network.id in PREDEFINED_NETWORKS or network.spec.is_ingress:
             raise InvalidError(f"containers cannot join network {name}")
         if not network.spec.is_attachable:
             raise DeniedError(
-                f"Could not attach to network {name}: it is not attachable. Create it with "
-                "--attachable to allow standalone containers"
+                f"Could not attach to network {name}: network {name} not manually attachable. "
+                "Create it with --attachable to allow standalone containers"
             )
         for text in request.addresses:
             _check_address(text)

@@ -14,8 +14,10 @@ from proto.errors import InvalidError, NotFoundError
 from proto.fixed_addresses import fixed_addresses
 from proto.ids import NetworkID, ServiceID
 from proto.objects import (
+    BRIDGE_NETWORK,
     GWBRIDGE_NAME,
     NODE_NETWORKS,
+    PREDEFINED_NETWORKS,
     EndpointMode,
     Network,
     NetworkAddresses,
@@ -25,8 +27,8 @@ from proto.objects import (
     Task,
 )
 
-_BRIDGES = ("bridge", GWBRIDGE_NAME)
-"""The names of networks that every node has for containers of its own."""
+_BRIDGE_LEVEL = 5
+"""The feature level from which every manager knows that `bridge` is no network of the store."""
 
 
 def allocate_endpoint(
@@ -56,7 +58,7 @@ def allocate_endpoint(
     networks = [
         network_of(view, asked.target)
         for asked in spec.task.networks
-        if asked.target not in NODE_NETWORKS
+        if asked.target not in PREDEFINED_NETWORKS
     ]
     for network in networks:
         check_chosen(view, service_id, spec, network)
@@ -77,7 +79,7 @@ def network_of(view: View, target: str) -> Network:
     Raises:
         NotFoundError: there is no such network, or it is being removed.
     """
-    network = NODE_NETWORKS.get(target) or view.networks.get(target)
+    network = PREDEFINED_NETWORKS.get(target) or view.networks.get(target)
     if network is None:
         network = next(iter(view.networks.find("name", target)), None)
     if network is None or network.removed_at:
@@ -96,7 +98,12 @@ def with_network_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
     """
     networks: list[NetworkAttachmentConfig] = []
     for asked in spec.task.networks:
-        if asked.target in _BRIDGES:
+        if asked.target == BRIDGE_NETWORK.id and view.feature_level < _BRIDGE_LEVEL:
+            raise InvalidError(
+                "services can use network bridge once all managers are upgraded: omit it, since "
+                "every task has external connectivity"
+            )
+        if asked.target == GWBRIDGE_NAME:
             raise InvalidError(
                 f"network {asked.target} is local to each node and cannot be used with services: "
                 "create an overlay network with: docker network create -d overlay NAME"
@@ -155,4 +162,5 @@ def allocate_places(
             task.service_id,
         )
         for asked in spec.task.networks
+        if asked.target != BRIDGE_NETWORK.id
     )

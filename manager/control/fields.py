@@ -7,6 +7,7 @@ import msgspec
 from gotext.logtag import check_log_option
 from nodeport.claims import PORTS_MAX
 from proto.errors import InvalidError
+from proto.linknames import OPTION_INTERFACE, link_name_fault
 from proto.objects import (
     ConfigReference,
     NetworkAttachmentConfig,
@@ -34,6 +35,9 @@ def _check_file(reference: SecretReference | ConfigReference) -> None:
 def _check_attachment(attachment: NetworkAttachmentConfig) -> None:
     for alias in attachment.aliases:
         texts.check_alias(alias)
+    name = attachment.driver_options.get(OPTION_INTERFACE, "")
+    if name and (fault := link_name_fault(name)):
+        raise InvalidError(f"invalid {OPTION_INTERFACE} {quoted(name)}: {fault}")
 
 
 def _container(

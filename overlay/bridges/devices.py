@@ -23,6 +23,7 @@ from overlay.names import mac_of
 from overlay.netlink import NetlinkSocket
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID, NetworkID
+from proto.mtu import MTU_IPV6_MIN
 
 _SYSCTL = Path("/proc/sys/net")
 _IPV6 = 6
@@ -156,6 +157,13 @@ def usable(addresses: Iterable[rt.Interface]) -> list[rt.Interface]:
     return [address for address in addresses if address.version != _IPV6 or links.has_ipv6()]
 
 
+def bridge_names(instance: Instance) -> list[str]:
+    """Return the names of this daemon's bridges that the kernel has."""
+    with NetlinkSocket() as route:
+        found = links.links_by_name(route).values()
+    return sorted(link.name for link in found if link.alias.startswith(_bridge_alias(instance, "")))
+
+
 def stale_bridges(instance: Instance, bridges: Iterable[Bridge], host: HostState) -> list[str]:
     """Return the names of this daemon's bridges whose networks do not exist any more."""
     wanted = {(bridge.name, _bridge_alias(instance, bridge.network_id)) for bridge in bridges}
@@ -184,6 +192,12 @@ def finished_link(instance: Instance, port: BridgePort, host: HostState) -> rt.L
     """Return the node's end of a container's veth, if it is complete."""
     link = host.links.get(port.name)
     return link if link is not None and link.alias == _port_alias(instance, port) else None
+
+
+def enslave(port: BridgePort, bridge: Bridge, bridge_index: int) -> rt.Message:
+    """Write the request that makes a veth a port; with a small MTU the kernel gives it no IPv6."""
+    has_ipv6 = links.has_ipv6() and bridge.mtu >= MTU_IPV6_MIN
+    return rt.enslave(port.name, bridge_index, has_ipv6=has_ipv6)
 
 
 def finish_port(
@@ -233,7 +247,7 @@ def connect(
                 peer_namespace=own,
                 mtu=bridge.mtu,
             ),
-            rt.enslave(port.name, bridge_index, has_ipv6=links.has_ipv6()),
+            enslave(port, bridge, bridge_index),
         )
         # The address may have had another MAC address before, which neighbours still remember.
         _set(f"ipv4/conf/{port.interface}/arp_notify", "1")

@@ -17,7 +17,6 @@ from typing import TypeVar
 import structlog
 
 from overlay import isolation_rules, links
-from overlay import rtnetlink as rt
 from overlay.bridges import devices, rules
 from overlay.bridges.devices import BridgePort
 from overlay.bridges.options import Bridge
@@ -320,7 +319,7 @@ class UserBridges:
             elif index is not None and (is_switched or link.master != index or not link.is_up):
                 bridge = self._bridges[port.network_id]
                 requests += [
-                    rt.enslave(port.name, index, has_ipv6=links.has_ipv6()),
+                    devices.enslave(port, bridge, index),
                     devices.finish_port(
                         self._instance, bridge, port, is_filtered=self._is_filtered
                     ),

@@ -8,16 +8,16 @@ Source: "Bridge network driver" and "Port publishing and mapping" in Docker's do
 from __future__ import annotations
 
 import ipaddress
-import re
 from collections.abc import Iterator
 
 import msgspec
 
 from overlay.instance import is_node_link
-from overlay.names import LINK_NAME_LENGTH_MAX, ipv6_of, is_link_name
+from overlay.names import ipv6_of, is_link_name
 from overlay.rtnetlink import Interface, IPAddress
 from proto.errors import InvalidError
 from proto.ids import NetworkID
+from proto.linknames import LINK_NAME_LENGTH_MAX, link_name_fault
 from proto.mtu import MTU_IPV6_MIN, OPTION_MTU, mtu_of
 from proto.objects import Network, NetworkSpec
 from proto.text import quoted
@@ -45,10 +45,6 @@ MTU_DEFAULT = 1500
 _ID_CHARACTERS = 12
 # Leaves room for a number of three digits.
 _PREFIX_LENGTH_MAX = LINK_NAME_LENGTH_MAX - 3
-# The kernel allows more, but these characters mean nothing special to nft, iptables and XML.
-_LINK_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*")
-# They name directories of /proc/sys/net that are not those of a link.
-_RESERVED_NAMES = frozenset({"all", "default"})
 # Source: Go's strconv.ParseBool.
 _TRUE = frozenset({"1", "t", "T", "true", "True", "TRUE"})
 _FALSE = frozenset({"0", "f", "F", "false", "False", "FALSE"})
@@ -152,13 +148,6 @@ def unknown_options(spec: NetworkSpec) -> list[str]:
 def has_bridge_options(spec: NetworkSpec) -> bool:
     """Tell whether a spec has options that only a Linux bridge puts into effect."""
     return not (_KNOWN - {OPTION_MTU}).isdisjoint(spec.options)
-
-
-def link_name_fault(name: str, length_max: int = LINK_NAME_LENGTH_MAX) -> str:
-    """Say why a text cannot name an interface; "" if it can."""
-    if len(name) > length_max or not _LINK_NAME.fullmatch(name):
-        return f"use at most {length_max} letters, digits and the characters _ . @ -"
-    return "the kernel reserves this name" if name in {*_RESERVED_NAMES, "lo"} else ""
 
 
 def _subnets(network: Network, mtu: int) -> Iterator[BridgeSubnet]:

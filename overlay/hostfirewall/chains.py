@@ -51,6 +51,12 @@ def names_link(rules: str, link: str) -> bool:
     return re.search(rf'[" ](gwbr[*+]|{link}[" ])', rules) is not None
 
 
+def names_user_bridge(rules: str, link: str) -> bool:
+    """Tell the same of the bridge of a user-defined network."""
+    wildcard = "br-[*+]|" if link.startswith("br-") else ""
+    return re.search(rf'[" ]({wildcard}{re.escape(link)}[" ])', rules) is not None
+
+
 class FirewallRule(msgspec.Struct, frozen=True, kw_only=True):
     """One rule, reduced to what decides where Swarm's rules go.
 

@@ -20,7 +20,7 @@ import structlog
 from overlay import underlay_rules
 from overlay.conntrack import NETLINK_NETFILTER
 from overlay.hostfirewall import firewalld, iptables, nftables
-from overlay.hostfirewall.chains import BaseChain, Openings, names_link
+from overlay.hostfirewall.chains import BaseChain, Openings, names_link, names_user_bridge
 from overlay.instance import Instance
 from overlay.links import rules_generation
 from overlay.netlink import NetlinkSocket
@@ -194,7 +194,10 @@ class FirewallOpenings:
 
 
 def obstacles(
-    bridges: Sequence[Instance], tcp_ports: Sequence[int], family: str = "ip"
+    bridges: Sequence[Instance],
+    tcp_ports: Sequence[int],
+    family: str = "ip",
+    user_bridges: Sequence[str] = (),
 ) -> Obstacles:
     """Read what the firewalls block, and change nothing.
 
@@ -202,6 +205,7 @@ def obstacles(
         bridges: the bridges that need forwarding.
         tcp_ports: ports that other nodes have to reach.
         family: by which they connect, "ip" or "ip6".
+        user_bridges: the names of the bridges of user-defined networks, which need forwarding too.
 
     Raises:
         RuntimeFailedError: a firewall cannot be read.
@@ -232,6 +236,7 @@ def obstacles(
             name
             for name, text in dropping.items()
             if not all(names_link(text, one.bridge) for one in bridges)
+            or not all(names_user_bridge(text, name) for name in user_bridges)
         ),
         {name: ports for name, ports in blocked.items() if ports},
     )

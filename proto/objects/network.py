@@ -107,6 +107,13 @@ NODE_NETWORKS: Mapping[str, Network] = {
 A task has no address on them. Nobody can change them, so the store does not contain them.
 """
 
+BRIDGE_NETWORK = Network(id=NetworkID("bridge"), spec=NetworkSpec(name="bridge", driver="bridge"))
+"""The network `bridge` as services name it. Every task is on its node's NAT bridge anyway, so a
+task has no entry for it, and workers of any version run it."""
+
+PREDEFINED_NETWORKS: Mapping[str, Network] = {**NODE_NETWORKS, BRIDGE_NETWORK.id: BRIDGE_NETWORK}
+"""The networks that a service may name although the store does not contain them."""
+
 
 class NetworkAddresses(Stored, frozen=True):
     """The addresses of a task or a service on a network: one for each of the network's subnets.

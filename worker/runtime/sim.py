@@ -326,6 +326,10 @@ class SimNetwork:
         """Return the networks that the managers have reported."""
         return tuple(self.networks.networks.values())
 
+    def bridged(self) -> Sequence[Attachment]:
+        """Return the places of containers on the node's bridge."""
+        return tuple(self.attachments.values())
+
     async def start(
         self,
         live: frozenset[ContainerID],

@@ -232,7 +232,7 @@ class StandaloneContainer:
             error=record.error,
             is_oom_killed=record.is_oom_killed,
             started_at=record.started_at,
-            ended_at=record.finished_at,
+            ended_at=record.finished_at or record.last_finished_at,
             restarts=record.restarts,
             health=self.health,
             failing_streak=0 if monitor is None else monitor.failing_streak,

@@ -759,7 +759,7 @@ class StandaloneContainers:
                 raise ConflictError(
                     f"endpoint with name {former.name} already exists in network {request.network}"
                 )
-            # As in Docker, the new settings replace those of a container that does not run.
+            # As in Docker, a container that does not run may be connected to its network again.
             name = min(known) if known else self.networks.canonical_name(request.network)
             check_endpoint(name, settings)
             spec = with_network(former.spec, name, settings)

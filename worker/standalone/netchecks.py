@@ -8,14 +8,15 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Sized
 
-from overlay.bridges.options import link_name_fault, unknown_options
+from overlay.bridges.options import unknown_options
 from overlay.parents import MODES
 from proto.errors import InvalidError
+from proto.linknames import OPTION_INTERFACE, link_name_fault
 from proto.objects import NetworkSpec, StandaloneSpec, SubnetConfig
 from proto.text import quoted
+from proto.validation.fields import ENTRIES_MAX
 from proto.validation.texts import check_alias
 from worker.addressing import (
-    OPTION_INTERFACE,
     OPTION_SYSCTLS,
     EndpointSettings,
     all_requests,
@@ -24,10 +25,6 @@ from worker.addressing import (
     is_endpoint_sysctl,
     sysctls_in,
 )
-
-ENTRIES_MAX = 10_000
-"""The most labels, options and auxiliary addresses of a network, and the most aliases, links,
-options and link-local addresses of a container on one network."""
 
 CONTAINER_NETWORKS_MAX = 1_000
 """The most networks of one container."""

@@ -236,7 +236,7 @@ class StandaloneNetworks:
             nat = (bridge for bridge in (self.gateway, self._others.gateway) if bridge is not None)
             occupied = [bridge.network for bridge in nat]
             if not has_parent:
-                occupied += await asyncio.to_thread(self._occupied)
+                occupied += _without_wider(await asyncio.to_thread(self._occupied), spec)
             network = new_network(
                 *(spec, network_id, known, occupied), now=self._clock.wall(), pools=self._pools
             )
@@ -283,6 +283,8 @@ class StandaloneNetworks:
 
     async def _convert(self, networks: Iterable[Network]) -> None:
         """Turn idle networks of earlier versions into Linux bridges; the caller has the lock."""
+        if not self._default.opens_firewalls:
+            return  # The operator's rules name the interfaces that these networks use now.
         for network in networks:
             is_old = network.spec.driver == BRIDGE_NAME and not is_linux_bridge(network)
             if not is_old or has_bridge_options(network.spec) or self.containers_on(network.id):
@@ -794,7 +796,8 @@ def _membership(
     network: Network, place: JoinedNetwork | None, settings: object
 ) -> NetworkMembership:
     addresses = () if place is None else place.addresses
-    gateways = {":" in one.subnet: one.gateway for one in network.subnets}
+    is_closed = network.spec.is_internal and is_linux_bridge(network)
+    gateways = {":" in one.subnet: one.gateway for one in network.subnets if not is_closed}
     address = next((one for one in addresses if ":" not in one), "")
     address6 = next((one for one in addresses if ":" in one), "")
     shown = NetworkMembership(
@@ -817,6 +820,10 @@ def _as_asked(place: NetworkMembership, settings: object) -> NetworkMembership:
     request = place_request(place.name, settings)
     return msgspec.structs.replace(
         place,
+        # Docker's order: the container's name, its aliases, the others.
+        names=tuple(dict.fromkeys((place.names[0], *request.aliases, *place.names)))
+        if place.names
+        else (),
         aliases=request.aliases,
         links=request.links,
         mac=place.mac or request.mac,
@@ -824,6 +831,22 @@ def _as_asked(place: NetworkMembership, settings: object) -> NetworkMembership:
         options=asked.get("DriverOpts") or {},
         wanted_addresses=asked.get("IPAMConfig") or {},
     )
+
+
+def _without_wider(
+    occupied: Iterable[ipaddress.IPv4Network], spec: NetworkSpec
+) -> list[ipaddress.IPv4Network]:
+    """Leave out routes such as a VPN's 10.0.0.0/8, of which a user may give a network a part.
+
+    The driver refuses a part of the subnet of an interface.
+    """
+    wanted = [config.subnet for config in spec.subnets if "." in config.subnet]
+    subnets = [ipaddress.IPv4Network(text) for text in wanted if ":" not in text]
+    return [
+        network
+        for network in occupied
+        if not any(subnet != network and subnet.subnet_of(network) for subnet in subnets)
+    ]
 
 
 def _ipv4_subnets(networks: Iterable[Network]) -> list[ipaddress.IPv4Network]:

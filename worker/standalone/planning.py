@@ -550,12 +550,13 @@ def resting_config(record: Record, mounts: tuple[ContainerMount, ...]) -> Contai
 def hosts_lines(record: Record, node_address: str, links: Iterable[str]) -> tuple[str, ...]:
     """Return lines `ADDRESS NAME…` for a container's /etc/hosts; see `container_config`."""
     extra = [_host_line(one) for one in record.spec.host.extra_hosts]
+    names = record.spec.hostname or record.short_id
+    # The runtime writes the line for the first address, without the domain.
+    addresses = [address for address in record.addresses if address != record.own_address]
     if record.spec.domainname and record.own_address:
-        name, address = (
-            record.spec.hostname or record.short_id,
-            record.own_address.partition("/")[0],
-        )
-        links = (*links, f"{address} {name}.{record.spec.domainname} {name}")
+        names = f"{names}.{record.spec.domainname} {names}"
+        addresses.insert(0, record.own_address)
+    links = (*links, *(f"{address} {names}" for address in addresses))
     return (*hosts_of(extra, node_address), *links)
 
 

@@ -41,6 +41,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_wanted: whether it is to run: it was started, and nobody has stopped it since.
         started_at: the begin of its last run; 0 if it never ran.
         finished_at: the end of its last run; 0 if it never ran, or is running.
+        last_finished_at: the end of the run before the present one.
         exit_code: that of its last run; 127 or 126 if its program could not be started.
         error: why it could not be started; "" if it could.
         restarts: how often the restart policy has started it since a user did.
@@ -79,6 +80,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_on_bridge: bool = False
     address: str = ""
     mac: str = ""
+    last_finished_at: float = 0.0
 
     @property
     def short_id(self) -> str:
@@ -91,6 +93,14 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         found = [one.addresses for one in self.places] + [one.addresses for one in self.attachments]
         text = found[0][0] if found else self.address
         return text.partition("/")[0]
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """Its addresses on all its networks, without prefix length."""
+        found = [text for place in self.places for text in place.addresses]
+        found += [text for place in self.attachments for text in place.addresses]
+        found += [self.address] if self.is_on_bridge and self.address else []
+        return tuple(text.partition("/")[0] for text in found)
 
 
 class RecordStore:

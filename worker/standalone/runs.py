@@ -156,6 +156,7 @@ class ContainerRuns:
             one.change(
                 started_at=self._clock.wall(),
                 finished_at=0.0,
+                last_finished_at=former.finished_at,
                 exit_code=0,
                 error="",
                 is_oom_killed=False,
@@ -393,7 +394,7 @@ class ContainerRuns:
     async def _place(self, one: StandaloneContainer) -> None:
         """Choose a container's addresses; for networks of the swarm this waits for the managers."""
         record = one.record
-        own = (record.name, record.short_id)
+        own = tuple(filter(None, (record.name, record.short_id, record.spec.hostname)))
         requests = place_requests(record.spec)
         places, attachments = await self._networks.place_all(record.id, requests, own)
         one.change(places=places, attachments=attachments)

@@ -74,3 +74,31 @@ def test_each_has_a_swarm_of_its_own(node, second, eventually):
     left = {line.split()[0] for line in host.exec("ip", "-br", "link").stdout.splitlines()}
     assert {name for name in left if "gwbr" in name} == {"gwbr", Instance().of_bridge().bridge}
     assert answers(8080)
+
+
+def test_each_has_bridge_networks_of_its_own(node, second):
+    """Neither takes the other's subnets or bridge names, or removes its bridges at a restart."""
+    name = ("-o", "com.docker.network.bridge.name=shop0")
+    node.docker("network", "create", *name, "app")
+    assert "shop0 exists" in second("network", "create", *name, "app", check=False).stderr
+    second("network", "create", "app")
+    second("run", "-d", "--name", "web", "--network", "app", "bb:1", "sleep", "1000")
+    node.host.kill_daemon()
+    node.start_daemon()
+    address = second("inspect", "-f", "{{.NetworkSettings.Networks.app.IPAddress}}", "web").stdout
+    ping = (
+        "run",
+        "--rm",
+        "--network",
+        "app",
+        "bb:1",
+        "ping",
+        "-c",
+        "1",
+        "-W",
+        "1",
+        address.strip(),
+    )
+    assert node.docker(*ping, check=False).returncode == 1
+    second(*ping)
+    second("rm", "-f", "web")

@@ -86,14 +86,23 @@ async def test_a_network_with_an_ipv6_subnet_has_ipv6(control: Control) -> None:
     assert control.networks.get("six").spec.has_ipv6
 
 
-async def test_a_service_cannot_be_on_a_nodes_own_bridge(control: Control) -> None:
+async def test_a_service_can_be_on_bridge_but_not_on_gwbridge(control: Control, store) -> None:
     """The reason says what to do, and not that there were no such network."""
-    place = NetworkAttachmentConfig(target="bridge")
-    spec = ServiceSpec(
-        name="web", task=TaskSpec(container=ContainerSpec(image="web:1"), networks=(place,))
-    )
-    with pytest.raises(InvalidError, match=r"network bridge is local to each node .* -d overlay"):
-        await control.services.create(spec)
+
+    def spec_on(network: str) -> ServiceSpec:
+        place = NetworkAttachmentConfig(target=network)
+        task = TaskSpec(container=ContainerSpec(image="web:1"), networks=(place,))
+        return ServiceSpec(name="web", task=task)
+
+    with pytest.raises(InvalidError, match=r"docker_gwbridge is local to each node .* -d overlay"):
+        await control.services.create(spec_on("docker_gwbridge"))
+    with pytest.raises(InvalidError, match="once all managers are upgraded"):
+        await control.services.create(spec_on("bridge"))
+    await store.update(lambda tx: tx.update(msgspec.structs.replace(tx.cluster, feature_level=5)))
+    await control.services.create(spec_on("bridge"))
+    service = control.services.get("web")
+    assert [place.target for place in service.spec.task.networks] == ["bridge"]
+    assert service.endpoint.virtual == ()
 
 
 LAN = NetworkSpec(name="lan", driver="macvlan", config_from="conf", scope="swarm")

@@ -162,7 +162,7 @@ def test_a_container_has_its_place_on_the_bridge_once() -> None:
     config = ContainerConfig(id=one.id, argv=("x",))
     new = container_to_json(one, config, places, "/containers/a")
     assert older.container(new, (1, 52)) == new
-    assert new["NetworkSettings"].keys() == {"SandboxKey", "Ports", "Networks"}
+    assert new["NetworkSettings"].keys() == {"SandboxID", "SandboxKey", "Ports", "Networks"}
     settings = older.container(new, (1, 51))["NetworkSettings"]
     assert (settings["IPAddress"], settings["IPPrefixLen"]) == ("172.17.0.2", 16)
     assert (settings["MacAddress"], settings["Bridge"]) == ("", "")
