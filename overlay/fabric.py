@@ -300,7 +300,7 @@ class Fabric:
                 )
             known = KnownNetwork(network=network, namespace=one.namespace, services=seen)
             way, faults = inspect_network(known, self.state, self._node_id)
-            found[network_id] = common.extended(way, faults)
+            found[network_id] = common.extended(way, faults).unfragmented(network)
         return found
 
     def outlook(self, container_id: ContainerID) -> Outlook | None:

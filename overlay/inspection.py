@@ -61,16 +61,21 @@ class NetworkInspection(msgspec.Struct, frozen=True, kw_only=True):
         """Return this with what is known of one network."""
         return msgspec.structs.replace(self, way=way, differences=(*self.differences, *found))
 
+    def unfragmented(self, network: OverlayNetwork) -> NetworkInspection:
+        """Limit the probes to what fits into the tunnels, where IPv6 forces a larger MTU."""
+        has_ipv6 = any(":" in subnet.cidr for subnet in network.subnets)
+        if self.way is None or self.way.mtu != IPV6_MTU_MIN or not has_ipv6:
+            return self
+        overhead = OVERHEAD_BYTES[self.version] + (TUNNEL_BYTES if network.is_encrypted else 0)
+        way = msgspec.structs.replace(self.way, mtu=min(IPV6_MTU_MIN, self.underlay_mtu - overhead))
+        return msgspec.structs.replace(self, way=way)
+
     def report(self, network: OverlayNetwork, receptions: tuple[Reception, ...]) -> NetworkReport:
         """Put the result together with what the node has received."""
         tunnel = TUNNEL_BYTES if network.is_encrypted else 0
-        mtu = 0 if self.way is None else self.way.mtu
-        if mtu == IPV6_MTU_MIN and any(":" in subnet.cidr for subnet in network.subnets):
-            # IPv6 allows no less, so these packets are fragmented on purpose.
-            mtu = min(mtu, self.underlay_mtu - OVERHEAD_BYTES[self.version] - tunnel)
         return NetworkReport(
             network_id=network.id,
-            mtu=mtu,
+            mtu=0 if self.way is None else self.way.mtu,
             underlay_mtu=self.underlay_mtu,
             overhead=OVERHEAD_BYTES[self.version] + tunnel,
             peers=len(receptions),
