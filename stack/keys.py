@@ -120,7 +120,7 @@ _ATTACHMENT = fields(
         "ipv4_address": text,
         "ipv6_address": text,
         **dict.fromkeys(
-            ("gw_priority", "interface_name", "link_local_ips", "mac_address", "priority"),
+            ("gw_priority", "link_local_ips", "mac_address", "priority"),
             ignored(anything, _NOT_FOR_SERVICES),
         ),
     }

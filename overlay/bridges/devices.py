@@ -228,7 +228,6 @@ def connect(
     Raises:
         OSError: the kernel refused; the caller removes what exists of the veth.
     """
-    addresses = usable(port.addresses)
     with contextlib.ExitStack() as stack:
         host = stack.enter_context(NetlinkSocket())
         home = netns.open_own_namespace()
@@ -249,6 +248,9 @@ def connect(
             ),
             enslave(port, bridge, bridge_index),
         )
+        addresses = usable(port.addresses)
+        if _is_ipv6_turned_off():
+            addresses = [address for address in addresses if address.version != _IPV6]
         # The address may have had another MAC address before, which neighbours still remember.
         _set(f"ipv4/conf/{port.interface}/arp_notify", "1")
         ipv6 = [address.ip for address in addresses if address.version == _IPV6]
@@ -263,6 +265,12 @@ def connect(
         links.wait_for_carrier((host, port.name), (inside, port.interface), (host, bridge.name))
         for address in ipv6:
             links.wait_for_address(inside, address)
+
+
+def _is_ipv6_turned_off() -> bool:
+    """Tell whether a container's user has set `disable_ipv6`; we never do on its loopback."""
+    setting = _SYSCTL / "ipv6/conf/lo/disable_ipv6"
+    return setting.exists() and setting.read_text().strip() == "1"
 
 
 def disconnect(ports: Collection[BridgePort]) -> None:

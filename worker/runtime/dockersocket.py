@@ -27,7 +27,6 @@ NAMES = frozenset({"/run/docker.sock", "/var/run/docker.sock"})
 # Relative, so that it also works in a container that mounts all of /run somewhere.
 _TARGET = Path("swarm/docker.sock")
 NAMESPACES_PATH = Path("/run/docker/netns")
-_NAMESPACES_TARGET = Path("../swarm/netns")
 _SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SNAP = Path("/snap/docker/current")
 
@@ -68,18 +67,21 @@ def claim(api_socket: Path, path: Path = PATH) -> None:
 
 
 def claim_namespaces(namespaces: Path, path: Path = NAMESPACES_PATH) -> None:
-    """Link Docker's directory of network namespaces to ours, on the terms of `claim`."""
-    if namespaces != path.parent.parent / "swarm/netns":
-        return
+    """Link Docker's directory of network namespaces to ours, if Docker's socket is ours too.
+
+    Our link is removed if dockerd was installed since. A failure is logged.
+    """
+    socket = path.parent.with_name(PATH.name)
     try:
-        if not installed_dockerd():
+        if installed_dockerd():
+            if path.is_symlink() and path.readlink() == namespaces:
+                path.unlink()
+        elif socket.resolve().parent == namespaces.parent.resolve():
             path.parent.mkdir(mode=0o700, exist_ok=True)
             if _is_empty_directory(path):
                 path.rmdir()
             with contextlib.suppress(FileExistsError):
-                path.symlink_to(_NAMESPACES_TARGET)
-        elif path.is_symlink() and path.readlink() == _NAMESPACES_TARGET:
-            path.unlink()
+                path.symlink_to(namespaces)
     except OSError as error:
         log.warning("docker_namespaces_not_linked", path=str(path), error=reason_of(error))
 

@@ -20,7 +20,7 @@ SERVER = ("httpd", "-f", "-p", "80", "-h", "/www")
 # Answers every query by UDP with 192.0.2.7, for at most ten minutes.
 NAME_SERVER = r"""
 import os, signal, socket, sys
-server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+server = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
 server.bind((sys.argv[1], 53))
 if child := os.fork():
     print(child)
@@ -255,6 +255,10 @@ def test_ipv6(node):
         assert node.pings(network, "fd77::fe")
         assert node.resolves_outside(network)
     node.host.exec("kill", server)
+    node.serve_names("six", "fd00:3::2")
+    node.serve("asker", "six", dns=["fd00:3::2"])
+    assert node.resolves_outside("asker")
+    node.api.containers.get("asker").remove(force=True)
     assert node.client("host", "fd00:2::2") == "fd00:2::1"
     assert not node.pings("six", "fd00:2::2")
     assert node.interfaces("six") == {}

@@ -67,3 +67,16 @@ def test_dockerd_that_is_installed_later_gets_the_path(paths, monkeypatch, is_re
         (mount,) = dockersocket.redirected([MOUNT], *paths)
         assert (mount.source, mount.options.bind_create_mountpoint) == (MOUNT.source, False)
     assert not paths[1].is_symlink()
+
+
+def test_dockers_namespace_directory_goes_with_the_socket(paths, tmp_path, monkeypatch):
+    """Only the daemon that serves the socket links it, and only on a host without dockerd."""
+    link, own = tmp_path / "docker/netns", tmp_path / "swarm/netns"
+    dockersocket.claim(*paths)
+    dockersocket.claim_namespaces(tmp_path / "second/netns", link)
+    assert not link.parent.exists()
+    dockersocket.claim_namespaces(own, link)
+    assert link.readlink() == own
+    monkeypatch.setattr(dockersocket, "installed_dockerd", lambda: "/usr/sbin/dockerd")
+    dockersocket.claim_namespaces(own, link)
+    assert not link.is_symlink()
