@@ -188,7 +188,7 @@ def is_node_link(name: str) -> bool:
 
 def is_own_table(name: str) -> bool:
     """Tell whether an nftables table belongs to any Swarm daemon."""
-    return _TABLE.fullmatch(name) is not None
+    return _TABLE.fullmatch(name.removesuffix("_ranges").removesuffix("_kept")) is not None
 
 
 def others_of(own: Instance, tables: Iterable[str]) -> tuple[Instance, ...]:

@@ -13,11 +13,16 @@ import struct
 from collections.abc import Iterable
 from pathlib import Path
 
+import structlog
+
 from overlay import rtnetlink as rt
 from overlay.links import has_ipv6
 from overlay.netlink import NetlinkError, NetlinkSocket
 from overlay.rules import NAME_SERVERS
+from proto.errors import reason_of
 from proto.objects import ALL_ADDRESSES6, LISTENERS_MAX, Listener
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 
@@ -86,7 +91,11 @@ class LastingListeners:
 
     def __call__(self) -> tuple[Listener, ...]:
         """Return the lowest ports; one that may be a client's only if the last call saw it too."""
-        found = listeners()
+        try:
+            found = listeners()
+        except OSError as error:
+            log.debug("listeners_not_read", reason=reason_of(error))
+            return ()  # The rest of the node's description matters more.
         former, self._clients = self._clients, may_be_clients(found)
         lasting = found - (self._clients - former)
         return tuple(sorted(lasting, key=lambda entry: (entry.port, entry))[:LISTENERS_MAX])

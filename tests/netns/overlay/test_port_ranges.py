@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from overlay.api import PublishedPort
-from overlay.instance import Instance
+from overlay.instance import Instance, is_own_table
 from overlay.node import BridgeNetwork
 from proto.errors import ConflictError
 from proto.networks import MeshPort
@@ -68,6 +68,8 @@ def test_ranges_answer_on_every_node_without_a_rule_or_socket_for_each_port(tmp_
             )
         await cluster.tell()
         assert descriptors() - before < 100
+        tables = [line.split()[-1] for line in two.sh("nft list tables").splitlines()]
+        assert all(map(is_own_table, tables))
         assert len(one.sh("nft list ruleset").splitlines()) < 600
 
         async def assert_served():
