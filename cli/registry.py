@@ -128,8 +128,7 @@ def _credentials(configuration: dict[str, Any], key: str) -> dict[str, str]:
     if not isinstance(entry, dict):
         raise CommandError(f"the saved credentials for {key} are not a JSON object")
     found = {"serveraddress": key} if entry else {}
-    if entry.get("identitytoken"):
-        found["identitytoken"] = entry["identitytoken"]
+    found |= {name: entry[name] for name in ("identitytoken", "registrytoken") if entry.get(name)}
     if entry.get("auth"):
         try:
             user, _, password = base64.b64decode(str(entry["auth"])).decode().partition(":")

@@ -26,6 +26,7 @@ from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
 from proto.pacing import Pace
 from proto.text import printable, whole_number
+from worker.images.gojson import decode_like_go
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -273,6 +274,7 @@ class _AuthHeader(msgspec.Struct, frozen=True):
     password: str = ""
     serveraddress: str = ""
     identitytoken: str = ""
+    registrytoken: str = ""
 
 
 def registry_auth(request: web.Request) -> RegistryAuth | None:
@@ -292,7 +294,7 @@ def registry_auth_in(value: str) -> RegistryAuth | None:
     padded = text + "=" * (-len(text) % 4)
     try:
         raw = base64.b64decode(padded, altchars=b"-_" if "-" in text or "_" in text else None)
-        header = decode_json(raw, _AuthHeader)
+        header = decode_like_go(raw, _AuthHeader)
     except ValueError:  # It is not ASCII, not base64 or not JSON.
         raise InvalidError(
             "the X-Registry-Auth header is not valid: it must be base64url of a JSON object"
@@ -302,5 +304,6 @@ def registry_auth_in(value: str) -> RegistryAuth | None:
         password=header.password,
         server_address=header.serveraddress,
         identity_token=header.identitytoken,
+        registry_token=header.registrytoken,
     )
-    return None if not (auth.username or auth.identity_token) else auth
+    return auth if auth.username or auth.identity_token or auth.registry_token else None

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from engine.audit.settings import AuditSettings
+from node.proxies import Proxies
 from overlay.instance import Instance
 from overlay.ipam import AddressPools
 from proto.objects import GenericResource
@@ -38,6 +39,7 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         is_bridge_open: whether containers on the network `bridge` reach each other.
         registry_mirrors: registries that are asked before Docker Hub.
         insecure_registries: registries that need no valid certificate.
+        proxies: the HTTP proxies for registries, in place of those in the environment.
         ignored_keys: keys of dockerd in the configuration file that have no effect.
         default_advertise_addr: the address or interface to advertise when a request names none; ""
             to choose one.
@@ -66,6 +68,7 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
     is_bridge_open: bool = True
     registry_mirrors: tuple[str, ...] = ()
     insecure_registries: tuple[str, ...] = ()
+    proxies: Proxies = Proxies()
     ignored_keys: tuple[str, ...] = ()
     default_advertise_addr: str = ""
     opens_ports_to_containers: bool = False

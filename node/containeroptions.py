@@ -54,8 +54,12 @@ def add_container_options(parser: argparse.ArgumentParser) -> None:
     )
     _repeated(parser, "--registry-mirror", "URL", "registry mirror to try before Docker Hub")
     _repeated(
-        parser, "--insecure-registry", "HOST[:PORT]", "registry to use without TLS verification"
+        *(parser, "--insecure-registry", "HOST[:PORT]|CIDR"),
+        "registry to use without TLS verification",
     )
+    add("--http-proxy", default="", metavar="URL", help="proxy for registries without TLS")
+    add("--https-proxy", default="", metavar="URL", help="proxy for registries")
+    add("--no-proxy", default="", metavar="LIST", help="hosts and CIDR ranges that need no proxy")
 
 
 def _repeated(parser: argparse.ArgumentParser, name: str, metavar: str, text: str) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
+from node.proxies import Proxies
 from proto.errors import InvalidError, reason_of
 from proto.objects import ALL_ADDRESSES
 from proto.text import decoded_text, did_you_mean, quoted
@@ -69,8 +70,6 @@ _WITHOUT_EFFECT = frozenset(
         "fixed-cidr-v6",
         "host-gateway-ip",
         "host-gateway-ips",
-        "http-proxy",
-        "https-proxy",
         "init",
         "init-path",
         "ip-forward",
@@ -86,10 +85,8 @@ _WITHOUT_EFFECT = frozenset(
         "max-download-attempts",
         "mtu",
         "network-control-plane-mtu",
-        "no-proxy",
         "oom-score-adjust",
         "pidfile",
-        "proxies",
         "raw-logs",
         "rootless",
         "runtimes",
@@ -225,6 +222,12 @@ def _pools(raw: msgspec.Raw) -> Iterator[str]:
         yield f"--default-address-pool=base={one.base},size={one.size}"
 
 
+def _proxies(raw: msgspec.Raw) -> Iterator[str]:
+    for name, value in msgspec.to_builtins(msgspec.json.decode(raw, type=Proxies)).items():
+        if value:
+            yield f"--{name}={value}"
+
+
 def _is_open(raw: msgspec.Raw) -> Iterator[str]:
     yield f"--icc={'true' if msgspec.json.decode(raw, type=bool) else 'false'}"
 
@@ -273,5 +276,6 @@ _READERS: Mapping[str, Callable[[msgspec.Raw], Iterator[str]]] = {
     "live-restore": _live_restore,
     "log-level": _log_level,
     "log-opts": _log_options,
+    "proxies": _proxies,
 }
 _DOCKERD_KEYS = frozenset({*_READERS, *_LISTS, *_RENAMED, *_CONFINING, *_WITHOUT_EFFECT})

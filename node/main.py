@@ -56,8 +56,7 @@ from proto.clock import Clock, SystemClock
 from proto.errors import InUseError, InvalidError, RuntimeFailedError, SwarmError
 from proto.waiting import until_first
 from resolver.client import ResolverProcess
-from worker.images.registriesconf import registries_text
-from worker.images.skopeo import REGISTRIES_VARIABLE
+from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
 from worker.images.store import ImageStore
 from worker.networking import Networking
 from worker.nodemade import NodeMadeNetworks
@@ -378,6 +377,7 @@ def configure_registries(config: DaemonConfig) -> None:
     Raises:
         InvalidError: a value is malformed.
     """
+    os.environ.update(config.proxies.environment())
     text = registries_of(config)
     if not text:
         return

@@ -28,6 +28,7 @@ from node.containeroptions import (
     pools_of,
 )
 from node.dockerdkeys import arguments_of, key_of
+from node.proxies import Proxies
 from overlay.instance import Instance, derived_suffix
 from proto.errors import InvalidError
 
@@ -194,6 +195,7 @@ def parse_options(arguments: Sequence[str]) -> DaemonConfig:
         is_bridge_open=options.icc == "true",
         registry_mirrors=tuple(options.registry_mirror),
         insecure_registries=tuple(options.insecure_registry),
+        proxies=Proxies(options.http_proxy, options.https_proxy, options.no_proxy),
         default_advertise_addr=options.default_advertise_addr,
         opens_ports_to_containers=options.open_ports_to_containers,
         raft_tick_seconds=options.raft_tick,

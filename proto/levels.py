@@ -63,6 +63,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
         additions=(
             "Service.deployed_contents",
             "StackRevision",
+            "RegistryAuth.registry_token",
             "NodeDescription.listeners",
             "Listener",
         ),

@@ -10,6 +10,9 @@ A registry may be away, or refuse more requests for some hours. If the node has 
 the image, for example that of the last deployment, the download waits for the registry, and tries
 again from time to time. Else the error goes to the callers, so that the managers may choose a node
 that has the image.
+
+The check of a tag that this node has is shared in the same way. It is tried once, and waits for
+other downloads only if the tag has moved.
 """
 
 from __future__ import annotations
@@ -36,6 +39,10 @@ AWAY_SECONDS_MIN, AWAY_SECONDS_MAX = 5.0, 60.0
 PullImage = Callable[
     [str, RegistryAuth | None, Callable[[ProgressMessage], None]], Awaitable[Image]
 ]
+CheckTag = Callable[
+    [str, RegistryAuth | None, Callable[[ProgressMessage], None], asyncio.Semaphore],
+    Awaitable[Image],
+]
 
 
 class _Pull:
@@ -51,24 +58,30 @@ class _Pull:
 class SharedPulls:
     """Downloads images: each reference only once, and a few at a time from each registry."""
 
-    def __init__(self, pull: PullImage, has_repository: Callable[[str], bool]) -> None:
+    def __init__(
+        self, pull: PullImage, has_repository: Callable[[str], bool], check: CheckTag | None = None
+    ) -> None:
         """Create the object.
 
         Args:
             pull: downloads an image, and gets a function for its progress.
             has_repository: tells whether this node has an image of the same repository.
+            check: pulls a tag that this node has; it holds the semaphore while it downloads.
         """
+        self._check = check
         self._pull = pull
         self._has_repository = has_repository
         self._rooms: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
-        self._pulls: dict[tuple[str, RegistryAuth | None], _Pull] = {}
+        self._pulls: dict[tuple[str, RegistryAuth | None, bool], _Pull] = {}
 
-    async def pull(self, ref: str, auth: RegistryAuth | None = None) -> Image:
+    async def pull(
+        self, ref: str, auth: RegistryAuth | None = None, *, is_check: bool = False
+    ) -> Image:
         """Download an image, or wait for a running download; all callers get the same error."""
-        shared = self._pulls.get((ref, auth))
+        shared = self._pulls.get((ref, auth, is_check))
         if shared is None:
-            shared = self._pulls[ref, auth] = _Pull(registry_of(ref))
-            shared.work = asyncio.create_task(self._work(ref, auth, shared))
+            shared = self._pulls[ref, auth, is_check] = _Pull(registry_of(ref))
+            shared.work = asyncio.create_task(self._work(ref, auth, shared, is_check=is_check))
         assert shared.work is not None
         shared.waiters += 1
         try:
@@ -77,15 +90,17 @@ class SharedPulls:
             shared.waiters -= 1
             if not shared.waiters:
                 shared.work.cancel()
-                if self._pulls.get((ref, auth)) is shared:
-                    del self._pulls[ref, auth]
+                if self._pulls.get((ref, auth, is_check)) is shared:
+                    del self._pulls[ref, auth, is_check]
 
-    def awaited(self, ref: str, auth: RegistryAuth | None = None) -> str:
+    def awaited(self, ref: str, auth: RegistryAuth | None = None, *, is_check: bool = False) -> str:
         """Return what a download is waiting for, to follow "waiting for" in a message."""
-        shared = self._pulls.get((ref, auth))
+        shared = self._pulls.get((ref, auth, is_check))
         return f"image {ref}" if shared is None else shared.doing
 
-    async def _work(self, ref: str, auth: RegistryAuth | None, shared: _Pull) -> Image:
+    async def _work(
+        self, ref: str, auth: RegistryAuth | None, shared: _Pull, *, is_check: bool
+    ) -> Image:
         room = self._rooms.get(shared.registry)
         if room is None:
             room = self._rooms[shared.registry] = asyncio.Semaphore(PULLS_MAX)
@@ -95,6 +110,9 @@ class SharedPulls:
             # The progress of a single layer changes all the time, so it is not part of the text.
             shared.doing = asked if progress.id else f"{asked} ({progress.status})"
 
+        if is_check and self._check is not None:
+            shared.doing = asked
+            return await self._check(ref, auth, note, room)
         pause = AWAY_SECONDS_MIN
         while True:
             async with room:

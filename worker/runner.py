@@ -11,7 +11,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Any, Protocol, TypeVar, assert_never
+from typing import Any, TypeVar, assert_never
 from weakref import WeakValueDictionary
 
 import structlog
@@ -23,7 +23,6 @@ from proto.assignments import FileContent
 from proto.choices import FILE_SIGNAL
 from proto.clock import Clock
 from proto.errors import (
-    DeniedError,
     InvalidError,
     NotFoundError,
     ResourceExhaustedError,
@@ -31,8 +30,6 @@ from proto.errors import (
 )
 from proto.hostaccess import host_access_of
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
-from proto.objects import RegistryAuth
-from proto.references import DEFAULT_DOMAIN, registry_of
 from worker.api import Assignment
 from worker.container import (
     NodeFacts,
@@ -49,10 +46,9 @@ from worker.container import (
 )
 from worker.contents import FileContents
 from worker.following import NetworkFollower
-from worker.images.api import Image, ProgressMessage
+from worker.images.api import Image
 from worker.networking import ContainerNetworks, NameSettings
 from worker.ports import ports_of
-from worker.pulls import SharedPulls
 from worker.runtime.api import NEW_NAMESPACE, ContainerMount, Runtime, UserNamespace
 from worker.task.events import (
     CancelPrepare,
@@ -90,6 +86,8 @@ from worker.task.events import (
     Waiting,
 )
 from worker.taskfiles import file_ids_of, files_of
+from worker.taskimages import Images as Images  # noqa: PLC0414 -- exported
+from worker.taskimages import TaskImages
 from worker.volumes import VolumeStore
 from worker.waits import NO_TASK, SHOWN_SECONDS, Waits
 
@@ -107,29 +105,6 @@ NOT_SWAPPED = "cannot swap its secrets and configs, so the task is replaced"
 CONTENT_KEPT = "keeps its previous secrets and configs because the new ones are invalid"
 
 T = TypeVar("T")
-
-
-class Images(Protocol):
-    """The part of the image store that the worker uses."""
-
-    def resolve(self, ref: str) -> Image:
-        """Return an image by its reference.
-
-        Raises:
-            NotFoundError: this node does not have it.
-        """
-
-    def has_repository(self, ref: str) -> bool:
-        """Tell whether this node has an image of the same repository, in whatever version."""
-
-    def pull(
-        self,
-        ref: str,
-        *,
-        auth: RegistryAuth | None,
-        progress: Callable[[ProgressMessage], None],
-    ) -> Awaitable[Image]:
-        """Pull an image from its registry."""
 
 
 class Runner:
@@ -161,11 +136,6 @@ class Runner:
         """
         self._networks = networks
         self._runtime = runtime
-        self._images = images
-        self._pulls = SharedPulls(
-            lambda ref, auth, report: images.pull(ref, auth=auth, progress=report),
-            images.has_repository,
-        )
         self._network = network
         self._volumes = volumes
         self._node = node
@@ -173,6 +143,7 @@ class Runner:
         self._emit = emit
         self._contents = contents
         self.waits = Waits(clock, self._note_wait)
+        self._images = TaskImages(images, contents, self.waits, clock)
         self._limit = ConcurrencyLimit(PREPARATIONS_MAX)
         self._working: set[asyncio.Task[None]] = set()
         self._watching: set[asyncio.Task[None]] = set()
@@ -278,7 +249,7 @@ class Runner:
     async def _prepare(self, instruction: Prepare) -> None:
         task_id = instruction.task_id
         try:
-            prepared = await _attempt(self._prepared(instruction), "preparing it")
+            done = await _attempt(self._prepared(instruction), "preparing it")
         except _WorkFailedError as failure:
             self._emit(PrepareFailed(task_id, failure.sentence))
         except asyncio.CancelledError:
@@ -286,16 +257,20 @@ class Runner:
                 raise
             self._emit(PrepareCancelled(task_id))
         else:
-            self._emit(PrepareDone(task_id, prepared))
+            self._emit(done)
         finally:
             self._cancelled.discard(task_id)
             self._images_held.pop(task_id, None)
 
-    async def _prepared(self, instruction: Prepare) -> Prepared:
+    async def _prepared(self, instruction: Prepare) -> PrepareDone:
         assignment = instruction.assignment
         task_id = assignment.task.id
         known = self._networks.followed
-        image = await self._resolved(assignment)
+        found = self._images.at_once(assignment)
+        if found is None:
+            image, pull_error = await self._cancellable(task_id, self._images.fetched(assignment))
+        else:
+            image, pull_error = found
         self._images_held[task_id] = image.id
         file_ids = file_ids_of(assignment)
         with self.waits.on(task_id, "its secrets and configs from a manager"):
@@ -316,7 +291,7 @@ class Runner:
         if places_of(assignment.task):
             # It can find the services that were there before it. Nobody else waits meanwhile.
             await self._networks.reach(known, SHOWN_SECONDS)
-        return prepared
+        return PrepareDone(task_id, prepared, pull_error)
 
     @asynccontextmanager
     async def _entered(self, task_id: TaskID) -> AsyncIterator[None]:
@@ -325,28 +300,6 @@ class Runner:
             with self.waits.on(task_id, f"{PREPARATIONS_MAX} other containers to be created"):
                 await stack.enter_async_context(self._limit.acquired())
             yield
-
-    async def _resolved(self, assignment: Assignment) -> Image:
-        """Return the image; pull it if this node does not have it."""
-        task_id, reference = assignment.task.id, assignment.spec.task.container.image
-        try:
-            return self._images.resolve(reference)
-        except NotFoundError:
-            log.info("image_pull_began", task_id=task_id, image=reference)
-        wanted = self._contents.registry_auth(assignment.task.service_id, reference)
-        with self.waits.on(task_id, "registry credentials from a manager to pull its image"):
-            auth = await self._cancellable(task_id, wanted)
-        try:
-            with self.waits.on(task_id, lambda: self._pulls.awaited(reference, auth)):
-                return await self._cancellable(task_id, self._pulls.pull(reference, auth))
-        except DeniedError as error:
-            raise DeniedError(_denied(assignment, has_auth=auth is not None)) from error
-        except SwarmError as error:
-            if reference in error.message:
-                raise
-            raise NotFoundError(
-                "image", reference, f"No such image: {reference} ({error.message})"
-            ) from error
 
     async def _cancellable(self, task_id: TaskID, work: Coroutine[Any, Any, T]) -> T:
         """Await an operation that may take long, and that `CancelPrepare` can cancel."""
@@ -630,19 +583,6 @@ class Runner:
         task.add_done_callback(among.discard)
         task.add_done_callback(_log_crash)
         return task
-
-
-def _denied(assignment: Assignment, *, has_auth: bool) -> str:
-    """Return the message for a registry that refuses an image, with what its user can do."""
-    # The digest would only push the remedy out of sight.
-    image = assignment.spec.task.container.image.partition("@")[0]
-    registry = registry_of(image)
-    refused = "rejected the service's credentials" if has_auth else "requires credentials"
-    login = "docker login" if registry == DEFAULT_DOMAIN else f"docker login {registry}"
-    return (
-        f"registry {registry} {refused} for image {image}, or does not have it: "
-        f"run '{login}', then 'docker service update --with-registry-auth {assignment.spec.name}'"
-    )
 
 
 def _log_crash(task: asyncio.Task[None]) -> None:

@@ -133,15 +133,14 @@ def pin(spec: Any, image: str, headers: dict[str, str], answers: RegistryAnswers
         reference = parse_reference(image)
     except InvalidError:
         return True
-    if reference.digest:
-        return True
     found = answers.of(image, headers)
     try:
         digest = found["Descriptor"]["digest"]
     except (KeyError, TypeError):
-        return False
-    container = at(spec, "TaskTemplate", "ContainerSpec")
-    container["Image"] = reference._replace(digest=digest).familiar
+        return bool(reference.digest)
+    if not reference.digest:
+        container = at(spec, "TaskTemplate", "ContainerSpec")
+        container["Image"] = reference._replace(digest=digest).familiar
     platforms = [
         {"Architecture": platform.get("architecture", ""), "OS": platform.get("os", "")}
         for platform in found.get("Platforms") or []

@@ -8,6 +8,7 @@ from engine.convert.swarm import cluster_to_json
 from engine.schema.exceptions import generic_to_json
 from engine.timestamps import rfc3339_nano
 from engine.versions import API_VERSION, API_VERSION_MIN, text_of
+from worker.images.registriesconf import is_network
 
 PLATFORM_NAME = "Swarm"
 
@@ -92,9 +93,11 @@ def info_to_json(facts: NodeInfo, *, now_ns: int, listener_count: int) -> Json:
 def _registries_to_json(facts: NodeInfo) -> Json:
     """Describe the registries that the node treats in another way than all others."""
     mirrors = list(facts.registry_mirrors)
+    networks = [name for name in facts.insecure_registries if is_network(name)]
     configs = {
         name: {"Name": name, "Mirrors": [], "Secure": False, "Official": False}
         for name in facts.insecure_registries
+        if name not in networks
     }
     if mirrors:
         hub = "docker.io"
@@ -102,7 +105,7 @@ def _registries_to_json(facts: NodeInfo) -> Json:
     # Those on the machine itself need no TLS.
     return {
         "IndexConfigs": configs,
-        "InsecureRegistryCIDRs": ["::1/128", "127.0.0.0/8"],
+        "InsecureRegistryCIDRs": ["::1/128", "127.0.0.0/8", *networks],
         "Mirrors": mirrors,
     }
 

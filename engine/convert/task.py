@@ -14,6 +14,7 @@ from proto.ids import NetworkID
 from proto.objects import Network, ServiceSpec, Task, TaskStatus, contents_of, is_job
 from proto.states import TaskState
 from proto.text import printable
+from worker.task.localimage import local_image_note
 
 
 def state_word(state: TaskState) -> str:
@@ -140,7 +141,10 @@ def status_to_json(status: TaskStatus) -> Json:
         "Timestamp": rfc3339(status.timestamp),
         "State": state_word(status.state),
     }
-    members.update(compact({"Message": printable(status.message), "Err": printable(status.err)}))
+    # `service ps` shows only the error. Clients take that of an ended task for its cause.
+    note = "" if status.state.is_terminal else local_image_note(status.message)
+    error = printable(status.err or note)
+    members.update(compact({"Message": printable(status.message), "Err": error}))
     if status.container_id:
         members["ContainerStatus"] = {
             "ContainerID": printable(status.container_id),

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import tempfile
-from pathlib import Path
 from typing import Any
 
 from aiohttp import web
@@ -24,10 +22,13 @@ from engine.requests import backend_of, json_response, registry_auth
 from proto.errors import NotFoundError, UnavailableError
 from proto.json_text import JsonError, decode_json
 from proto.references import Reference, parse_tagged
-from worker.images.skopeo import Registry
+from worker.images.config import digest_of
+from worker.images.manifests import checked_digest, parse_manifest
 
-# The time is short, since clients wait for the answer before they create a service.
-REGISTRY_SECONDS_MAX = 5.0
+# Clients wait for the answer before they create a service. So a registry that cannot be reached is
+# given up soon, and only one that responds gets more time.
+CONNECT_SECONDS_MAX = 5.0
+REGISTRY_SECONDS_MAX = 45.0
 
 _INDEX_TYPE = "application/vnd.oci.image.index.v1+json"
 _MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
@@ -35,23 +36,28 @@ _MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Ask the registry for an image's digest and platforms."""
+    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
+
     reference = parse_tagged(request.match_info["name"])
     _refuse_local(request, reference)
-    auth = registry_auth(request)
+    auth, limits = registry_auth(request), sources.quick_limits(CONNECT_SECONDS_MAX)
     try:
-        async with asyncio.timeout(REGISTRY_SECONDS_MAX):
-            with tempfile.TemporaryDirectory(prefix="swarm-registry-") as directory:
-                scratch = Path(directory)
-                registry = Registry(reference, scratch, auth, scratch)
-                manifest = await registry.manifest(reference)
-                platforms = _platforms_of_index(manifest)
-                if platforms is None:
-                    platforms = _platforms_of_config(await registry.config(reference))
+        async with (
+            asyncio.timeout(REGISTRY_SECONDS_MAX),
+            sources.open_repository(reference, auth, limits) as repository,
+        ):
+            manifest = await repository.manifest(reference)
+            parsed = parse_manifest(manifest, reference.familiar)
+            platforms = _platforms_of_index(manifest) if parsed.is_index else None
+            if platforms is None and parsed.config is not None:
+                digest = checked_digest(parsed.config, reference.familiar)
+                image = reference.with_digest(digest_of(manifest))
+                platforms = _platforms_of_config(await repository.config(image, digest))
     except TimeoutError:
         raise UnavailableError(
             f"the registry {reference.domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"
         ) from None
-    return json_response(distribution_to_json(manifest, platforms))
+    return json_response(distribution_to_json(manifest, platforms or []))
 
 
 def _refuse_local(request: web.Request, reference: Reference) -> None:
@@ -79,7 +85,7 @@ def _platforms_of_index(manifest: bytes) -> list[Json] | None:
     document = _document(manifest)
     if "manifests" not in document:
         return None
-    platforms = [entry.get("platform", {}) for entry in document["manifests"]]
+    platforms = [entry.get("platform") or {} for entry in document["manifests"]]
     return [
         _platform_to_json(platform)
         for platform in platforms
@@ -89,7 +95,8 @@ def _platforms_of_index(manifest: bytes) -> list[Json] | None:
 
 
 def _platforms_of_config(config: bytes) -> list[Json]:
-    return [_platform_to_json(_document(config))]
+    document = {name.lower(): value for name, value in _document(config).items()}
+    return [_platform_to_json(document)]
 
 
 def _platform_to_json(document: dict[str, Any]) -> Json:

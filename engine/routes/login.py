@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
-from pathlib import Path
 
 import msgspec
 from aiohttp import web
@@ -13,12 +11,11 @@ from engine.gate.route import JSON, Route
 from engine.gate.targets import (
     DAEMON,
 )
-from engine.requests import json_body, json_response
-from engine.routes.distribution import REGISTRY_SECONDS_MAX
+from engine.requests import json_body, json_response, struct_of
+from engine.routes.distribution import CONNECT_SECONDS_MAX, REGISTRY_SECONDS_MAX
 from proto.errors import InvalidError, UnavailableError
 from proto.objects import RegistryAuth
 from proto.references import DEFAULT_DOMAIN, host_of, parse_reference
-from worker.images.skopeo import check_login
 
 _CREDENTIALS_BYTES_MAX = 16 * 1024
 
@@ -29,30 +26,40 @@ class _Login(msgspec.Struct, frozen=True):
     username: str = ""
     password: str = ""
     serveraddress: str = ""
+    identitytoken: str = ""
+    registrytoken: str = ""
 
 
 async def log_in(request: web.Request) -> web.StreamResponse:
     """Check the credentials with the registry; they are not stored here."""
+    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
+
+    body = await json_body(request)
     try:
-        asked = msgspec.convert(await json_body(request), _Login)
-    except msgspec.ValidationError:
+        asked = struct_of(body, _Login)
+    except InvalidError:
         # The message of this error could contain the password.
         raise InvalidError("username, password and serveraddress must be strings") from None
-    if not asked.username or not asked.password:
+    tokens = asked.identitytoken + asked.registrytoken
+    if not tokens and (not asked.username or not asked.password):
         raise InvalidError("logging in to a registry requires a username and a password or token")
-    if len(asked.username) + len(asked.password) > _CREDENTIALS_BYTES_MAX:
+    if len(asked.username) + len(asked.password) + len(tokens) > _CREDENTIALS_BYTES_MAX:
         raise InvalidError(f"username and password exceed {_CREDENTIALS_BYTES_MAX} bytes")
     domain = registry_domain(asked.serveraddress)
+    auth = RegistryAuth(
+        username=asked.username,
+        password=asked.password,
+        identity_token=asked.identitytoken,
+        registry_token=asked.registrytoken,
+    )
     try:
         async with asyncio.timeout(REGISTRY_SECONDS_MAX):
-            with tempfile.TemporaryDirectory(prefix="swarm-registry-") as directory:
-                auth = RegistryAuth(username=asked.username, password=asked.password)
-                await check_login(domain, auth, Path(directory))
+            token = await sources.log_in(domain, auth, sources.quick_limits(CONNECT_SECONDS_MAX))
     except TimeoutError:
         raise UnavailableError(
             f"the registry {domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"
         ) from None
-    return json_response({"Status": "Login Succeeded", "IdentityToken": ""})
+    return json_response({"Status": "Login Succeeded", "IdentityToken": token})
 
 
 def registry_domain(address: str) -> str:

@@ -292,6 +292,7 @@ class RegistryAuth(Stored, frozen=True):
     password: str = ""
     server_address: str = ""
     identity_token: str = ""
+    registry_token: str = ""
 
     @override
     def __repr__(self) -> str:

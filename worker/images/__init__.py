@@ -1,1 +1,1 @@
-"""The images of this node: a content-addressed store, and access to registries by skopeo."""
+"""The images of this node: a content-addressed store, and access to registries."""

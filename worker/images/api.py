@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
 
 import msgspec
 
@@ -50,6 +51,8 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         size_bytes: the size of all unpacked layers together.
         created: seconds since the epoch.
         parent: the image from which it was made on this node, as long as that exists; "" for none.
+        pulled_tags: those of `repo_tags` that a pull has set. The others were loaded, imported,
+            built or tagged on this node.
     """
 
     id: ImageID
@@ -67,6 +70,19 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     size_bytes: int = 0
     history: tuple[HistoryEntry, ...] = ()
     parent: ImageID = ImageID("")
+    pulled_tags: tuple[str, ...] = ()
+
+
+class TagCheck(msgspec.Struct, frozen=True, kw_only=True):
+    """Makes a pull the check of a tag that this node has, whose caller can do without it.
+
+    Attributes:
+        connect_seconds: how long to wait for a connection. The request for the tag is not repeated.
+        download_slot: entered only if the tag has moved, for the time of the download.
+    """
+
+    connect_seconds: float
+    download_slot: AbstractAsyncContextManager[object]
 
 
 class ProgressMessage(msgspec.Struct, frozen=True, kw_only=True):

@@ -27,6 +27,8 @@ _MAGIC_BYTES = 6
 _FEEDER_SECONDS_MAX = 0.5
 _GZIP = b"\x1f\x8b"
 _ZSTD = b"\x28\xb5\x2f\xfd"
+# A zstd stream may begin with a skippable frame, whose magic number has 16 values.
+_ZSTD_SKIPPABLE = tuple(bytes([first]) + b"\x2a\x4d\x18" for first in range(0x50, 0x60))
 _XZ = b"\xfd7zXZ\x00"
 _BZIP2 = b"BZh"
 # This value tells zlib to expect a gzip header and trailer.
@@ -225,7 +227,7 @@ def decompressed(source: Reader, what: str) -> Iterator[Reader]:
         yield _Inflating(peeked, bz2.BZ2Decompressor, what)
     elif peeked.head.startswith(_XZ):
         yield _Inflating(peeked, lzma.LZMADecompressor, what)
-    elif peeked.head.startswith(_ZSTD):
+    elif peeked.head.startswith((_ZSTD, *_ZSTD_SKIPPABLE)):
         reader = _Zstd(peeked, what)
         try:
             yield reader

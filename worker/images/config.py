@@ -29,10 +29,17 @@ from proto.platform import (
 from proto.references import is_digest
 from proto.text import quoted
 from worker.images.api import HistoryEntry, ImageConfig
+from worker.images.gojson import decode_like_go
 
 # The last second of the year 9999, the latest time that RFC 3339 and Python can express.
 TIME_SECONDS_MAX = 253_402_300_799.0
 _INT64_MAX = (1 << 63) - 1
+# Source: System V ABI for AMD64, "Micro-Architecture Levels"; the names are those of Linux.
+_AMD64_LEVELS = {
+    "v2": ("cx16", "lahf_lm", "popcnt", "pni", "sse4_1", "sse4_2", "ssse3"),
+    "v3": ("avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "abm", "movbe", "xsave"),
+    "v4": ("avx512f", "avx512bw", "avx512cd", "avx512dq", "avx512vl"),
+}
 _TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-]\d\d:\d\d)")
 
 
@@ -134,14 +141,14 @@ def digest_of(data: bytes) -> str:
     return "sha256:" + hashlib.sha256(data).hexdigest()
 
 
-def parse_config(data: bytes, what: str) -> Parsed:
-    """Read a configuration blob.
+def parse_config(data: bytes, what: str, *, is_stored: bool = False) -> Parsed:
+    """Read a configuration blob, as Docker reads it; see `_raw_image` for `is_stored`.
 
     Raises:
         InvalidError: the blob is not a configuration; the message names `what`.
     """
     try:
-        raw = decode_json(data, RawImage)
+        raw = _raw_image(data, is_stored=is_stored)
     except JsonError as error:
         raise InvalidError(f"the configuration of {what} cannot be read: it {error}") from error
     diff_ids = tuple((raw.rootfs.diff_ids if raw.rootfs else None) or ())
@@ -159,6 +166,16 @@ def parse_config(data: bytes, what: str) -> Parsed:
         diff_ids=diff_ids,
         history=tuple(_history(entry) for entry in raw.history or ()),
     )
+
+
+def _raw_image(data: bytes, *, is_stored: bool) -> RawImage:
+    try:
+        return decode_like_go(data, RawImage, lists_from_text=("Cmd", "Entrypoint"))
+    except JsonError:
+        if not is_stored:
+            raise
+        # Older versions ignored members in another case, also those with a value of a wrong type.
+        return decode_json(data, RawImage)
 
 
 def image_with_rootfs(
@@ -185,7 +202,7 @@ def image_with_rootfs(
         command: what has made the layer, for the history.
     """
     created = rfc3339(now)
-    below = RawImage() if base is None else msgspec.json.decode(base, type=RawImage)
+    below = RawImage() if base is None else _raw_image(base, is_stored=True)
     layers = (below.rootfs.diff_ids if below.rootfs is not None else None) or []
     return msgspec.json.encode(
         RawImage(
@@ -225,6 +242,18 @@ def chain_ids(diff_ids: Sequence[str]) -> list[str]:
 def host_platform(machine: str) -> ImagePlatform:
     """Return the platform of a machine by its kernel's name (`uname -m`)."""
     return ImagePlatform("linux", *architecture_of(machine))
+
+
+def with_cpu_variant(host: ImagePlatform, flags: frozenset[str]) -> ImagePlatform:
+    """Add the level of an amd64 processor to its platform, by the flags in /proc/cpuinfo."""
+    if host.architecture != "amd64" or host.variant:
+        return host
+    variant = "v1"
+    for level, needed in _AMD64_LEVELS.items():
+        if not flags.issuperset(needed):
+            break
+        variant = level
+    return ImagePlatform(host.os, host.architecture, variant)
 
 
 def parse_platform(text: str, default: ImagePlatform) -> ImagePlatform:

@@ -49,6 +49,7 @@ class Content:
 
     Attributes:
         fault: the reason why the newest metadata is not on the disk yet; "" if it is.
+        pending_manifests: the manifests of pulls that have not succeeded yet, by digest.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class Content:
         self.disk = disk
         self.state = state
         self.parsed = parsed
+        self.pending_manifests: dict[str, bytes] = {}
         self._mutex = asyncio.Lock()
         self._pins: Counter[str] = Counter()
         # Blobs that may not belong to an image: they were stored for one that is being added, or
@@ -290,19 +292,27 @@ class Content:
         manifest: tuple[str, bytes] | None = None,
         blobs: tuple[states.Blob, ...] = (),
         parent: ImageID = ImageID(""),  # noqa: B008 -- a string
+        pulled_by: Mapping[str, bytes] | None = None,
     ) -> None:
-        """Add an image. All its layers must exist and be pinned."""
+        """Add an image. All its layers must exist and be pinned.
+
+        `pulled_by` has the indexes and the manifest of an image that comes from a registry.
+        """
+        documents = {**(pulled_by or {}), **(dict([manifest]) if manifest else {})}
         record = ImageRecord(
             diff_ids=parsed.diff_ids,
             config_bytes=len(config),
             manifest=manifest[0] if manifest else "",
             blobs=blobs,
             parent=parent,
+            documents=tuple(pulled_by or ()),
         )
         await self.in_thread(lambda _: self.disk.sync())
         await self.commit(
-            lambda state: states.with_image(state, parsed.id, record, names),
-            documents={parsed.id: config, **(dict([manifest]) if manifest else {})},
+            lambda state: states.with_image(
+                state, parsed.id, record, names, is_pulled=pulled_by is not None
+            ),
+            documents={parsed.id: config, **documents},
             parsed=parsed,
         )
 
@@ -329,6 +339,9 @@ class Content:
             id=image_id,
             repo_tags=tuple(sorted(name.familiar for name in names if not name.digest)),
             repo_digests=tuple(sorted(name.familiar for name in names if name.digest)),
+            pulled_tags=tuple(
+                sorted(name.familiar for name in names if name.full() in self.state.pulled_tags)
+            ),
             config=parsed.config,
             architecture=parsed.platform.architecture,
             os=parsed.platform.os,
@@ -373,6 +386,13 @@ class ProgressReporter:
             status=self._status, id=self._label, current=count, total=self._total
         )
         self._loop.call_soon_threadsafe(self._sink, message)
+
+
+def retry_progress(progress: ProgressSink) -> Callable[[str, float], None]:
+    """Return a function that reports the reason for a retry, and the pause in seconds."""
+    return lambda reason, seconds: progress(
+        ProgressMessage(status=f"Retrying in {seconds:g} seconds: {reason}")
+    )
 
 
 def check_digests(unpacked: Unpacked, diff_id: str, blob_digest: str) -> None:
@@ -421,13 +441,11 @@ def recovered(disk: StoreDirectory, stop: threading.Event) -> Content:
         images[image_id] = (
             record if has_manifest else msgspec.structs.replace(record, manifest="", blobs=())
         )
-    state = msgspec.structs.replace(
-        stored,
-        images=images,
-        layers=layers,
-        tags={name: image for name, image in stored.tags.items() if image not in lost},
-        digests={name: image for name, image in stored.digests.items() if image not in lost},
-    )
+    state = msgspec.structs.replace(stored, images=images, layers=layers)
+    for image_id in lost:
+        state = states.without_names(state, states.names_of(state, image_id))
+    for layer in layers.values():
+        disk.reset_layer_root(layer.directory)
     state, dropped = states.collected(state, ())
     fault = _stored(disk, state) if state != loaded else ""
     removed = disk.sweep(state)
@@ -475,7 +493,7 @@ def _unpacked_again(
 
 def _sound_config(disk: StoreDirectory, image_id: ImageID) -> Parsed | None:
     try:
-        parsed = parse_config(disk.blob(image_id).read_bytes(), image_id)
+        parsed = parse_config(disk.blob(image_id).read_bytes(), image_id, is_stored=True)
     except (FileNotFoundError, InvalidError) as error:
         log.warning("image_config_unreadable", image_id=image_id, error=reason_of(error))
         return None

@@ -11,10 +11,11 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from proto.errors import InvalidError, NotFoundError
-from proto.json_text import JsonError, decode_json
+from proto.json_text import JsonError
 from proto.references import is_digest
 from proto.text import quoted
 from worker.images.config import ImagePlatform
+from worker.images.gojson import decode_like_go
 
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 OCI_INDEX = "application/vnd.oci.image.index.v1+json"
@@ -24,7 +25,12 @@ DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 DOCKER_LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
 DOCKER_CONFIG = "application/vnd.docker.container.image.v1+json"
 DOCKER_LAYER_GZIP = "application/vnd.docker.image.rootfs.diff.tar.gzip"
-_CONFIG_TYPES = frozenset({OCI_CONFIG, DOCKER_CONFIG, ""})
+# Docker accepts the last three, which some old registries and tools wrote.
+_CONFIG_TYPES = frozenset(
+    {OCI_CONFIG, DOCKER_CONFIG, "", "application/octet-stream", "application/json", "text/html"}
+)
+# What a machine also runs, if an index has nothing for its own architecture.
+_FALLBACKS = {"amd64": ("386", ""), "arm64": ("arm", "v8")}
 
 
 class PlatformField(msgspec.Struct, omit_defaults=True):
@@ -43,6 +49,7 @@ class Descriptor(msgspec.Struct, rename="camel", omit_defaults=True):
     size: int = 0
     platform: PlatformField | None = None
     annotations: dict[str, str] | None = None
+    urls: list[str] | None = None
 
 
 class Manifest(msgspec.Struct, rename="camel", omit_defaults=True):
@@ -91,7 +98,7 @@ def parse_manifest(data: bytes, what: str) -> Manifest:
         InvalidError: the data is neither, or has schema version 1; the message names `what`.
     """
     try:
-        manifest = decode_json(data, Manifest)
+        manifest = decode_like_go(data, Manifest)
     except JsonError as error:
         raise InvalidError(f"the manifest of {what} cannot be read: it {error}") from error
     if manifest.schema_version == 1:
@@ -116,16 +123,29 @@ def image_manifest(manifest: Manifest, what: str) -> ImageManifest:
             f"{what} is not a container image but of type {quoted(manifest.config.media_type)}"
         )
     for descriptor in (manifest.config, *manifest.layers):
-        if not is_digest(descriptor.digest):
-            raise InvalidError(
-                f"the manifest of {what} has the digest {quoted(descriptor.digest)}, "
-                "but only sha256 is supported"
-            )
+        checked_digest(descriptor, what)
     return ImageManifest(config=manifest.config, layers=tuple(manifest.layers))
+
+
+def checked_digest(descriptor: Descriptor, what: str) -> str:
+    """Return a descriptor's digest, which is then safe in a path or URL.
+
+    Raises:
+        InvalidError: it is malformed.
+    """
+    if not is_digest(descriptor.digest):
+        raise InvalidError(
+            f"the manifest of {what} has the digest {quoted(descriptor.digest)}, "
+            "but only sha256 is supported"
+        )
+    return descriptor.digest
 
 
 def choose_platform(entries: Sequence[Descriptor], wanted: ImagePlatform, what: str) -> Descriptor:
     """Choose the entry of an index for a platform: the newest variant that runs there.
+
+    Without one, the choice is the lowest variant if `wanted` names none, then the 32-bit
+    architecture, then an entry that names no platform.
 
     Raises:
         NotFoundError: the index has no image for this platform.
@@ -135,14 +155,23 @@ def choose_platform(entries: Sequence[Descriptor], wanted: ImagePlatform, what: 
         for each in entries
         if each.platform is not None
     ]
-    fitting = [(platform, entry) for platform, entry in built_for if wanted.runs(platform)]
-    if fitting:
-        # An entry without a variant may need a newer one than this machine has.
-        own = wanted.machine.level
-        return max(fitting, key=lambda fit: (fit[0].machine.level <= own, fit[0].machine.level))[1]
-    if len(entries) == 1 and entries[0].platform is None:
-        # If the index has only one image, its platform may be missing.
-        return entries[0]
+    machines = [wanted]
+    if fallback := _FALLBACKS.get(wanted.machine.name):
+        machines.append(ImagePlatform(wanted.os, *fallback))
+    for machine in machines:
+        fitting = [(platform, entry) for platform, entry in built_for if machine.runs(platform)]
+        if fitting:
+            # An entry without a variant may need a newer one than this machine has.
+            own = machine.machine.level
+            return max(
+                fitting, key=lambda fit: (fit[0].machine.level <= own, fit[0].machine.level)
+            )[1]
+        newer = [(platform, entry) for platform, entry in built_for if platform.runs(machine)]
+        if newer and not machine.variant:
+            return min(newer, key=lambda fit: fit[0].machine.level)[1]
+    for entry in entries:
+        if entry.platform is None or entry.platform == PlatformField():
+            return entry
     raise NotFoundError(
         "image",
         what,

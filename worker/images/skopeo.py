@@ -1,4 +1,4 @@
-"""Runs the program skopeo, which transfers images from and to registries.
+"""Runs the program skopeo, which pushes images, and pulls those that need it (see `sources`).
 
 skopeo handles authentication, proxies, mirrors (`registries.conf`) and signature policies. It gets
 the credentials in a file that only root can read and that exists only during the operation, since
@@ -37,6 +37,7 @@ from proto.errors import (
 )
 from proto.objects import RegistryAuth
 from proto.references import Reference
+from worker.images.registriesconf import REGISTRIES_VARIABLE as REGISTRIES_VARIABLE  # noqa: PLC0414 -- exported
 from worker.images.registriesconf import mirrors_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -66,8 +67,8 @@ _LOOKUP = {"RES_OPTIONS": "timeout:1 attempts:2"}
 """With these options a silent name server is given up after 4 s and not after 20. The daemon's own
 environment can override them. Source: resolv.conf(5)."""
 
-REGISTRIES_VARIABLE = "CONTAINERS_REGISTRIES_CONF"
-"""The environment variable with the path of a registries.conf in place of the machine's."""
+# Some versions of skopeo also look in these directories for root's own login.
+_NO_OWN_LOGIN = {"DOCKER_CONFIG": "/nonexistent", "XDG_CONFIG_HOME": "/nonexistent"}
 
 _REGISTRIES = "/etc/containers/registries.conf"
 _STANDARD_INPUT = "/proc/self/fd/0"
@@ -130,6 +131,8 @@ class Registry:
         auth: RegistryAuth | None,
         root: Path,
         on_retry: Callable[[str, float], None] = lambda _reason, _seconds: None,
+        *,
+        is_insecure: bool = False,
     ) -> None:
         """Prepare the calls; nothing is sent yet.
 
@@ -139,13 +142,14 @@ class Registry:
             auth: the caller's credentials.
             root: the store's directory, which the message for a full disk names.
             on_retry: called before a call is repeated, with the reason and the pause in seconds.
+            is_insecure: whether the registry needs no TLS, whatever registries.conf says.
         """
         self._root = root
         self._on_retry = on_retry
         self._reference = reference
         self._directory = directory
         self._authfile = authfile_of(reference.domain, auth)
-        self._is_verified = not references.is_loopback(reference.domain)
+        self._is_verified = not is_insecure and not references.is_loopback(reference.domain)
 
     async def manifest(self, reference: Reference) -> bytes:
         """Return the exact bytes of a manifest or index."""
@@ -460,7 +464,7 @@ async def _call(
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.PIPE,
                 limit=_LINE_BYTES_MAX,
-                env=_LOOKUP | os.environ,
+                env=_LOOKUP | os.environ | _NO_OWN_LOGIN,
             )
     except FileNotFoundError as error:
         raise RuntimeFailedError(

@@ -17,6 +17,7 @@ from proto.ids import ImageID
 
 VERSION = 1
 _DIRECTORY_NAME_LENGTH = 12
+_DOCUMENTS_MAX = 16
 
 
 class Blob(msgspec.Struct, frozen=True):
@@ -59,6 +60,8 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
         is_hidden: whether it was removed by force while a container used it. Then only its layers
             are kept, until no container uses them.
         parent: the image of the container from which it was made (`commit`); "" for others.
+        documents: the digests of the last indexes and manifests by which it was pulled. They are
+            kept, since registries meter requests for them.
     """
 
     diff_ids: tuple[str, ...]
@@ -67,6 +70,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     blobs: tuple[Blob, ...] = ()
     is_hidden: bool = False
     parent: ImageID = ImageID("")
+    documents: tuple[str, ...] = ()
 
 
 class StoreState(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,6 +81,7 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
         digests: the ID of the image for each full reference with a digest (`repository@digest`).
         images: all images by ID.
         layers: all layers by diff ID.
+        pulled_tags: the keys of `tags` that a pull has set; the others originate on this node.
     """
 
     version: int = VERSION
@@ -84,6 +89,7 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
     digests: dict[str, ImageID] = {}
     images: dict[ImageID, ImageRecord] = {}
     layers: dict[str, LayerRecord] = {}
+    pulled_tags: frozenset[str] = frozenset()
 
     def check(self) -> None:
         """Assert that every name leads to a visible image and every image has its layers."""
@@ -93,8 +99,15 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
         for record in self.images.values():
             for diff_id in record.diff_ids:
                 assert diff_id in self.layers, f"an image needs {diff_id}, which is not there"
+        assert self.pulled_tags <= self.tags.keys(), "a tag that is not there has an origin"
         directories = [layer.directory for layer in self.layers.values()]
         assert len(set(directories)) == len(directories), "two layers share a directory"
+
+
+class _Origins(msgspec.Struct):
+    """Tells whether a file has the origins of its tags, which older versions did not store."""
+
+    pulled_tags: msgspec.Raw = msgspec.Raw()
 
 
 def is_reduction(before: StoreState, after: StoreState) -> bool:
@@ -119,24 +132,33 @@ def with_image(
     image_id: ImageID,
     record: ImageRecord,
     names: Iterable[references.Reference] = (),
+    *,
+    is_pulled: bool = False,
 ) -> StoreState:
     """Add an image with names; if the image exists, its manifest is kept."""
     present = state.images.get(image_id)
     if present is not None and not record.manifest:
         record = msgspec.structs.replace(record, manifest=present.manifest, blobs=present.blobs)
+    if present is not None:
+        documents = tuple(dict.fromkeys(record.documents + present.documents))[:_DOCUMENTS_MAX]
+        record = msgspec.structs.replace(record, documents=documents)
     result = msgspec.structs.replace(state, images={**state.images, image_id: record})
     for name in names:
-        result = with_name(result, name, image_id)
+        result = with_name(result, name, image_id, is_pulled=is_pulled)
     return result
 
 
-def with_name(state: StoreState, name: references.Reference, image_id: ImageID) -> StoreState:
+def with_name(
+    state: StoreState, name: references.Reference, image_id: ImageID, *, is_pulled: bool = False
+) -> StoreState:
     """Give a name to an image; if another image has the name, it loses it."""
     assert not name.is_name_only, "a name needs a tag or a digest"
     if name.digest:
         key = name.with_digest(name.digest).full()
         return msgspec.structs.replace(state, digests={**state.digests, key: image_id})
-    return msgspec.structs.replace(state, tags={**state.tags, name.full(): image_id})
+    tag = name.full()
+    pulled = state.pulled_tags | {tag} if is_pulled else state.pulled_tags - {tag}
+    return msgspec.structs.replace(state, tags={**state.tags, tag: image_id}, pulled_tags=pulled)
 
 
 def without_names(state: StoreState, names: Collection[str]) -> StoreState:
@@ -145,6 +167,7 @@ def without_names(state: StoreState, names: Collection[str]) -> StoreState:
         state,
         tags={name: image for name, image in state.tags.items() if name not in names},
         digests={name: image for name, image in state.digests.items() if name not in names},
+        pulled_tags=state.pulled_tags.difference(names),
     )
 
 
@@ -196,6 +219,7 @@ def needed_blobs(state: StoreState) -> set[str]:
     blobs = {layer.blob for layer in state.layers.values()}
     for image_id, record in state.images.items():
         blobs.add(image_id)
+        blobs.update(record.documents)
         if record.manifest:
             blobs.add(record.manifest)
             blobs.update(blob.digest for blob in record.blobs)
@@ -242,7 +266,17 @@ def decode(data: bytes) -> StoreState:
             f"its format has version {state.version}, but this program reads version {VERSION}: "
             "install a newer Swarm"
         )
+    if not msgspec.json.decode(data, type=_Origins).pulled_tags:
+        return msgspec.structs.replace(state, pulled_tags=_tags_with_digest(state))
     return state
+
+
+def _tags_with_digest(state: StoreState) -> frozenset[str]:
+    """Return the tags whose image is known to be in the registry and repository that they name."""
+    known = {(name.partition("@")[0], image_id) for name, image_id in state.digests.items()}
+    return frozenset(
+        tag for tag, image_id in state.tags.items() if (tag.rpartition(":")[0], image_id) in known
+    )
 
 
 def encode(state: StoreState) -> bytes:

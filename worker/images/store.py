@@ -22,7 +22,7 @@ from proto.objects import RegistryAuth
 from proto.references import Reference
 from worker.images import archive, registry, removal, saving
 from worker.images import state as states
-from worker.images.api import Deletion, Image, ProgressMessage, PushedManifest
+from worker.images.api import Deletion, Image, ProgressMessage, PushedManifest, TagCheck
 from worker.images.changes import apply_changes
 from worker.images.compression import Hashing, decompressed
 from worker.images.config import (
@@ -286,8 +286,11 @@ class ImageStore:
         auth: RegistryAuth | None = None,
         platform: str = "",
         progress: ProgressSink = _ignore,
+        check: TagCheck | None = None,
     ) -> Image:
         """Pull an image from its registry; existing layers are not fetched again.
+
+        With `check`, a registry that does not respond is given up quickly.
 
         Raises:
             NotFoundError: the registry does not have the image, or not for this platform.
@@ -305,6 +308,7 @@ class ImageStore:
             platform=platform,
             host=self._host,
             progress=progress,
+            check=check,
         )
 
     async def push(

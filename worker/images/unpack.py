@@ -37,6 +37,7 @@ from worker.images.directorytimes import DirectoryTimes
 from worker.images.tarstream import data_of, lexical_parts, members_of, runs_of
 from worker.images.work import Reader, Watched
 
+LAYER_ROOT_MODE = 0o755
 _WHITEOUT_PREFIX = b".wh."
 _OPAQUE_MARKER = b".wh..wh..opq"
 _RESERVED_PREFIX = b".wh..wh."
@@ -141,7 +142,7 @@ class LayerUnpacker:
         """Unpack into an existing, empty directory; messages call the layer `what`."""
         self._what = what
         self._root = os.open(directory, _DIRECTORY_FLAGS)
-        os.fchmod(self._root, 0o755)
+        os.fchmod(self._root, LAYER_ROOT_MODE)
         # The parent directory of the last entry, which is often that of the next, too. It can be
         # kept open: an entry can only replace something inside of its parent, never the parent.
         self._parent: tuple[Parts, int] | None = None
@@ -193,8 +194,7 @@ class LayerUnpacker:
         if not parts:
             if not member.isdir():
                 raise self._refused(member.name, "only a directory can be the layer's root")
-            self._finish_directory(self._root, member, parts)
-            return
+            return  # As in Docker, its mode and owner do not become those of a container's root.
         parent, name = self._open_parent(parts[:-1]), parts[-1]
         if name == _OPAQUE_MARKER:
             os.setxattr(parent, _OPAQUE, b"y")

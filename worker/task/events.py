@@ -95,9 +95,14 @@ class Unassigned(TaskEvent, frozen=True):
 
 
 class PrepareDone(TaskEvent, frozen=True):
-    """The container is created and can be started."""
+    """The container is created and can be started.
+
+    Attributes:
+        pull_error: why the node's own image was used in place of the registry's; "" if it was not.
+    """
 
     prepared: Prepared
+    pull_error: str = ""
 
 
 class PrepareFailed(TaskEvent, frozen=True):

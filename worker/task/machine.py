@@ -72,6 +72,7 @@ from worker.task.events import (
     Withdraw,
     Withdrawn,
 )
+from worker.task.localimage import pull_error_in, with_pull_error
 from worker.task.phases import (
     PHASES_AFTER,
     PHASES_HOLDING_PORTS,
@@ -145,6 +146,7 @@ class TaskMachine:
         self._desired = assignment.task.desired_state
         self._failure = ""  # The reason why this node stops the task by itself.
         self._pid = self.status.pid
+        self._pull_error = pull_error_in(self.status.message)
         self._has_remains = False
         self._health: HealthMonitor | None = None
         self._timer: float | None = None
@@ -333,7 +335,7 @@ class TaskMachine:
         self._require(Phase.PREPARING)
         match event:
             case PrepareDone(prepared=prepared):
-                self.prepared = prepared
+                self.prepared, self._pull_error = prepared, event.pull_error
                 return self._enter(Phase.PREPARED) + self._report(TaskState.READY)
             case PrepareFailed(error=error):
                 # After a restart of the daemon, the container may be created again although the
@@ -451,7 +453,7 @@ class TaskMachine:
         return [Report(self.task_id, self.status)]
 
     def _files_swapped(self, event: FilesSwapped) -> Instructions:
-        status = self._swap.ended(event, self.status, _MESSAGES[TaskState.RUNNING])
+        status = self._swap.ended(event, self.status, self._message(TaskState.RUNNING))
         if status is None or self.status.state is not TaskState.RUNNING or not self.is_assigned:
             return []
         self.status = status
@@ -583,7 +585,7 @@ class TaskMachine:
         self.status = TaskStatus(
             state=state,
             timestamp=0.0 if exit_status is None else exit_status.finished_at,
-            message=_MESSAGES.get(state, self.status.message),
+            message=self._message(state),
             err=err,
             container_id=container_id_of(self.task_id) if self.prepared is not None else "",
             pid=self._pid if started else 0,
@@ -593,6 +595,11 @@ class TaskMachine:
             files=self.status.files,
         )
         return [Report(self.task_id, self.status)] if self.is_assigned else []
+
+    def _message(self, state: TaskState) -> str:
+        if state not in _MESSAGES:
+            return self.status.message
+        return with_pull_error(_MESSAGES[state], self._pull_error)
 
     def _end(
         self, state: TaskState, *, err: str = "", exit_status: ExitStatus | None = None

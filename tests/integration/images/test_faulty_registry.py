@@ -368,13 +368,16 @@ async def test_a_push_to_a_registry_that_is_silent_is_given_up(
     assert len(skopeo_module.RETRY_PAUSES) == len(retries)
 
 
-async def test_a_hung_program_is_ended(store: ImageStore, monkeypatch: Any, tmp_path: Any) -> None:
+async def test_a_hung_program_is_ended(
+    store: ImageStore, monkeypatch: Any, tmp_path: Any, busybox_tar: Any
+) -> None:
     """A skopeo that is stopped moves nothing, and is killed like a silent registry's."""
     monkeypatch.setattr(skopeo_module, "STALLED_SECONDS", 0.5)
+    await store.import_rootfs(busybox_tar, "127.0.0.1:1/web")
     fake = tmp_path / "bin"
     fake.mkdir()
     (fake / "skopeo").write_text("#!/bin/sh\nkill -STOP $$\n")
     (fake / "skopeo").chmod(0o755)
     monkeypatch.setenv("PATH", f"{fake}:{os.environ['PATH']}")
     with pytest.raises(UnavailableError, match=r"sent no data for 0\.5 s"):
-        await store.pull("127.0.0.1:1/web")
+        await store.push("127.0.0.1:1/web")

@@ -251,26 +251,22 @@ async def test_credentials_are_not_seen(
         assert not [word for word in words if "correct horse" in word or "tester" in word]
 
 
-async def test_cancelled_pull_ends_its_program(store: ImageStore, root: Path) -> None:
-    """A pull that is cancelled while the registry says nothing leaves no process and no file."""
-    # The kernel takes connections to it, and nobody ever answers.
-    silent = socket.create_server(("127.0.0.1", 0))
-    port = silent.getsockname()[1]
-    task = asyncio.create_task(store.pull(f"127.0.0.1:{port}/web"))
-
-    def children() -> list[str]:
-        mine = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
-        return [pid for pid in mine if "skopeo" in Path(f"/proc/{pid}/cmdline").read_text()]
-
-    async with asyncio.timeout(120):
-        while not children():  # noqa: ASYNC110 -- nothing tells when a process has started
-            await asyncio.sleep(0.01)
-    task.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await task
-    assert children() == []
+async def test_cancelled_pull_closes_its_connection(store: ImageStore, root: Path) -> None:
+    """A pull that is cancelled while the registry says nothing leaves no connection and no file."""
+    loop = asyncio.get_running_loop()
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.setblocking(False)
+        task = asyncio.create_task(store.pull(f"127.0.0.1:{silent.getsockname()[1]}/web"))
+        async with asyncio.timeout(60):
+            connection, _ = await loop.sock_accept(silent)
+            with connection:
+                assert await loop.sock_recv(connection, 65536)
+                task.cancel()
+                with pytest.raises(asyncio.CancelledError):
+                    await task
+                while await loop.sock_recv(connection, 65536):
+                    pass
     assert list((root / "tmp").iterdir()) == []
-    silent.close()
 
 
 async def test_image_whose_only_layer_was_imported_before(

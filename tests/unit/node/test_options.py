@@ -183,7 +183,7 @@ def test_registries():
         ("registry:5000/library/web", True),
     )
     assert mirrors_of(text, "docker.iox/web") == ()
-    for mirror in ("ftp://a", 'a"b', "https://a/b"):
+    for mirror in ("ftp://a", 'a"b', "https://a/b?c", "https://u:p@a"):
         with pytest.raises(InvalidError, match="--registry-mirror"):
             registries_text("", (mirror,), ())
 

@@ -1,0 +1,252 @@
+"""Sends authenticated requests to one registry or mirror.
+
+The first request is `GET /v2/`, which finds the scheme and the kind of authentication, and which no
+registry meters. A token is shared by parallel requests, and renewed when the server rejects it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from http import HTTPStatus
+
+import aiohttp
+import structlog
+from yarl import URL
+
+from disk import jobthread
+from proto.errors import InvalidError, SwarmError, reason_of
+from proto.objects import RegistryAuth
+from proto.references import Reference
+from worker.images.distribution import auth as auths
+from worker.images.distribution import hostconfig
+from worker.images.distribution.endpoints import Endpoint, RegistryRules, is_in_networks
+from worker.images.distribution.failures import Limits, RequestError, status_failure
+from worker.images.distribution.proxies import proxy_for
+from worker.images.distribution.transport import (
+    ConnectError,
+    Resolver,
+    Transport,
+    may_get_credentials,
+)
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+_ERROR_BYTES_MAX = 64 * 1024
+_TOKEN_BYTES_MAX = 1024 * 1024
+
+
+class Server:
+    """One endpoint, during one operation.
+
+    Attributes:
+        identity_token: what the token server has offered in place of the password; "" for nothing.
+    """
+
+    def __init__(
+        self,
+        endpoint: Endpoint,
+        rules: RegistryRules,
+        auth: RegistryAuth | None,
+        reference: Reference | None,
+    ) -> None:
+        """Prepare requests; `reference` is what errors name, and None for a login."""
+        self.endpoint = endpoint
+        self.identity_token = ""
+        self._rules = rules
+        self._auth = auth
+        self._reference = reference
+        self._transport: Transport | None = None
+        self._resolver = Resolver()
+        self._is_insecure = endpoint.is_insecure
+        self._base: URL | None = None
+        self._authorization = ""
+        # The scopes of a token with which no request has succeeded yet.
+        self._untried_scopes: list[str] | None = None
+        self._lock = asyncio.Lock()
+
+    @property
+    def transport(self) -> Transport:
+        """The connections; they exist once a request has been made."""
+        assert self._transport is not None
+        return self._transport
+
+    async def close(self) -> None:
+        """Close all connections."""
+        if self._transport is not None:
+            await self._transport.close()
+
+    @asynccontextmanager
+    async def request(
+        self, method: str, path: str, limits: Limits, headers: Mapping[str, str] | None = None
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """Provide the successful response to a request; `path` is relative to `/v2/`.
+
+        Raises:
+            RequestError: there was no response, or it reports an error.
+        """
+        async with self._preparing():
+            base = self._base = self._base or await self._connect(limits)
+        url = URL(f"{base}{path}", encoded=True)
+        for is_last in (False, True):
+            sent = self._authorization
+            async with self.transport.request(
+                method, url, limits, headers=headers, authorization=sent
+            ) as response:
+                if response.status < HTTPStatus.MULTIPLE_CHOICES:
+                    self._untried_scopes = None
+                    yield response
+                    return
+                failure = await self.failure_of(response, limits)
+                challenge = None if is_last else _challenge(response, base)
+            if challenge is not None:
+                async with self._preparing():
+                    if self._authorization == sent and self._may_help(challenge):
+                        await self._authenticate(challenge, base, limits)
+            if challenge is None or self._authorization == sent:
+                raise failure
+
+    @asynccontextmanager
+    async def _preparing(self) -> AsyncIterator[None]:
+        """Let one request at a time connect or authenticate, for all of them."""
+        async with self._lock:
+            try:
+                yield
+            except RequestError as failure:
+                failure.is_before_request = True
+                raise
+
+    def _may_help(self, challenge: auths.Challenge) -> bool:
+        """Tell whether a new token may be accepted: this one has expired, or lacks a scope."""
+        scopes = self._untried_scopes
+        return scopes is None or not set(challenge.scope.split()) <= set(scopes)
+
+    async def failure_of(self, response: aiohttp.ClientResponse, limits: Limits) -> RequestError:
+        """Read an error response."""
+        body = await self.transport.body(response, limits, _ERROR_BYTES_MAX)
+        for secret in self._secrets():
+            body = body.replace(secret.encode(), b"***")
+        retry_after = response.headers.get("Retry-After", "")
+        domain = self.endpoint.domain
+        return status_failure(response.status, body, retry_after, domain, self._reference)
+
+    def _secrets(self) -> list[str]:
+        """Return what a server might repeat in an error message."""
+        auth = self._auth or RegistryAuth()
+        sent = (self._authorization, auths.basic_header(auth))
+        values = [auth.password, auth.identity_token, *(text.partition(" ")[2] for text in sent)]
+        # Replacing a very short value would garble the message, and reveal the value by that.
+        return [value for value in values if len(value) > len("***") * 2]
+
+    async def _connect(self, limits: Limits) -> URL:
+        """Find the URL of the API, and authenticate if the server asks for it."""
+        endpoint = self.endpoint
+        try:
+            secure = URL(f"https://{endpoint.authority}{endpoint.base_path}/v2/")
+        except ValueError:
+            error = InvalidError(f"{endpoint.domain} is not a valid address of a registry")
+            raise RequestError(error) from None
+        if self._transport is None:
+            self._is_insecure = await is_insecure(endpoint, self._rules, self._resolver, limits)
+            tls = await jobthread.begin(
+                partial(hostconfig.tls_context, endpoint.domain, is_insecure=self._is_insecure)
+            )
+            self._transport = Transport(endpoint.domain, self._resolver, tls)
+        base = secure
+        try:
+            challenge = await self._ping(base, limits)
+        except ConnectError as failure:
+            # With a port in the name, plain HTTP would wait for the same silent socket.
+            is_hopeless = failure.is_timeout and secure.explicit_port is not None
+            if not self._is_insecure or is_hopeless:
+                raise
+            base = URL(f"http://{endpoint.authority}{endpoint.base_path}/v2/")
+            challenge = await self._ping(base, limits)
+        if challenge is not None:
+            await self._authenticate(challenge, base, limits)
+        return base
+
+    async def _ping(self, base: URL, limits: Limits) -> auths.Challenge | None:
+        async with self.transport.request("GET", base, limits) as response:
+            failure = await self.failure_of(response, limits)
+            if failure.is_temporary:
+                raise failure
+            return _challenge(response, base)
+
+    async def _authenticate(self, challenge: auths.Challenge, base: URL, limits: Limits) -> None:
+        if self._auth is None and self._rules.credential_helpers:
+            helpers, domain = self._rules.credential_helpers, self.endpoint.domain
+            try:
+                self._auth = await jobthread.begin(
+                    partial(hostconfig.helper_credentials, helpers, domain)
+                )
+            except SwarmError as error:
+                raise RequestError(error) from None
+        auth = self._auth or RegistryAuth()
+        if auth.registry_token:
+            self._authorization = auths.bearer_header(auth.registry_token)
+        elif challenge.scheme == "bearer":
+            token = await self._token(challenge, auth, base, limits)
+            self._untried_scopes = auths.scopes_of(challenge, self.endpoint.repository)
+            self.identity_token = token.refresh_token or ""
+            self._authorization = auths.bearer_header(token.access_token or token.token or "")
+        elif auth.username:
+            self._authorization = auths.basic_header(auth)
+
+    async def _token(
+        self, challenge: auths.Challenge, auth: RegistryAuth, base: URL, limits: Limits
+    ) -> auths.Token:
+        realm, repository = self.transport.url_of(challenge.realm, base), self.endpoint.repository
+        if auth.identity_token:
+            form = auths.refresh_form(challenge, repository, auth)
+            request = self.transport.request("POST", realm, limits, form=form)
+        else:
+            request = self.transport.request(
+                "GET",
+                realm.extend_query(auths.token_query(challenge, repository, auth)),
+                limits,
+                authorization=auths.basic_header(auth) if auth.username else "",
+            )
+        async with request as response:
+            if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+                raise await self.failure_of(response, limits)
+            body = await self.transport.body(response, limits, _TOKEN_BYTES_MAX)
+        try:
+            return auths.token_of(body, self.endpoint.domain)
+        except SwarmError as error:
+            raise RequestError(error) from None
+
+
+async def is_insecure(
+    endpoint: Endpoint, rules: RegistryRules, resolver: Resolver, limits: Limits
+) -> bool:
+    """Tell whether a server needs no valid certificate, by its name or by its addresses.
+
+    Raises:
+        RequestError: its name cannot be resolved, and no proxy would do that.
+    """
+    url = URL(f"https://{endpoint.authority}")
+    is_proxied = proxy_for(url, os.environ) is not None
+    if endpoint.is_insecure or (is_proxied and not rules.insecure_networks):
+        return endpoint.is_insecure
+    try:
+        async with asyncio.timeout(limits.connect_seconds):
+            found = await resolver.addresses(url.raw_host or "")
+    except (OSError, UnicodeError) as error:
+        reason = getattr(error, "strerror", None) or reason_of(error)
+        if is_proxied:
+            log.debug("registry_lookup_failed", registry=endpoint.domain, error=reason)
+            return False
+        message = f"cannot reach the registry {endpoint.domain}: DNS lookup failed: {reason}"
+        raise ConnectError(message) from None
+    return is_in_networks((address for _, address in found), rules.insecure_networks)
+
+
+def _challenge(response: aiohttp.ClientResponse, base: URL) -> auths.Challenge | None:
+    """Return the registry's challenge. Another host, after a redirect, may not ask for a login."""
+    if response.status != HTTPStatus.UNAUTHORIZED or not may_get_credentials(base, response.url):
+        return None
+    return auths.challenge_of(response.headers.getall("WWW-Authenticate", ()))

@@ -1,0 +1,262 @@
+"""Sends HTTP requests for one registry: DNS, proxies, TLS, redirects and time limits.
+
+Credentials go only to the origin of the first URL, never to one to which it redirects. Messages
+name no URL, since those of redirects carry signatures, and those of proxies passwords.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import ssl
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
+from functools import partial
+
+import aiohttp
+from aiohttp.abc import AbstractResolver, ResolveResult
+from typing_extensions import override
+from yarl import URL
+
+from disk import jobthread
+from proto.errors import InvalidError, UnavailableError
+from proto.text import printable
+from proto.waiting import closing
+from worker.images.distribution.failures import Limits, RequestError
+from worker.images.distribution.proxies import proxy_for
+
+REDIRECTS_MAX = 10
+_REDIRECTS = frozenset({301, 302, 303, 307, 308})
+_READ_BYTES = 1024 * 1024
+# Signed URLs and tokens exceed aiohttp's default of 8 KiB.
+_HEADER_BYTES_MAX = 64 * 1024
+_NOT_TLS = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"})
+_HEADERS = {"User-Agent": "swarmd", "Accept-Encoding": "identity"}
+
+
+class ConnectError(RequestError):
+    """No connection was established; plain HTTP may still work.
+
+    Attributes:
+        is_timeout: whether the server, or DNS, did not respond at all.
+    """
+
+    def __init__(
+        self, message: str, *, is_timeout: bool = False, is_temporary: bool = False
+    ) -> None:
+        """Describe the failure with a whole sentence."""
+        super().__init__(UnavailableError(message), is_temporary=is_temporary)
+        self.is_timeout = is_timeout
+
+
+class Resolver(AbstractResolver):
+    """Looks up each name once, in a thread of its own.
+
+    A lookup cannot be cancelled. In the event loop's pool, a silent name server would keep the
+    threads that the rest of the daemon needs.
+    """
+
+    def __init__(self) -> None:
+        """Begin without known names."""
+        self._known: dict[str, list[tuple[int, str]]] = {}
+
+    async def addresses(self, host: str) -> list[tuple[int, str]]:
+        """Return the address families and addresses of a host."""
+        if host not in self._known:
+            lookup = partial(socket.getaddrinfo, host, None, type=socket.SOCK_STREAM)
+            found = await jobthread.begin(lookup)
+            self._known[host] = [(family, str(address[0])) for family, *_, address in found]
+        return self._known[host]
+
+    @override
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        """Return the addresses of all families."""
+        flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
+        return [
+            ResolveResult(hostname=host, host=address, port=port, family=kind, proto=0, flags=flags)
+            for kind, address in await self.addresses(host)
+        ]
+
+    @override
+    async def close(self) -> None:
+        """Nothing to release."""
+
+
+class Transport:
+    """The connections to one registry, its token server and its storage."""
+
+    def __init__(self, domain: str, resolver: Resolver, tls: ssl.SSLContext) -> None:
+        """Prepare requests on behalf of the registry `domain`; the caller must `close` this."""
+        self._domain = domain
+        self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(resolver=resolver, ssl=tls),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            headers=_HEADERS,
+            auto_decompress=False,
+            read_bufsize=_READ_BYTES,
+            max_line_size=_HEADER_BYTES_MAX,
+            max_field_size=_HEADER_BYTES_MAX,
+        )
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await self._session.close()
+
+    @asynccontextmanager
+    async def request(
+        self,
+        method: str,
+        url: URL,
+        limits: Limits,
+        *,
+        headers: Mapping[str, str] | None = None,
+        authorization: str = "",
+        form: Mapping[str, str] | None = None,
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """Send a request, follow redirects, and provide the response, whatever its status.
+
+        Raises:
+            RequestError: there was no response.
+        """
+        first = url
+        for _ in range(REDIRECTS_MAX + 1):
+            sent = dict(headers or {})
+            is_trusted = may_get_credentials(first, url)
+            if authorization and is_trusted:
+                sent["Authorization"] = authorization
+            with translated(self._domain, limits, url):
+                async with asyncio.timeout(limits.connect_seconds + limits.stalled_seconds):
+                    response = await self._session.request(
+                        method,
+                        url,
+                        headers=sent,
+                        data=form if is_trusted else None,
+                        allow_redirects=False,
+                        proxy=proxy_for(url, os.environ),
+                        timeout=aiohttp.ClientTimeout(
+                            connect=limits.connect_seconds, sock_read=limits.stalled_seconds
+                        ),
+                    )
+            async with response:
+                location = response.headers.get("Location")
+                if response.status not in _REDIRECTS or not location:
+                    yield response
+                    return
+            url = self.url_of(location, url)
+        raise RequestError(
+            UnavailableError(
+                f"the registry {self._domain} redirected more than {REDIRECTS_MAX} times"
+            )
+        )
+
+    def url_of(self, text: str, base: URL) -> URL:
+        """Read a URL that the registry has sent; its encoding is kept, as it may be signed.
+
+        Raises:
+            RequestError: it is not a URL of HTTP or HTTPS.
+        """
+        try:
+            url = base.join(URL(text, encoded=text.isascii() and " " not in text))
+            if url.scheme in {"http", "https"} and url.host and url.port:
+                return url.with_user(None) if url.raw_user or url.raw_password else url
+        except ValueError:
+            pass  # The error follows.
+        raise RequestError(
+            InvalidError(f"the registry {self._domain} sent a URL that is not valid HTTP or HTTPS")
+        )
+
+    async def chunks(
+        self, response: aiohttp.ClientResponse, limits: Limits
+    ) -> AsyncIterator[bytes]:
+        """Yield a response's body.
+
+        Raises:
+            RequestError: the connection broke, or the transfer stalled.
+        """
+        loop = asyncio.get_running_loop()
+        waited, count = 0.0, 0
+        while True:
+            began = loop.time()
+            with translated(self._domain, limits):
+                async with asyncio.timeout(limits.stalled_seconds - waited):
+                    chunk = await response.content.read(_READ_BYTES)
+            if not chunk:
+                return
+            # The time that the consumer takes is not the registry's fault.
+            waited, count = waited + loop.time() - began, count + len(chunk)
+            if count >= limits.stalled_bytes:
+                waited, count = 0.0, 0
+            yield chunk
+
+    async def body(self, response: aiohttp.ClientResponse, limits: Limits, bytes_max: int) -> bytes:
+        """Return a response's body; it is cut off once it is longer than `bytes_max`."""
+        data = bytearray()
+        async with closing(self.chunks(response, limits)) as chunks:
+            async for chunk in chunks:
+                data += chunk
+                if len(data) > bytes_max:
+                    break
+        return bytes(data)
+
+
+@contextmanager
+def translated(domain: str, limits: Limits, url: URL | None = None) -> Iterator[None]:
+    """Convert errors of the network to `RequestError`; `url` is what was asked for the registry."""
+    unreachable = f"cannot reach the registry {domain}"
+    if url is not None and url.raw_host and url.raw_host not in domain:
+        unreachable += f" at {printable(url.raw_host)}"
+    try:
+        yield
+    except aiohttp.ConnectionTimeoutError:
+        message = f"{unreachable}: no connection within {limits.connect_seconds:g} s"
+        raise ConnectError(message, is_timeout=True) from None
+    except TimeoutError:
+        message = f"the registry {domain} sent no data for {limits.stalled_seconds:g} s"
+        raise RequestError(UnavailableError(message), is_temporary=True) from None
+    except aiohttp.ClientConnectorCertificateError as error:
+        reason = getattr(error.certificate_error, "verify_message", "its certificate is not valid")
+        raise ConnectError(
+            f"cannot trust the registry {domain}: {reason}; put its CA certificate in "
+            f"/etc/containers/certs.d/{domain}/ca.crt"
+        ) from None
+    except aiohttp.ClientHttpProxyError as error:
+        raise ConnectError(f"{unreachable}: the proxy responded {error.status}") from None
+    except aiohttp.ClientProxyConnectionError as error:
+        raise ConnectError(f"{unreachable}: proxy: {_reason(error.os_error)}") from None
+    except aiohttp.ClientConnectorError as error:
+        cause = error.os_error
+        if isinstance(cause, ssl.SSLError) and cause.reason in _NOT_TLS:
+            raise ConnectError(
+                f"the registry {domain} does not use TLS: if that is intended, add it to "
+                "insecure-registries, or allow it in /etc/containers/registries.conf with "
+                f'[[registry]], location = "{domain}", insecure = true'
+            ) from None
+        is_reset = isinstance(cause, ConnectionResetError)
+        raise ConnectError(f"{unreachable}: {_reason(cause)}", is_temporary=is_reset) from None
+    except (aiohttp.ClientError, OSError, UnicodeError) as error:
+        broken = UnavailableError(f"{unreachable}: {_reason(error)}")
+        raise RequestError(broken, is_temporary=True) from None
+
+
+def _reason(error: BaseException) -> str:
+    if isinstance(error, socket.gaierror):
+        return f"DNS lookup failed: {error.strerror}"
+    for cause in (error, error.__cause__):
+        if isinstance(cause, ssl.SSLError):
+            return f"TLS failed: {str(cause.reason).lower().replace('_', ' ')}"
+    if isinstance(error, OSError) and error.errno:
+        return os.strerror(error.errno).lower()
+    if isinstance(error, aiohttp.ClientResponseError):
+        return "the response is not valid HTTP"
+    return "the connection was closed before the response was complete"
+
+
+def may_get_credentials(first: URL, url: URL) -> bool:
+    """Tell whether a URL has the origin of the first one, or is its upgrade to HTTPS."""
+    if url.raw_host != first.raw_host:
+        return False
+    is_upgrade = url.scheme == "https" and url.is_default_port() and first.is_default_port()
+    return is_upgrade or (url.scheme, url.port) == (first.scheme, first.port)

@@ -1,0 +1,162 @@
+"""Finds the image of a task: on this node, or in its registry.
+
+A missing image is pulled. A tag that came from a registry is checked there (`tagchecks`). After any
+error, the task gets the node's image if there is one, and the error for its status.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+import structlog
+
+from proto.clock import Clock
+from proto.errors import DeniedError, NotFoundError, SwarmError, UnavailableError
+from proto.objects import RegistryAuth
+from proto.references import DEFAULT_DOMAIN, registry_of
+from proto.text import printable
+from worker.api import Assignment
+from worker.contents import FileContents
+from worker.images.api import Image, ProgressMessage, TagCheck
+from worker.pulls import SharedPulls
+from worker.tagchecks import TagChecks, is_pulled_tag
+from worker.waits import Waits
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+CREDENTIALS_SECONDS_MAX = 5.0
+"""How long a check waits for a manager to send the credentials, after a daemon restart."""
+
+_ERROR_CHARACTERS_MAX = 500
+
+
+class Images(Protocol):
+    """The part of the image store that the worker uses."""
+
+    def resolve(self, ref: str) -> Image:
+        """Return an image by its reference.
+
+        Raises:
+            NotFoundError: this node does not have it.
+        """
+
+    def has_repository(self, ref: str) -> bool:
+        """Tell whether this node has an image of the same repository, in whatever version."""
+
+    def pull(
+        self,
+        ref: str,
+        *,
+        auth: RegistryAuth | None,
+        progress: Callable[[ProgressMessage], None],
+        check: TagCheck | None = None,
+    ) -> Awaitable[Image]:
+        """Pull an image from its registry."""
+
+
+class TaskImages:
+    """Provides the images of this node's tasks."""
+
+    def __init__(self, images: Images, contents: FileContents, waits: Waits, clock: Clock) -> None:
+        """Use `contents` for credentials, and report long pulls to `waits`."""
+        self._images = images
+        self._contents = contents
+        self._waits = waits
+        self._clock = clock
+        self._checks = TagChecks()
+        self._pulls = SharedPulls(
+            lambda ref, auth, report: images.pull(ref, auth=auth, progress=report),
+            # If the image itself was loaded meanwhile, nobody needs to wait for the registry.
+            lambda ref: images.has_repository(ref) and self._local(ref) is None,
+            self._check,
+        )
+
+    def at_once(self, assignment: Assignment) -> tuple[Image, str] | None:
+        """Return the result of `fetched` if no registry needs to be asked; otherwise None."""
+        reference = assignment.spec.task.container.image
+        image = self._local(reference)
+        if image is None:
+            return None
+        if not is_pulled_tag(reference, image):
+            return image, ""
+        error = self._checks.shared_result(assignment.task, self._clock.monotonic())
+        return None if error is None else (image, error)
+
+    async def fetched(self, assignment: Assignment) -> tuple[Image, str]:
+        """Pull a task's image; return it, and the error if the node's image takes its place.
+
+        Raises:
+            SwarmError: the pull has failed, and this node does not have the image.
+        """
+        task, reference = assignment.task, assignment.spec.task.container.image
+        is_check = self._local(reference) is not None
+        log.info("image_pull_began", task_id=task.id, image=reference, is_check=is_check)
+        try:
+            image, reason = await self._pulled(assignment, is_check=is_check), ""
+        except SwarmError as error:
+            local = self._local(reference)
+            if local is None:
+                if reference in error.message or isinstance(error, DeniedError):
+                    raise
+                message = f"No such image: {reference} ({error.message})"
+                raise NotFoundError("image", reference, message) from error
+            image, reason = local, printable(error.message, _ERROR_CHARACTERS_MAX)
+            log.warning("local_image_used", task_id=task.id, image=reference, error=reason)
+        self._checks.record(task, reason, self._clock.monotonic())
+        return image, reason
+
+    async def _pulled(self, assignment: Assignment, *, is_check: bool) -> Image:
+        task, reference = assignment.task, assignment.spec.task.container.image
+        try:
+            with self._waits.on(task.id, "registry credentials from a manager to pull its image"):
+                async with asyncio.timeout(CREDENTIALS_SECONDS_MAX if is_check else None):
+                    auth = await self._contents.registry_auth(task.service_id, reference)
+        except TimeoutError:
+            raise UnavailableError("no manager has sent the registry credentials") from None
+        pulls = self._pulls
+        try:
+            with self._waits.on(task.id, lambda: pulls.awaited(reference, auth, is_check=is_check)):
+                return await pulls.pull(reference, auth, is_check=is_check)
+        except DeniedError as error:
+            raise DeniedError(_denied(assignment, has_auth=auth is not None)) from error
+
+    async def _check(
+        self,
+        ref: str,
+        auth: RegistryAuth | None,
+        report: Callable[[ProgressMessage], None],
+        slot: asyncio.Semaphore,
+    ) -> Image:
+        registry, began = registry_of(ref), self._clock.monotonic()
+        seconds = self._checks.connect_seconds(registry, began)
+        check = TagCheck(connect_seconds=seconds, download_slot=slot)
+        try:
+            image = await self._images.pull(ref, auth=auth, progress=report, check=check)
+        except UnavailableError:
+            now = self._clock.monotonic()
+            self._checks.note_registry(registry, is_available=False, began=began, now=now)
+            raise
+        now = self._clock.monotonic()
+        self._checks.note_registry(registry, is_available=True, began=began, now=now)
+        return image
+
+    def _local(self, reference: str) -> Image | None:
+        try:
+            return self._images.resolve(reference)
+        except NotFoundError:
+            return None
+
+
+def _denied(assignment: Assignment, *, has_auth: bool) -> str:
+    """Return the message for a registry that refuses an image, with what its user can do."""
+    # The digest would only push the remedy out of sight.
+    image = assignment.spec.task.container.image.partition("@")[0]
+    registry = registry_of(image)
+    refused = "rejected the service's credentials" if has_auth else "requires credentials"
+    login = "docker login" if registry == DEFAULT_DOMAIN else f"docker login {registry}"
+    return (
+        f"registry {registry} {refused} for image {image}, or does not have it: "
+        f"run '{login}', then 'docker service update --with-registry-auth {assignment.spec.name}'"
+    )
