@@ -145,6 +145,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
         labels: the engine's labels, as `key=value`.
         generic: the node's user-defined resources.
         registry_mirrors: URLs of registries that are asked before Docker Hub.
+        proxies: the HTTP proxy, the HTTPS proxy and their exceptions, without credentials.
         insecure_registries: registries that need no valid certificate.
     """
 
@@ -182,6 +183,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     generic: tuple[GenericResource, ...] = ()
     registry_mirrors: tuple[str, ...] = ()
     insecure_registries: tuple[str, ...] = ()
+    proxies: tuple[str, ...] = ("", "", "")
     containers_running: int = 0
     containers_paused: int = 0
     containers_stopped: int = 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Sequence
 
 from engine.backend import LocalNodeState, NodeInfo, SwarmFacts
@@ -10,6 +11,7 @@ from manager.store import View
 from node.config import DaemonConfig
 from node.identity import Identity
 from node.machine import Machine, RuntimeFacts
+from node.proxies import shown_proxies
 from proto.address import split_port
 from proto.ids import NodeID
 from proto.managers import ManagerPeer
@@ -83,6 +85,7 @@ def facts_of(
         generic=machine.generic,
         registry_mirrors=config.registry_mirrors,
         insecure_registries=config.insecure_registries,
+        proxies=shown_proxies(os.environ),
         containers_running=running,
         containers_paused=paused,
         containers_stopped=stopped,

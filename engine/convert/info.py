@@ -87,6 +87,7 @@ def info_to_json(facts: NodeInfo, *, now_ns: int, listener_count: int) -> Json:
         "Warnings": list(facts.warnings) or None,
     }
     members.update(_constants())
+    members.update(zip(("HttpProxy", "HttpsProxy", "NoProxy"), facts.proxies, strict=True))
     return members
 
 
@@ -125,9 +126,6 @@ def _constants() -> Json:
         "NFd": 0,
         "NGoroutines": 0,
         "IndexServerAddress": "https://index.docker.io/v1/",
-        "HttpProxy": "",
-        "HttpsProxy": "",
-        "NoProxy": "",
         "ExperimentalBuild": False,
         # Containers go on running without the daemon, which the Engine calls live restore.
         "LiveRestoreEnabled": True,
