@@ -167,8 +167,7 @@ def _explain(reasons: Counter[str]) -> str:
     for reason, count in sorted(reasons.items(), key=lambda item: (-item[1], item[0])):
         plural = "s" if count > 1 else ""
         if reason == NODE_UNAVAILABLE:
-            verb = "nodes are" if count > 1 else "node is"
-            parts.append(f"{count} {verb} not available for new tasks")
+            parts.append(f"{count} node{plural} not available for new tasks")
         else:
             parts.append(f"{reason} on {count} node{plural}")
     return f"no suitable node ({'; '.join(parts)})"

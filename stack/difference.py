@@ -19,6 +19,11 @@ _SET_WHEN_ZERO = frozenset({"Replicas", "Init", "StopGracePeriod", "Parallelism"
 
 _UNSAID = (("TaskTemplate", "Runtime"), _FORCED)
 """Fields that managers add to a spec."""
+_DEFAULTS = {
+    ("TaskTemplate", "ContainerSpec", "Isolation"): "default",
+    ("EndpointSpec", "Mode"): "vip",
+}
+"""Values that the API shows for fields that a spec leaves out."""
 
 Path = tuple[str, ...]
 
@@ -29,6 +34,9 @@ def changes_of(former: Mapping[str, Any], wanted: Mapping[str, Any]) -> dict[Pat
     for side, spec in ((before, former), (after, wanted)):
         for path in _UNSAID:
             side.pop(path, None)
+        for path, default in _DEFAULTS.items():
+            if side.get(path) == default:
+                del side[path]
         if "Replicated" in spec.get("Mode", ()):
             side.setdefault(_REPLICAS, 1)
     return {

@@ -54,7 +54,8 @@ def _driver_data(image: Image) -> Json:
     if not image.layer_dirs:
         return {}
     *lower, upper = image.layer_dirs
-    data = {"UpperDir": upper}
+    # An image is never mounted by itself, so it has no directories for that.
+    data = {"UpperDir": upper, "MergedDir": "", "WorkDir": ""}
     if lower:
         data["LowerDir"] = ":".join(reversed(lower))
     return data

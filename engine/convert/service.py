@@ -9,6 +9,7 @@ import msgspec
 from engine.convert.common import Json, compact, meta
 from engine.convert.wire import decoded
 from engine.schema.sent import as_sent, left_out
+from engine.schema.words import word_of
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
 from proto.objects import (
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from manager.control import ServiceStatus
 
 STOP_GRACE_PERIOD_NS_DEFAULT = 10 * NANOSECONDS
+DEFAULT_ISOLATION = "default"
 
 
 def service_spec_of(value: Any) -> ServiceSpec:
@@ -50,12 +52,36 @@ def has_replicas(value: Any) -> bool:
 def service_spec_to_json(spec: ServiceSpec, *, with_defaults: bool = False) -> Json:
     """Convert the spec of a service, as the client sent it or with Docker's defaults added."""
     shown = _filled(spec) if with_defaults else spec
-    return as_sent(ServiceSpec, to_json(shown), spec.left_out, with_defaults=with_defaults)
+    members = as_sent(ServiceSpec, to_json(shown), spec.left_out, with_defaults=with_defaults)
+    _container_of(members).setdefault("Isolation", DEFAULT_ISOLATION)
+    if spec.endpoint is not None:
+        members["EndpointSpec"] = {
+            "Mode": word_of(spec.endpoint.mode),
+            **members.get("EndpointSpec", {}),
+        }
+    return members
+
+
+def _container_of(spec: Json) -> Json:
+    container: Json = spec["TaskTemplate"]["ContainerSpec"]
+    return container
+
+
+def without_default_isolation(service: Json) -> Json:
+    """Remove `Isolation: default` from a service's JSON.
+
+    Clients send back what they get, and a leader below `STACK_LEVEL` would replace the tasks.
+    """
+    if _container_of(service["Spec"])["Isolation"] == DEFAULT_ISOLATION:
+        del _container_of(service["Spec"])["Isolation"]
+    return service
 
 
 def task_spec_to_json(spec: ServiceSpec) -> Json:
     """Convert the template of a service's tasks, as the client sent it."""
-    return as_sent(TaskSpec, to_json(spec.task), spec.left_out, above="TaskTemplate.")
+    members = as_sent(TaskSpec, to_json(spec.task), spec.left_out, above="TaskTemplate.")
+    members["ContainerSpec"].setdefault("Isolation", DEFAULT_ISOLATION)
+    return members
 
 
 def service_to_json(
@@ -151,7 +177,8 @@ def _filled(spec: ServiceSpec) -> ServiceSpec:
 
 def _endpoint_state(service: Service, spec: Json) -> Json:
     members: Json = {"Spec": dict(spec), **to_json(service.endpoint)}
-    if service.endpoint.virtual:
+    # Docker has a VIP on the ingress network for published ports, and one for the network `host`.
+    if service.endpoint.ports or service.spec.task.networks:
         members["VirtualIPs"] = [
             {"NetworkID": place.network_id, "Addr": address}
             for place in service.endpoint.virtual

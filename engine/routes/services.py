@@ -6,19 +6,20 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from aiohttp import web
 
 from engine.attempts import Kind
 from engine.convert import older
-from engine.convert.common import compact
+from engine.convert.common import Json
 from engine.convert.service import (
     has_replicas,
     service_spec_of,
     service_spec_to_json,
     service_to_json,
+    without_default_isolation,
 )
 from engine.filters import SERVICE_FILTERS, parse_filters, select_services
 from engine.gate.policy import Resource
@@ -52,8 +53,12 @@ from manager.control import AuthSource, UpdateOrder, warnings_about
 from proto.autoscaling import scaling_rule
 from proto.errors import InvalidError, NameConflictError, NotFoundError, SequenceConflictError
 from proto.ids import ServiceID
-from proto.objects import RegistryAuth, ReplicatedMode, ServiceSpec
+from proto.levels import STACK_LEVEL
+from proto.objects import RegistryAuth, ReplicatedMode, Service, ServiceSpec
 from proto.text import printable, whole_number
+
+if TYPE_CHECKING:
+    from manager.control import Control
 
 NAME_ATTEMPTS_MAX = 10
 # Of how many services the tasks are counted at once.
@@ -84,13 +89,15 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     filters = parse_filters(request.query.get("filters", ""), SERVICE_FILTERS)
     visible = visibility_of(request).rows(control.services.all(), partial(resource_of, "service"))
     services = select_services(visible, filters)
-    if flag(request, "status"):
-        status = control.services.status
+    has_status = flag(request, "status")
+    if has_status or control.feature_level < STACK_LEVEL:
+
+        def written_now(service: Service) -> Json:
+            status = control.services.status(service) if has_status else None
+            return _for_level(control, service_to_json(service, status=status))
+
         return await list_response(
-            request,
-            services,
-            lambda part: [service_to_json(one, status=status(one)) for one in part],
-            part_rows=COUNTED_MAX,
+            request, services, lambda part: list(map(written_now, part)), part_rows=COUNTED_MAX
         )
     written = request.app[WRITTEN]
     return await list_response(
@@ -100,8 +107,14 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a service."""
-    service = backend_of(request).control().services.get(request.match_info["id"])
-    return json_response(service_to_json(service, insert_defaults=flag(request, "insertDefaults")))
+    control = backend_of(request).control()
+    service = control.services.get(request.match_info["id"])
+    members = service_to_json(service, insert_defaults=flag(request, "insertDefaults"))
+    return json_response(_for_level(control, members))
+
+
+def _for_level(control: Control, service: Json) -> Json:
+    return service if control.feature_level >= STACK_LEVEL else without_default_isolation(service)
 
 
 async def history(request: web.Request) -> web.StreamResponse:
@@ -145,7 +158,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     else:
         service_id = await _created_with_a_name(create_named, spec, request.app[RNG])
     warnings = _warnings(request, spec, service_id)
-    return json_response(compact({"ID": service_id, "Warnings": warnings}), 201)
+    return json_response({"ID": service_id, "Warnings": warnings or None}, 201)
 
 
 def _warnings(request: web.Request, spec: ServiceSpec, reference: str) -> list[str]:

@@ -267,6 +267,7 @@ def _check_container(given: Given, _sent: Mapping[str, Any]) -> None:
             f"isolation {isolation!r} is not supported: it is only available on Windows; omit it "
             'or use "default"'
         )
+    given.pop("isolation", None)  # Both values mean the same.
 
 
 def _check_privileges(given: Given, _sent: Mapping[str, Any]) -> None:

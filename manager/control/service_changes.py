@@ -125,6 +125,19 @@ def refuse_identity_change(old: ServiceSpec, new: ServiceSpec) -> None:
         )
 
 
+def completed_spec(view: View, spec: ServiceSpec, former: ServiceSpec) -> ServiceSpec:
+    """Return a service's new spec as it is stored, with the IDs of networks, secrets and configs.
+
+    It keeps the former spelling of the default isolation, which the API always shows as `default`.
+    """
+    container, isolation = spec.task.container, former.task.container.isolation
+    if container.isolation != isolation and {container.isolation, isolation} <= {"", "default"}:
+        container = msgspec.structs.replace(container, isolation=isolation)
+        task = msgspec.structs.replace(spec.task, container=container)
+        spec = msgspec.structs.replace(spec, task=task)
+    return with_file_ids(view, with_network_ids(view, spec), former)
+
+
 def updated(
     view: View,
     service: Service,
@@ -145,7 +158,7 @@ def updated(
     Raises:
         PreconditionError: the credentials of the previous spec are wanted, and there is none.
     """
-    spec = with_file_ids(view, with_network_ids(view, spec), service.spec)
+    spec = completed_spec(view, spec, service.spec)
     endpoint = allocate_endpoint(view, service.id, spec, service.endpoint)
     if isinstance(registry_auth, AuthSource):
         registry_auth = _stored_auth(service, spec, registry_auth)

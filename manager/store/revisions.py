@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from manager.store.tables import View
-from manager.store.transaction import Transaction
 from proto.names import NAMESPACE_LABEL
 from proto.objects import StackRevision
+
+if TYPE_CHECKING:
+    from manager.store.transaction import Transaction  # A worker never loads it.
 
 
 def revisions_of(view: View, stack: str) -> list[StackRevision]:

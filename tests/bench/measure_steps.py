@@ -96,7 +96,7 @@ def task(number, service_id, slot, *, state=TaskState.RUNNING, desired=TaskState
             state=state,
             timestamp=110.0,
             running_at=110.0 * has_node,
-            err="" if has_node else "no suitable node (1000 nodes are not available for new tasks)",
+            err="" if has_node else "no suitable node (1000 nodes not available for new tasks)",
         ),
     )
 

@@ -154,7 +154,6 @@ CONTAINER = st.builds(
     configs=_some(
         st.builds(ConfigReference, config_id=TEXT.map(ConfigID), config_name=TEXT, file=FILE)
     ),
-    isolation=st.sampled_from(["", "default"]),
     sysctls=MAP,
     capability_add=TEXTS,
     capability_drop=TEXTS,
@@ -286,7 +285,6 @@ POINTERS = (
     ("TaskTemplate", "Placement"),
     ("UpdateConfig", "Monitor"),
     ("RollbackConfig", "Monitor"),
-    ("EndpointSpec", "Mode"),
 )
 """Members that a request may leave out, where the Engine knows that from an empty one."""
 

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from manager.allocator.endpoints import network_of, with_network_ids
+from manager.allocator.endpoints import network_of
 from manager.allocator.growth import check_capacity
 from manager.allocator.networks import create_network
 from manager.control import service_changes
@@ -24,7 +24,6 @@ from manager.control.contents import (
     keep_content,
     set_content,
 )
-from manager.control.file_references import with_file_ids
 from manager.control.files import KINDS, check_file_spec
 from manager.control.networks import check_network_spec, note_on
 from manager.control.registry_auth import AuthSource
@@ -244,7 +243,7 @@ class _Application:
 
     def _update_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:
         tx, auth = self._tx, wanted.registry_auth
-        spec = with_file_ids(tx, with_network_ids(tx, spec), service.spec)
+        spec = service_changes.completed_spec(tx, spec, service.spec)
         is_same = replace(spec, left_out=service.spec.left_out) == service.spec
         is_same = is_same and (isinstance(auth, AuthSource) or auth == service.registry_auth)
         # As in Docker, each deployment runs its jobs again.

@@ -16,7 +16,7 @@ def test_drain_stops_the_tasks_and_active_brings_them_back(node, eventually):
     assert before == node.wait_running("web", 2)
     node.docker("node", "update", "--availability", "drain", "self")
 
-    reason = "no suitable node (1 node is not available for new tasks)"
+    reason = "no suitable node (1 node not available for new tasks)"
     eventually(lambda: node.states("web").count(("pending", reason)) == 2)
     eventually(lambda: node.docker("ps", "-q").stdout == "")
     node.docker("node", "update", "--availability", "active", "self")

@@ -661,3 +661,14 @@ async def test_a_second_attempt_finds_the_service_of_the_first(
     version = store.view().version
     assert await control.services.create(make_spec(), service_id="chosen") == "chosen"
     assert store.view().version == version
+
+
+@pytest.mark.parametrize(("stored", "sent"), [("", "default"), ("default", "")])
+async def test_the_two_spellings_of_the_default_isolation_replace_no_task(
+    control, make_spec, stored, sent
+):
+    """Clients send back what the API shows."""
+    await control.services.create(make_spec(isolation=stored))
+    before = control.services.get("web")
+    await control.services.update("web", before.version, make_spec(isolation=sent))
+    assert control.services.get("web").spec_version == before.spec_version

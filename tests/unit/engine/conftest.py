@@ -16,6 +16,7 @@ from manager.control import AuthSource
 from manager.store import Watch
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import ContainerID, ImageID, NodeID, ServiceID, TaskID
+from proto.levels import FEATURE_LEVEL
 from proto.logs import LogOptions, LogRecord
 from proto.metrics import Family, single
 from proto.objects import (
@@ -183,6 +184,8 @@ class FakeTasks:
 
 class FakeControl:
     """Objects in dictionaries; keeps what it was asked to change."""
+
+    feature_level = FEATURE_LEVEL
 
     def __init__(self) -> None:
         self.calls: list[tuple[Any, ...]] = []

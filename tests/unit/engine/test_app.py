@@ -270,7 +270,7 @@ async def test_a_service_without_a_name_gets_one(
 
     monkeypatch.setattr(control.services, "create", create)
     answer = await served.ask("POST", "/services/create", {"TaskTemplate": {}})
-    assert (answer.status, answer.json()) == (201, {"ID": "s9"})
+    assert (answer.status, answer.json()) == (201, {"ID": "s9", "Warnings": None})
     assert [name.count("_") for name in tried] == [1, 2, 2]
 
 

@@ -123,7 +123,7 @@ def test_with_every_node_down_tasks_wait_and_start_when_one_appears(make_world):
     plan = world.step()
 
     assert plan.is_short
-    assert {"no suitable node (2 nodes are not available for new tasks)"} == {
+    assert {"no suitable node (2 nodes not available for new tasks)"} == {
         task.status.err for task in world.wanted()
     }
     world.set_node(1, state=NodeState.READY)

@@ -668,7 +668,7 @@ def test_draining_the_only_node_leaves_tasks_pending_with_the_reason(make_world)
     assert world.running() == []
     waiting = world.wanted()
     assert [t.slot for t in waiting] == [1, 2, 3]
-    reason = "no suitable node (1 node is not available for new tasks)"
+    reason = "no suitable node (1 node not available for new tasks)"
     assert {(TaskState.PENDING, reason)} == {(t.status.state, t.status.err) for t in waiting}
     world.drain(0, availability="active")
     world.settle()

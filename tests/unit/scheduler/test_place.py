@@ -200,7 +200,7 @@ def test_a_refusal_counts_its_reasons():
     (decision,) = place(group(1, spec), Fleet(nodes), usage())
 
     expected = (
-        "no suitable node (2 nodes are not available for new tasks; "
+        "no suitable node (2 nodes not available for new tasks; "
         "scheduling constraints not satisfied on 1 node)"
     )
     assert expected == decision.reason
@@ -389,8 +389,8 @@ def test_a_waiting_task_with_a_node_goes_there_or_waits_on():
     assert decisions == [
         NodeChoice(TaskID("t0"), NodeID("a")),
         Refusal(TaskID("t1"), "no suitable node (insufficient resources on 1 node)"),
-        Refusal(TaskID("t2"), "no suitable node (1 node is not available for new tasks)"),
-        Refusal(TaskID("t3"), "no suitable node (1 node is not available for new tasks)"),
+        Refusal(TaskID("t2"), "no suitable node (1 node not available for new tasks)"),
+        Refusal(TaskID("t3"), "no suitable node (1 node not available for new tasks)"),
     ]
 
 
