@@ -135,7 +135,8 @@ def ensure_bridge(
     is_changed = _set("ipv4/ip_forward", "1")
     # The node's 127.0.0.1 reaches published ports; chain `raw` keeps containers out of it.
     is_changed |= _set(f"ipv4/conf/{bridge.name}/route_localnet", "1")
-    is_changed |= _set(f"ipv4/conf/{bridge.name}/rp_filter", "1")
+    # The loose mode overrides a strict one for the whole host; `rules` checks the sources.
+    is_changed |= _set(f"ipv4/conf/{bridge.name}/rp_filter", "2")
     if link is not None and link.is_up and link.group == rt.BRIDGE_GROUP and not missing:
         return index, is_changed
     if any(address.version == _IPV6 for address in wanted):

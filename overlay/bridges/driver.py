@@ -109,15 +109,14 @@ class UserBridges:
         Raises:
             RuntimeFailedError: the kernel refused the rules.
         """
-        async with self._lock:
-            had_any = bool(self._bridges)
-            self._bridges = {bridge.network_id: bridge for bridge in bridges}
-            await self._reconcile(is_repair=False)
-        if not bridges and not had_any:
-            return
-        if not self._upkeep:
+        if bridges and not self._upkeep:
             work = (self._check_for_ever(), self._keep_firewalls_open())
             self._upkeep = [asyncio.create_task(job) for job in work]
+        async with self._lock:
+            self._bridges = {bridge.network_id: bridge for bridge in bridges}
+            await self._reconcile(is_repair=False)
+        if not self._upkeep:
+            return
         self._must_open.set()
         # A reload of firewalld may take longer; then it goes on in the background.
         with contextlib.suppress(TimeoutError):
@@ -211,7 +210,7 @@ class UserBridges:
 
     def _names(self) -> tuple[str, ...]:
         """Return the names of the bridges that exist; a foreign link must not be opened."""
-        found = (bridge for key, bridge in self._bridges.items() if key not in self._failures)
+        found = (bridge for key, bridge in self._bridges.items() if key in self._indexes)
         return tuple(sorted(bridge.name for bridge in found))
 
     async def _keep_firewalls_open(self) -> None:
@@ -220,7 +219,7 @@ class UserBridges:
             names = self._names()
             if names and self._instance.opens_firewalls:
                 await uncancelled(in_new_thread(partial(self._openings.ensure, names)))
-            elif names != self._opened_for:
+            elif names != self._opened_for and (self._opened_for is not None or names):
                 await uncancelled(in_new_thread(self._openings.remove))
             async with self._opened:
                 self._opened_for = names

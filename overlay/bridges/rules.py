@@ -23,6 +23,9 @@ from proto.ids import NetworkID
 
 _FAMILIES = {4: "ip", 6: "ip6"}
 _LOOPBACK = "127.0.0.0/8"
+# Strict reverse path filtering, except for existing connections: when `network connect` moves a
+# container's default route, they leave by the new network with the address of the old one.
+_FOREIGN_SOURCE = "ct state & (established | related) == 0 fib saddr . iif oif missing drop"
 
 
 class ExposedPorts(msgspec.Struct, frozen=True, order=True):
@@ -77,6 +80,9 @@ def _chains(
     # The bridges route 127.0.0.0/8 (route_localnet), which containers must not use.
     raw = [f"iifgroup {BRIDGE_GROUP} ip {end} {_LOOPBACK} drop" for end in ("saddr", "daddr")]
     yield "raw", "filter hook prerouting priority -300", raw
+    # DHCP clients have no address yet.
+    to_node = f"iifgroup {BRIDGE_GROUP} ip saddr != 0.0.0.0 fib daddr type local"
+    yield "prerouting", "filter hook prerouting priority 0", [f"{to_node} {_FOREIGN_SOURCE}"]
     forward = [f"oifname {by_name('to')}", f"iifname {by_name('from')}"]
     yield "forward", "filter hook forward priority 0", forward
     # Before the other tables, so that `host_ipv4` also holds towards their bridges.
@@ -117,9 +123,8 @@ def _outbound(bridge: Bridge) -> list[str]:
     # A packet that belongs to no connection would leave with the container's own address.
     is_translated = [subnet for subnet in bridge.subnets if subnet.is_masqueraded]
     invalid = [f"{_from(subnet)} ct state invalid drop" for subnet in is_translated]
-    # Strict reverse path filtering, whatever the host's rp_filter settings are.
     own = [f"{_from(subnet)} return" for subnet in bridge.subnets]
-    return [within, *invalid, *own, "fib saddr . iif oif missing drop"]
+    return [within, *invalid, *own, _FOREIGN_SOURCE]
 
 
 def _hairpin(bridge: Bridge) -> list[str]:
@@ -132,7 +137,7 @@ def _hairpin(bridge: Bridge) -> list[str]:
 
 def _masquerade(bridge: Bridge, subnet: BridgeSubnet) -> str:
     action = f"snat {_family(subnet)} to {subnet.source}" if subnet.source else "masquerade"
-    return f'{_from(subnet)} oifname != {{ "{bridge.name}", "lo" }} {action}'
+    return f'{_from(subnet)} oifname != "{bridge.name}" oifname != "lo" {action}'
 
 
 def _from(subnet: BridgeSubnet) -> str:

@@ -444,7 +444,13 @@ class StandaloneNetworks:
                 for key, places in self._places.items()
                 for place in places
             ]
-            await self._step(partial(self.bridges.start, self._linux_bridges(), ports))
+            try:
+                await self._step(partial(self.bridges.start, self._linux_bridges(), ports))
+            except SwarmError as error:
+                if records:
+                    raise
+                # The daemon has to start anyway; the driver tries again.
+                log.warning("bridge_networks_not_created", reason=error.message)
             found = {key: (record, self._interfaces_of(record)) for key, record in records.items()}
             for key, (record, interfaces) in found.items():
                 for link in interfaces:

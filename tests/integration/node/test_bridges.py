@@ -137,7 +137,7 @@ def test_a_network_is_a_bridge_of_the_node(node):
     assert "172.30.1.1/24" in node.sh(f"ip -br addr show {bridge}")
     node.serve("web", "front", ports={"80/tcp": 8080})
     node.serve("app", "front")
-    node.serve("db", "back")
+    node.serve("db", "back", cap_add=["NET_ADMIN"])
     node.serve("onhost", "host")
     node.serve("plain", "bridge", ports={"80/tcp": 8081})
     assert node.client("plain", HOST_ADDRESS, 8081) == "172.17.0.1"
@@ -157,6 +157,14 @@ def test_a_network_is_a_bridge_of_the_node(node):
     node.outside("ip", "route", "replace", "172.30.0.0/16", "via", HOST_ADDRESS)
     assert node.client("outside", "172.30.1.2") is None
     node.outside("ip", "route", "delete", "172.30.0.0/16")
+    # A container cannot send with the address of another machine.
+    count = (
+        "chain inet count input { type filter hook input priority 0; ip saddr 10.77.0.8 counter; }"
+    )
+    node.sh(f"nft 'add table inet count; add {count}'")
+    node.inside("db", "ip address add 10.77.0.8/32 dev lo")
+    assert "1 packets transmitted" in node.inside("db", "ping -c 1 -W 1 -I 10.77.0.8 172.30.2.1")
+    assert "packets 0 " in node.sh("nft list table inet count; nft delete table inet count")
 
 
 @pytest.mark.parametrize("netfilter", [0, 1])
@@ -272,13 +280,19 @@ def test_interfaces_routes_and_ports_follow_the_networks(node):
     """By priority, then by name. Interfaces that stay keep their names."""
     for number, name in enumerate(("middle", "zulu", "alpha"), 1):
         node.network(name, number)
-    node.serve("web", "middle", ports={"80/tcp": 8080})
+    loose = {"net.ipv4.conf.all.rp_filter": "2"}
+    node.serve("web", "middle", ports={"80/tcp": 8080}, sysctls=loose)
 
     def gateway():
         assert node.client("host", "127.0.0.1", 8080) == node.way_out("web")
         return node.way_out("web")
 
-    node.docker("network", "connect", "alpha", "web")
+    # This connection has to survive that its replies leave by another network.
+    client = node.host.enter_client(["busybox", "nc", "-w", "30", HOST_ADDRESS, "8080"])
+    with subprocess.Popen(client, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as waiting:
+        eventually(lambda: "ESTABLISHED" in node.inside("web", "netstat -tn"))
+        node.docker("network", "connect", "alpha", "web")
+        assert b"200 OK" in waiting.communicate(b"GET / HTTP/1.0\r\n\r\n")[0]
     assert gateway() == "172.30.3.1"
     sysctl = "com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.log_martians=1"
     wishes = ("--gw-priority", "5", "--driver-opt", f"{IFNAME}=uplink", "--driver-opt", sysctl)
