@@ -13,7 +13,14 @@ from typing import Protocol
 import structlog
 
 from proto.clock import Clock
-from proto.errors import DeniedError, NotFoundError, SwarmError, UnavailableError
+from proto.errors import (
+    DeniedError,
+    NotFoundError,
+    RuntimeFailedError,
+    SwarmError,
+    UnavailableError,
+    reason_of,
+)
 from proto.objects import RegistryAuth
 from proto.references import DEFAULT_DOMAIN, registry_of
 from proto.text import printable
@@ -119,6 +126,8 @@ class TaskImages:
         try:
             with self._waits.on(task.id, lambda: pulls.awaited(reference, auth, is_check=is_check)):
                 return await pulls.pull(reference, auth, is_check=is_check)
+        except OSError as error:
+            raise RuntimeFailedError(f"cannot pull {reference}: {reason_of(error)}") from error
         except DeniedError as error:
             raise DeniedError(_denied(assignment, has_auth=auth is not None)) from error
 

@@ -22,6 +22,10 @@ from proto.text import quoted
 REGISTRIES_VARIABLE = "CONTAINERS_REGISTRIES_CONF"
 """The environment variable with the path of a registries.conf in place of the machine's."""
 
+LOOKUP_ENVIRONMENT = {"RES_OPTIONS": "timeout:1 attempts:2"}
+"""With these options a silent name server is given up after 4 s and not after 20. The daemon's own
+environment can override them. Source: resolv.conf(5)."""
+
 _HOST = re.compile(r"(?:\[[0-9a-fA-F:]+\]|[A-Za-z0-9._-]+)(?::[0-9]{1,5})?")
 _PATH = re.compile(r"[A-Za-z0-9._~%+=:,/-]*")
 

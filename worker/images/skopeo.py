@@ -37,8 +37,8 @@ from proto.errors import (
 )
 from proto.objects import RegistryAuth
 from proto.references import Reference
+from worker.images.registriesconf import LOOKUP_ENVIRONMENT, mirrors_of
 from worker.images.registriesconf import REGISTRIES_VARIABLE as REGISTRIES_VARIABLE  # noqa: PLC0414 -- exported
-from worker.images.registriesconf import mirrors_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -62,10 +62,6 @@ REFUSING_SECONDS_MAX = 5.0
 
 RETRY_PAUSES = (1.0, 2.0, 4.0)
 """The pauses before the second, third and fourth attempt of a call, in seconds."""
-
-_LOOKUP = {"RES_OPTIONS": "timeout:1 attempts:2"}
-"""With these options a silent name server is given up after 4 s and not after 20. The daemon's own
-environment can override them. Source: resolv.conf(5)."""
 
 # Some versions of skopeo also look in these directories for root's own login.
 _NO_OWN_LOGIN = {"DOCKER_CONFIG": "/nonexistent", "XDG_CONFIG_HOME": "/nonexistent"}
@@ -464,7 +460,7 @@ async def _call(
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.PIPE,
                 limit=_LINE_BYTES_MAX,
-                env=_LOOKUP | os.environ | _NO_OWN_LOGIN,
+                env=LOOKUP_ENVIRONMENT | os.environ | _NO_OWN_LOGIN,
             )
     except FileNotFoundError as error:
         raise RuntimeFailedError(

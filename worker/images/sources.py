@@ -24,10 +24,10 @@ from worker.images import manifests, skopeo
 from worker.images.config import digest_of
 from worker.images.distribution import client, hostconfig, server
 from worker.images.distribution.client import RepositoryClient
+from worker.images.distribution.dns import Resolver
 from worker.images.distribution.endpoints import Endpoint
 from worker.images.distribution.failures import Limits, RequestError
 from worker.images.distribution.proxies import proxy_for
-from worker.images.distribution.transport import Resolver
 from worker.images.manifests import Descriptor
 from worker.images.signaturepolicy import accepts_unsigned
 

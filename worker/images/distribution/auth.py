@@ -38,6 +38,11 @@ class Token(msgspec.Struct, frozen=True):
     access_token: str | None = None
     refresh_token: str | None = None
 
+    @property
+    def value(self) -> str:
+        """The token for requests, which has two names."""
+        return self.access_token or self.token or ""
+
     @override
     def __repr__(self) -> str:
         """Hide the tokens."""
@@ -108,7 +113,7 @@ def token_of(body: bytes, domain: str) -> Token:
         token = decode_json(body, Token)
     except JsonError:
         token = Token()
-    if not token.token and not token.access_token:
+    if not token.value:
         raise UnavailableError(f"the token server of the registry {domain} sent no token")
     return token
 

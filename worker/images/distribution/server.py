@@ -18,17 +18,17 @@ import structlog
 from yarl import URL
 
 from disk import jobthread
-from proto.errors import InvalidError, SwarmError, reason_of
+from proto.errors import InvalidError, SwarmError, UnavailableError, reason_of
 from proto.objects import RegistryAuth
 from proto.references import Reference
 from worker.images.distribution import auth as auths
 from worker.images.distribution import hostconfig
+from worker.images.distribution.dns import Resolver
 from worker.images.distribution.endpoints import Endpoint, RegistryRules, is_in_networks
 from worker.images.distribution.failures import Limits, RequestError, status_failure
 from worker.images.distribution.proxies import proxy_for
 from worker.images.distribution.transport import (
     ConnectError,
-    Resolver,
     Transport,
     may_get_credentials,
 )
@@ -36,6 +36,8 @@ from worker.images.distribution.transport import (
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _ERROR_BYTES_MAX = 64 * 1024
+# The registry, and one server to which it redirects.
+_CHALLENGERS_MAX = 2
 _TOKEN_BYTES_MAX = 1024 * 1024
 
 
@@ -91,7 +93,8 @@ class Server:
         async with self._preparing():
             base = self._base = self._base or await self._connect(limits)
         url = URL(f"{base}{path}", encoded=True)
-        for is_last in (False, True):
+        challengers: set[URL] = set()
+        while True:
             sent = self._authorization
             async with self.transport.request(
                 method, url, limits, headers=headers, authorization=sent
@@ -101,12 +104,20 @@ class Server:
                     yield response
                     return
                 failure = await self.failure_of(response, limits)
-                challenge = None if is_last else _challenge(response, base)
-            if challenge is not None:
-                async with self._preparing():
+                challenge, origin = _challenge(response), response.url.origin()
+            if challenge is None or origin in challengers or len(challengers) >= _CHALLENGERS_MAX:
+                raise failure
+            challengers.add(origin)
+            async with self._preparing():
+                if may_get_credentials(base, origin):
                     if self._authorization == sent and self._may_help(challenge):
                         await self._authenticate(challenge, base, limits)
-            if challenge is None or self._authorization == sent:
+                    is_changed = self._authorization != sent
+                elif is_changed := challenge.scheme == "bearer":
+                    # A vanity domain redirects to a public registry, which gets no credentials.
+                    token = await self._token(challenge, RegistryAuth(), origin, limits)
+                    self.transport.anonymous_tokens[origin] = auths.bearer_header(token.value)
+            if not is_changed:
                 raise failure
 
     @asynccontextmanager
@@ -174,7 +185,7 @@ class Server:
             failure = await self.failure_of(response, limits)
             if failure.is_temporary:
                 raise failure
-            return _challenge(response, base)
+            return _challenge(response) if may_get_credentials(base, response.url) else None
 
     async def _authenticate(self, challenge: auths.Challenge, base: URL, limits: Limits) -> None:
         if self._auth is None and self._rules.credential_helpers:
@@ -192,7 +203,7 @@ class Server:
             token = await self._token(challenge, auth, base, limits)
             self._untried_scopes = auths.scopes_of(challenge, self.endpoint.repository)
             self.identity_token = token.refresh_token or ""
-            self._authorization = auths.bearer_header(token.access_token or token.token or "")
+            self._authorization = auths.bearer_header(token.value)
         elif auth.username:
             self._authorization = auths.basic_header(auth)
 
@@ -211,6 +222,10 @@ class Server:
                 authorization=auths.basic_header(auth) if auth.username else "",
             )
         async with request as response:
+            if response.status == HTTPStatus.NOT_FOUND:
+                message = f"the token server of the registry {self.endpoint.domain} responded"
+                error = UnavailableError(f"{message} with 404 Not Found")
+                raise RequestError(error, status=response.status)
             if response.status >= HTTPStatus.MULTIPLE_CHOICES:
                 raise await self.failure_of(response, limits)
             body = await self.transport.body(response, limits, _TOKEN_BYTES_MAX)
@@ -245,8 +260,7 @@ async def is_insecure(
     return is_in_networks((address for _, address in found), rules.insecure_networks)
 
 
-def _challenge(response: aiohttp.ClientResponse, base: URL) -> auths.Challenge | None:
-    """Return the registry's challenge. Another host, after a redirect, may not ask for a login."""
-    if response.status != HTTPStatus.UNAUTHORIZED or not may_get_credentials(base, response.url):
+def _challenge(response: aiohttp.ClientResponse) -> auths.Challenge | None:
+    if response.status != HTTPStatus.UNAUTHORIZED:
         return None
     return auths.challenge_of(response.headers.getall("WWW-Authenticate", ()))

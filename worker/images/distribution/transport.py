@@ -12,17 +12,16 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from functools import partial
 
 import aiohttp
-from aiohttp.abc import AbstractResolver, ResolveResult
-from typing_extensions import override
 from yarl import URL
 
-from disk import jobthread
 from proto.errors import InvalidError, UnavailableError
+from proto.objects import RegistryAuth
 from proto.text import printable
 from proto.waiting import closing
+from worker.images.distribution.auth import basic_header
+from worker.images.distribution.dns import Resolver
 from worker.images.distribution.failures import Limits, RequestError
 from worker.images.distribution.proxies import proxy_for
 
@@ -50,47 +49,17 @@ class ConnectError(RequestError):
         self.is_timeout = is_timeout
 
 
-class Resolver(AbstractResolver):
-    """Looks up each name once, in a thread of its own.
-
-    A lookup cannot be cancelled. In the event loop's pool, a silent name server would keep the
-    threads that the rest of the daemon needs.
-    """
-
-    def __init__(self) -> None:
-        """Begin without known names."""
-        self._known: dict[str, list[tuple[int, str]]] = {}
-
-    async def addresses(self, host: str) -> list[tuple[int, str]]:
-        """Return the address families and addresses of a host."""
-        if host not in self._known:
-            lookup = partial(socket.getaddrinfo, host, None, type=socket.SOCK_STREAM)
-            found = await jobthread.begin(lookup)
-            self._known[host] = [(family, str(address[0])) for family, *_, address in found]
-        return self._known[host]
-
-    @override
-    async def resolve(
-        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
-    ) -> list[ResolveResult]:
-        """Return the addresses of all families."""
-        flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
-        return [
-            ResolveResult(hostname=host, host=address, port=port, family=kind, proto=0, flags=flags)
-            for kind, address in await self.addresses(host)
-        ]
-
-    @override
-    async def close(self) -> None:
-        """Nothing to release."""
-
-
 class Transport:
-    """The connections to one registry, its token server and its storage."""
+    """The connections to one registry, its token server and its storage.
+
+    Attributes:
+        anonymous_tokens: the values of Authorization for other origins, obtained without a login.
+    """
 
     def __init__(self, domain: str, resolver: Resolver, tls: ssl.SSLContext) -> None:
         """Prepare requests on behalf of the registry `domain`; the caller must `close` this."""
         self._domain = domain
+        self.anonymous_tokens: dict[URL, str] = {}
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(resolver=resolver, ssl=tls),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -127,6 +96,11 @@ class Transport:
             is_trusted = may_get_credentials(first, url)
             if authorization and is_trusted:
                 sent["Authorization"] = authorization
+            elif anonymous := self.anonymous_tokens.get(url.origin()):
+                sent["Authorization"] = anonymous
+            proxy, proxy_headers = _proxy(url)
+            if url.scheme == "http":  # Without a tunnel, the request itself goes to the proxy.
+                sent |= proxy_headers
             with translated(self._domain, limits, url):
                 async with asyncio.timeout(limits.connect_seconds + limits.stalled_seconds):
                     response = await self._session.request(
@@ -135,7 +109,8 @@ class Transport:
                         headers=sent,
                         data=form if is_trusted else None,
                         allow_redirects=False,
-                        proxy=proxy_for(url, os.environ),
+                        proxy=proxy,
+                        proxy_headers=proxy_headers or None,
                         timeout=aiohttp.ClientTimeout(
                             connect=limits.connect_seconds, sock_read=limits.stalled_seconds
                         ),
@@ -239,6 +214,15 @@ def translated(domain: str, limits: Limits, url: URL | None = None) -> Iterator[
     except (aiohttp.ClientError, OSError, UnicodeError) as error:
         broken = UnavailableError(f"{unreachable}: {_reason(error)}")
         raise RequestError(broken, is_temporary=True) from None
+
+
+def _proxy(url: URL) -> tuple[URL | None, dict[str, str]]:
+    """Return the proxy for a URL, and its headers; aiohttp would encode a password in Latin-1."""
+    proxy = proxy_for(url, os.environ)
+    if proxy is None or not (proxy.user or proxy.password):
+        return proxy, {}
+    login = RegistryAuth(username=proxy.user or "", password=proxy.password or "")
+    return proxy.with_user(None), {"Proxy-Authorization": basic_header(login)}
 
 
 def _reason(error: BaseException) -> str:
