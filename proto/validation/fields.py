@@ -87,9 +87,11 @@ def _check_texts(value: object) -> None:
         check_plain(value)
     elif isinstance(value, msgspec.Struct):
         for field in msgspec.structs.astuple(value):
+            if not field or isinstance(field, int):
+                continue
             if isinstance(field, str):
                 check_plain(field)
-            elif field and not isinstance(field, int):
+            else:
                 _check_texts(field)
     elif isinstance(value, Mapping | tuple | list):
         if len(value) > ENTRIES_MAX:

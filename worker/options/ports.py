@@ -15,6 +15,8 @@ from proto.objects import ALL_ADDRESSES, NodePort, are_addresses_apart
 DYNAMIC_PORT_MIN = 32768
 DYNAMIC_PORT_MAX = 60999
 
+_EVERYWHERE = ("",)
+
 
 class WantedPort(msgspec.Struct, frozen=True, gc=False):
     """A port to publish.
@@ -68,7 +70,8 @@ class HostPorts:
     def allocate(self, port: WantedPort) -> int | None:
         """Take the first free number for a port; None if there is none."""
         if len(port.numbers) == 1:
-            return port.numbers[0] if self._take(port, port.numbers[0]) else None
+            number = port.numbers.start
+            return number if self._take(port, number) else None
         preferred = next(self.candidates(port), None)
         if preferred is not None and self._take(port, preferred):
             return preferred
@@ -86,7 +89,7 @@ class HostPorts:
         # Only a number that the user has asked for is shared, and only between addresses.
         if others and not (port.numbers and are_addresses_apart({port.address}, set(others))):
             return False
-        self._addresses[key] = (*others, port.address)
+        self._addresses[key] = (*others, port.address) if others or port.address else _EVERYWHERE
         return True
 
 

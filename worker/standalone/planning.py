@@ -97,9 +97,8 @@ _PORT = re.compile(r"([0-9]{1,5})(?:/(tcp|udp|sctp))?")
 _HOST_PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
 # This node has one of them, and clients name the other one by habit.
 _RUNTIMES = frozenset({"", "runc", "crun", "io.containerd.runc.v2"})
-_PORT_MAX = 65_535
-_PROTOCOLS: dict[str | None, Literal["tcp", "udp", "sctp"]] = {
-    None: "tcp",
+_PORT_MAX, _PORT_DIGITS = 65_535, 5
+_PROTOCOLS: dict[str, Literal["tcp", "udp", "sctp"]] = {
     "tcp": "tcp",
     "udp": "udp",
     "sctp": "sctp",
@@ -180,24 +179,26 @@ def ports_of(spec: StandaloneSpec) -> tuple[WantedPort, ...]:
     Raises:
         InvalidError: a port or an address is not valid.
     """
-    wanted: dict[WantedPort, None] = {}
+    wanted: list[WantedPort] = []
     has_addresses = any(binding.host_ip for binding in spec.host.port_bindings)
     bindings = frozenset(spec.host.port_bindings if has_addresses else ())
     for binding in spec.host.port_bindings:
         numbers = _numbers(binding.host_port)
         address = _node_address(binding, bindings) if binding.host_ip else ""
-        wanted[_port(binding.port, numbers, address)] = None
+        wanted.append(_port(binding.port, numbers, address))
+    if len({port.target for port in wanted}) < len(wanted):
+        wanted = list(dict.fromkeys(wanted))
     if spec.host.publish_all_ports:
         known = {(one.target, one.protocol) for one in wanted}
         exposed = (pair for pair in exposed_ports_of(spec) if 0 < pair[0] <= _PORT_MAX)
         found = [_port(f"{number}/{protocol}", range(0)) for number, protocol in exposed]
-        wanted |= {port: None for port in found if (port.target, port.protocol) not in known}
+        wanted += [port for port in found if (port.target, port.protocol) not in known]
     return tuple(wanted)
 
 
 def _numbers(text: str) -> range:
     """Read the node's ports of a binding; an empty range means any."""
-    if text.isascii() and text.isdecimal() and len(text) <= len("65535"):
+    if text.isascii() and text.isdecimal() and len(text) <= _PORT_DIGITS:
         first = last = int(text)  # Most are like this, and a large range has thousands.
     elif match := _HOST_PORTS.fullmatch(text or "0"):
         first, last = int(match[1]), int(match[2] or match[1])
@@ -243,11 +244,13 @@ def _node_address(binding: PortBinding, bindings: Collection[PortBinding]) -> st
 
 
 def _port(text: str, numbers: range, address: str = "") -> WantedPort:
-    match = _PORT.fullmatch(text)
-    target = int(match[1]) if match else 0
-    if match is None or not 0 < target <= _PORT_MAX:
+    number, slash, name = text.partition("/")
+    protocol = _PROTOCOLS.get(name) if slash else "tcp"
+    is_number = number.isascii() and number.isdecimal() and len(number) <= _PORT_DIGITS
+    target = int(number) if is_number else 0
+    if protocol is None or not 0 < target <= _PORT_MAX:
         raise InvalidError(f"invalid port specification: {quoted(text)}")
-    return WantedPort(target, _PROTOCOLS[match[2]], numbers, address)
+    return WantedPort(target, protocol, numbers, address)
 
 
 def numbered(
