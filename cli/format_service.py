@@ -10,7 +10,6 @@ from typing import Any
 from cli.views import Listing, Row
 from gotext.durations import format_duration, human_duration, parse_instant
 from gotext.units import NANO, binary_size
-from proto.choices import PUBLISH_ADDRESS
 from proto.errors import InvalidError
 from proto.references import parse_reference
 
@@ -61,13 +60,19 @@ def service_rows(services: Iterable[Mapping[str, Any]], now: float = 0.0) -> lis
             "Replicas": replicas(service),
             "_Replicas": replicas(service) + _next_try(service, now),
             "Image": shown_image(_container(service).get("Image", "")),
-            "Ports": published(
-                _list(service.get("Endpoint"), "Ports"),
-                PUBLISH_ADDRESS.of(service["Spec"].get("Labels") or {}),
-            ),
+            "Ports": published(_list(service.get("Endpoint"), "Ports"), _publish_address(service)),
         }
         for service in ordered
     ]
+
+
+def _publish_address(service: Mapping[str, Any]) -> str:
+    labels = service["Spec"].get("Labels")
+    if not labels or not _list(service.get("Endpoint"), "Ports"):
+        return ""
+    from proto.choices import PUBLISH_ADDRESS  # noqa: PLC0415 -- most commands start without it
+
+    return PUBLISH_ADDRESS.of(labels)
 
 
 def _container(service: Mapping[str, Any]) -> Mapping[str, Any]:

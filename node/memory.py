@@ -6,6 +6,8 @@ import asyncio
 import ctypes
 from pathlib import Path
 
+from proto.linux import trim_heap
+
 # The number of the setting in glibc's malloc.h.
 _M_ARENA_MAX = -8
 OOM_SCORE = -500
@@ -45,11 +47,5 @@ async def give_back_for_ever() -> None:
 
 
 def give_back() -> None:
-    """Return to the kernel the pages that the daemon has freed but glibc's allocator still holds.
-
-    By itself glibc only shrinks the end of its heap, so a burst of connections would leave the
-    daemon larger for good.
-    """
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if trim is not None:  # only glibc has it
-        trim(0)
+    """Return freed pages to the kernel, so that a burst leaves the daemon no larger."""
+    trim_heap()

@@ -31,7 +31,7 @@ from overlay.links import (
 from overlay.mesh_rules import Key, PortRoute
 from overlay.neighbours import IPV6_MTU_MIN, OVERHEAD_BYTES
 from overlay.netlink import NetlinkError, NetlinkSocket
-from overlay.nft import Nft
+from overlay.nft import Nft, trim_soon
 from overlay.ports import range_rules
 from overlay.ports.range_rules import MeshRanges
 from overlay.ports.ranges import numbers_of, runs_of, written
@@ -273,7 +273,8 @@ class Mesh:
 
     def _set_ranges(self, ranges: MeshRanges) -> None:
         chains = range_rules.mesh_chains(self._instance, ranges)
-        range_rules.mesh_table(self._instance).ensure(self._nft, chains)
+        if range_rules.mesh_table(self._instance).ensure(self._nft, chains):
+            trim_soon()
 
     def _redirect_flows(
         self, wanted: Mapping[Key, PortRoute], ranges: MeshRanges, *, are_all_new: bool

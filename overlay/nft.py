@@ -23,6 +23,7 @@ import structlog
 from disk import jobthread
 from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError, reason_of
+from proto.linux import trim_heap
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -40,6 +41,7 @@ _TRIES = 8
 _LISTINGS_MAX = 10
 """How often something is listed at most until `is_torn` is false: one repetition is usual."""
 _CLOSING_SECONDS = 0.05
+_TRIM_SECONDS = 0.25
 _CLOCK = SystemClock()
 
 
@@ -306,6 +308,16 @@ def closing_soon(opened: Opened) -> Iterator[Opened]:
     finally:
         due = _CLOCK.monotonic() + _CLOSING_SECONDS
         jobthread.afterwards(lambda: _close_at(opened, due))
+
+
+def trim_soon() -> None:
+    """Return to the kernel what a change of thousands of ports has freed, once that has ended."""
+
+    def trim() -> None:
+        time.sleep(_TRIM_SECONDS)
+        trim_heap()
+
+    jobthread.afterwards(trim)
 
 
 def _close_at(opened: Closeable, due: float) -> None:

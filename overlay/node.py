@@ -36,7 +36,7 @@ from overlay.localhost import LocalhostRelay
 from overlay.names import ipv6_of
 from overlay.netlink import NetlinkSocket
 from overlay.netns import in_new_thread, uncancelled
-from overlay.nft import Nft, NftError, closing_soon, open_nft
+from overlay.nft import Nft, NftError, closing_soon, open_nft, trim_soon
 from overlay.observed import Observed
 from overlay.ports import range_rules, ranges, return_path
 from overlay.ports.ipv4_only import Ipv4Fallback
@@ -492,6 +492,7 @@ class BridgeNetwork(NodeNetwork):
             self._apply_singles(self._table.ports | wanted.singles)
             range_rules.ensure(self._instance, self._nft, wanted.ranges, self._ranges)
             self._ranges = wanted.ranges
+            trim_soon()
         self._apply_singles(wanted.singles)
 
     def _apply_singles(self, wanted: dict[rules.Key, PublishedPort]) -> None:

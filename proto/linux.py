@@ -72,3 +72,16 @@ def _call(name: str, *arguments: object) -> int:
         if number != errno.EINTR:
             raise OSError(number, os.strerror(number))
     return result
+
+
+def trim_heap() -> None:
+    """Return to the kernel the pages that the daemon has freed but glibc's allocator still holds.
+
+    By itself glibc only shrinks the end of its heap, so a burst of connections would leave the
+    daemon larger for good.
+    """
+    import ctypes  # noqa: PLC0415 -- the client imports this module, and starts faster without
+
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if trim is not None:  # only glibc has it
+        trim(0)
