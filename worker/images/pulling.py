@@ -9,6 +9,7 @@ day, for the next attempt. This module is imported on first use, as it loads the
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 from collections.abc import Coroutine, Iterable
 from contextlib import nullcontext
@@ -16,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from proto.errors import InvalidError, NotFoundError
+from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import ImageID
 from proto.objects import RegistryAuth
 from proto.references import Reference, hex_of
@@ -36,7 +37,7 @@ from worker.images.distribution.client import DOCUMENT_BYTES_MAX
 from worker.images.manifests import Descriptor, ImageManifest
 from worker.images.removal import short_id
 from worker.images.state import Blob
-from worker.images.work import to_the_end
+from worker.images.work import sentence_of, to_the_end
 
 # Source: Docker's `max-concurrent-downloads`.
 DOWNLOADS_MAX = 3
@@ -294,7 +295,11 @@ class _Pull:
             self._progress(ProgressMessage(status="Pulling fs layer", id=label))
             report = ProgressReporter(self._progress, "Downloading", label, layer.size)
             async with self._downloads:
-                await self._repository.download(layer, file, report)
+                try:
+                    await self._repository.download(layer, file, report)
+                except ResourceExhaustedError as error:
+                    # The client knows only the file's directory, which is gone when users look.
+                    raise sentence_of(OSError(errno.ENOSPC, ""), disk.root) from error
             await self._content.in_thread(lambda _: disk.keep(layer.digest, file))
         self._progress(ProgressMessage(status="Download complete", id=label))
 

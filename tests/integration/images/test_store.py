@@ -256,8 +256,15 @@ asyncio.run(main())
     await store.close()
 
 
-async def test_killed_pull_takes_its_program_along(root: Path) -> None:
+async def test_killed_pull_takes_its_program_along(
+    root: Path, tmp_path: Path, monkeypatch: Any
+) -> None:
     """Skopeo ends with a daemon that is killed, and does not write into the next one's store."""
+    # A signature policy makes the pull use skopeo.
+    policy = tmp_path / ".config/containers/policy.json"
+    policy.parent.mkdir(parents=True)
+    policy.write_text('{"default": [{"type": "reject"}]}')
+    monkeypatch.setenv("HOME", str(tmp_path))
     # The kernel takes connections to it, and nobody ever answers.
     silent = socket.create_server(("127.0.0.1", 0))
     port = silent.getsockname()[1]
