@@ -113,6 +113,9 @@ class Journal:
     def _container_changed(
         self, action: str, container: ContainerSummary, attributes: Mapping[str, str]
     ) -> None:
+        if action == "die":
+            seconds = max(int((container.ended_at or self._clock.wall()) - container.started_at), 0)
+            attributes = {**attributes, "execDuration": str(seconds if container.started_at else 0)}
         if action == "start":
             self.memberships_changed(container.id, (), container.memberships)
         self.add(container_event(action, container, attributes, now=self._clock.wall()))

@@ -56,6 +56,7 @@ def facts_of(
         version=machine.version,
         git_commit=machine.commit,
         operating_system=machine.operating_system,
+        os_version=machine.os_version,
         kernel=machine.kernel,
         architecture=machine.architecture,
         go_arch=architecture_of(machine.architecture).name,

@@ -60,6 +60,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     memory_bytes: int
     version: str
     swap_bytes: int = 0
+    os_version: str = ""
     commit: str = ""
     labels: Mapping[str, str] = {}
     generic: tuple[GenericResource, ...] = ()
@@ -108,6 +109,7 @@ def read_machine() -> Machine:
         kernel=uname.release,
         architecture=uname.machine,
         operating_system=names.get("PRETTY_NAME", "Linux"),
+        os_version=names.get("VERSION_ID", ""),
         cpus=len(os.sched_getaffinity(0)),
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         swap_bytes=_swap_bytes(Path("/proc/meminfo").read_text()),

@@ -19,7 +19,7 @@ _SET_WHEN_ZERO = frozenset({"Replicas", "Init", "StopGracePeriod", "Parallelism"
 
 _UNSAID = (("TaskTemplate", "Runtime"), _FORCED)
 """Fields that managers add to a spec."""
-_DEFAULTS = {
+_DEFAULTS: Mapping[tuple[str, ...], str] = {
     ("TaskTemplate", "ContainerSpec", "Isolation"): "default",
     ("EndpointSpec", "Mode"): "vip",
 }
@@ -32,8 +32,8 @@ def changes_of(former: Mapping[str, Any], wanted: Mapping[str, Any]) -> dict[Pat
     """Return the fields that differ, with the old and the new value; None means a missing one."""
     before, after = dict(_fields(former)), dict(_fields(wanted))
     for side, spec in ((before, former), (after, wanted)):
-        for path in _UNSAID:
-            side.pop(path, None)
+        for unsaid in _UNSAID:
+            side.pop(unsaid, None)
         for path, default in _DEFAULTS.items():
             if side.get(path) == default:
                 del side[path]

@@ -451,7 +451,7 @@ class Runner:
             )
 
     async def _check_health(self, instruction: RunHealthcheck) -> None:
-        task_id = instruction.task_id
+        task_id, started_at, is_made = instruction.task_id, self._clock.wall(), True
         try:
             code, output = await _attempt(
                 self._runtime.exec(
@@ -463,12 +463,10 @@ class Runner:
             is_made = not isinstance(failure.__cause__, ResourceExhaustedError)
             if not is_made:
                 log.warning("healthcheck_not_made", task_id=task_id, error=failure.sentence)
-            self._emit(
-                HealthcheckDone(task_id, HEALTHCHECK_NOT_RUN, failure.sentence, is_made=is_made)
-            )
+            code, text = HEALTHCHECK_NOT_RUN, failure.sentence
         else:
             text = output.decode(errors="replace")[-HEALTHCHECK_OUTPUT_CHARACTERS_MAX:]
-            self._emit(HealthcheckDone(task_id, code, text))
+        self._emit(HealthcheckDone(task_id, code, text, is_made, started_at, self._clock.wall()))
 
     def _begin_swap(self, instruction: SwapFiles) -> None:
         """Swap a container's files; this takes the place of an earlier swap that still waits."""

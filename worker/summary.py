@@ -10,7 +10,15 @@ import msgspec
 from proto.choices import PUBLISH_ADDRESS
 from proto.errors import InvalidError
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
-from proto.objects import ContainerSpec, Mount, NodePort, PortConfig, StandaloneSpec, TaskSpec
+from proto.objects import (
+    NODE_NETWORKS,
+    ContainerSpec,
+    Mount,
+    NodePort,
+    PortConfig,
+    StandaloneSpec,
+    TaskSpec,
+)
 from worker.container import (
     INTERNAL_LABEL_PREFIX,
     NodeFacts,
@@ -21,6 +29,7 @@ from worker.container import (
     planned_mounts,
 )
 from worker.images.api import ImageConfig
+from worker.options.health import HealthResult as HealthResult  # noqa: PLC0414 -- exported
 from worker.task.machine import TaskMachine
 
 StateWord = Literal["created", "running", "paused", "restarting", "removing", "exited", "dead"]
@@ -57,15 +66,6 @@ class NetworkMembership(msgspec.Struct, frozen=True, kw_only=True):
     gateway_priority: int = 0
     options: Mapping[str, object] = {}
     wanted_addresses: Mapping[str, object] = {}
-
-
-class HealthResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one health check; times are seconds since the epoch."""
-
-    started_at: float
-    ended_at: float
-    exit_code: int
-    output: str
 
 
 class ContainerSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -152,18 +152,24 @@ def summary_of(
         task_id=machine.task_id,
         pid=status.pid if state == "running" else 0,
         exit_code=status.exit_code,
-        error=status.err,
+        error="" if status.exit_code is not None else status.err,
         is_oom_killed="oom" in status.err.lower(),
         started_at=status.running_at or (status.timestamp if state == "running" else 0),
         ended_at=status.timestamp if state == "exited" else 0,
         ports=_ports_of(machine) if state == "running" else (),
         has_terminal=asked.tty,
+        network_mode=next(
+            (net.target for net in assignment.spec.task.networks if net.target in NODE_NETWORKS),
+            "default",
+        ),
         task_spec=assignment.spec.task,
         labels={k: v for k, v in labels.items() if not k.startswith(INTERNAL_LABEL_PREFIX)},
         state=state,
         argv=_argv_of(asked, image),
         image_id=prepared.image_id,
         health="" if machine.health is None else machine.health.value,
+        health_results=machine.health_results,
+        failing_streak=machine.failing_streak,
         mounts=tuple(
             one.shown for one in planned_mounts(assignment, image, Templates(assignment, node))
         ),

@@ -27,6 +27,15 @@ _FILES = {
     "HostsPath": "hosts",
     "LogPath": "log",
 }
+# The members of HostConfig that dockerd always has, for containers that do not set them.
+_UNSET: Json = {
+    **dict.fromkeys(("Cgroup", "ContainerIDFile"), ""),
+    **dict.fromkeys(("CpuCount", "CpuPercent", "CpuRealtimePeriod", "CpuRealtimeRuntime"), 0),
+    **dict.fromkeys(("IOMaximumBandwidth", "IOMaximumIOps"), 0),
+    **dict.fromkeys(("MaskedPaths", "ReadonlyPaths")),
+    "ConsoleSize": (0, 0),
+    "OomKillDisable": False,
+}
 
 
 def container_to_json(
@@ -87,7 +96,9 @@ def container_to_json(
         "AppArmorProfile": _apparmor_of(config, apparmor_profile),
         "ExecIDs": None,
         "HostConfig": {
+            **_UNSET,
             **host,
+            "PidsLimit": host.get("PidsLimit") or None,
             "Runtime": spec.host.runtime or runtime,
             "CgroupnsMode": cgroup_namespace_of(spec.host.cgroupns_mode, cgroup_version),
             "NetworkMode": container.network_mode,
@@ -128,12 +139,10 @@ def _apparmor_of(config: ContainerConfig | None, default: str) -> str:
     return "unconfined" if config.is_privileged else default
 
 
-def _driver_data(config: ContainerConfig | None, directory: str) -> Json | None:
+def _driver_data(config: ContainerConfig | None, directory: str) -> Json:
     """Return the directories of which the container's file system consists, the highest first."""
-    if config is None:
-        return None
     return {
-        "LowerDir": ":".join(reversed(config.layers)),
+        "LowerDir": ":".join(reversed(config.layers)) if config else "",
         "MergedDir": f"{directory}/rootfs",
         "UpperDir": f"{directory}/upper",
         "WorkDir": f"{directory}/work",

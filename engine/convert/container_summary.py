@@ -3,14 +3,26 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TypeGuard
 
-from engine.backend import ContainerPlace
+import msgspec
+
+from engine.backend import ContainerPlace, NodeBridge
 from engine.convert.common import Json, compact
 from engine.timestamps import elapsed_seconds
-from proto.ids import ContainerID, NetworkID, endpoint_id_of
-from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, Mount, Network, NodePort, PortConfig
+from proto.ids import ContainerID, NetworkID, default_hostname, endpoint_id_of
+from proto.objects import (
+    ALL_ADDRESSES,
+    ALL_ADDRESSES6,
+    PREDEFINED_NETWORKS,
+    Mount,
+    Network,
+    NodePort,
+    PortConfig,
+    SubnetConfig,
+)
+from proto.objects.network import BRIDGE_NETWORK
 from worker.standalone.planning import exposed_ports_of
 from worker.summary import ContainerSummary, NetworkMembership, StateWord
 
@@ -95,6 +107,45 @@ def endpoint_to_json(place: ContainerPlace, network: Network) -> Json:
             members["Gateway"] = gateway
             members |= {"IPAddress": address, "IPPrefixLen": int(length)}
     return members
+
+
+def task_endpoint_to_json(
+    container: ContainerSummary, network: Network, place: ContainerPlace | None
+) -> Json:
+    """Convert the place of a task's container on a network; one that has exited has no address."""
+    addresses = [text.partition("/")[0] for text in place.addresses] if place else []
+    if place is None or container.state == "exited":
+        place = ContainerPlace(
+            container_id=container.id, name="", endpoint_id="", mac="", addresses=()
+        )
+    is_of_cluster = network.id not in PREDEFINED_NETWORKS
+    chosen = {f"IPv{6 if ':' in address else 4}Address": address for address in addresses}
+    return {
+        "IPAMConfig": None if network.id == BRIDGE_NETWORK.id else chosen,
+        **dict.fromkeys(("Links", "Aliases", "DriverOpts")),
+        "GwPriority": 0,
+        "DNSNames": [container.name, default_hostname(container.id)] if is_of_cluster else None,
+        **endpoint_to_json(place, network),
+    }
+
+
+def predefined_endpoints(
+    containers: Iterable[ContainerSummary], bridge: NodeBridge | None
+) -> Iterator[tuple[ContainerID, str, Json]]:
+    """Yield the places of tasks on `host`, `none` and `bridge`, each with the network's name.
+
+    For a task, `bridge` is the node's NAT bridge, and it is there if it names no network.
+    """
+    places = {place.container_id: place for place in bridge.containers} if bridge else {}
+    subnets = (SubnetConfig(subnet=bridge.subnet, gateway=bridge.gateway),) if bridge else ()
+    for container in containers:
+        if container.task_spec is None:
+            continue
+        targets = [asked.target for asked in container.task_spec.networks] or [BRIDGE_NETWORK.id]
+        for network in filter(None, map(PREDEFINED_NETWORKS.get, targets)):
+            place = places.get(container.id) if network is BRIDGE_NETWORK else None
+            shown = msgspec.structs.replace(network, subnets=subnets)
+            yield container.id, network.spec.name, task_endpoint_to_json(container, shown, place)
 
 
 def membership_to_json(place: NetworkMembership, container_id: ContainerID) -> Json:

@@ -100,9 +100,8 @@ def _registries_to_json(facts: NodeInfo) -> Json:
         for name in facts.insecure_registries
         if name not in networks
     }
-    if mirrors:
-        hub = "docker.io"
-        configs[hub] = {"Name": hub, "Mirrors": mirrors, "Secure": True, "Official": True}
+    hub = "docker.io"
+    configs[hub] = {"Name": hub, "Mirrors": mirrors, "Secure": True, "Official": True}
     # Those on the machine itself need no TLS.
     return {
         "IndexConfigs": configs,

@@ -155,12 +155,27 @@ def attached_network_to_json(network: Network) -> Json:
     }
 
 
-def node_network_to_json(network: Network, scope: str) -> Json:
-    """Convert a network that each node has by itself.
+def node_network_to_json(
+    network: Network, scope: str, containers: Iterable[ContainerSummary] = ()
+) -> Json:
+    """Convert a network that each node has by itself, with those of `containers` that run on it.
 
     Clients that look for a service's networks expect it in the scope `swarm`.
     """
-    return _network(network.id, scope, network.spec)
+    places: dict[str, Json] = {
+        container.id: _place_to_json(
+            ContainerPlace(
+                container_id=container.id,
+                name=container.name,
+                endpoint_id=endpoint_id_of(container.id, network.id),
+                mac="",
+                addresses=(),
+            )
+        )
+        for container in containers
+        if container.pid and container.network_mode == network.spec.name
+    }
+    return _network(network.id, scope, network.spec, containers=places)
 
 
 def bridge_to_json(bridge: NodeBridge, network_id: str) -> Json:

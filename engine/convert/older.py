@@ -71,6 +71,14 @@ _BRIDGE_PLACE: Json = {
 }
 """A container's place on the network `bridge`, which its settings had twice."""
 
+_UNUSED_SETTINGS: Json = {
+    **dict.fromkeys(("Bridge", "LinkLocalIPv6Address"), ""),
+    **dict.fromkeys(("SecondaryIPAddresses", "SecondaryIPv6Addresses")),
+    "HairpinMode": False,
+    "LinkLocalIPv6PrefixLen": 0,
+}
+"""Members of a container's network settings that Docker has never filled in."""
+
 
 _Tree = dict[str, Any]
 
@@ -194,7 +202,7 @@ def container(members: Json, version: Version, mac: str = "") -> Json:
     place = {name: bridge.get(name, empty) for name, empty in _BRIDGE_PLACE.items()}
     return members | {
         "Config": {"OnBuild": None} | members["Config"] | ({"MacAddress": mac} if mac else {}),
-        "NetworkSettings": {"Bridge": "", **place, **settings},
+        "NetworkSettings": {**_UNUSED_SETTINGS, **place, **settings},
     }
 
 
@@ -211,6 +219,8 @@ def event(members: Json, version: Version) -> Json:
 
 def info(members: Json, version: Version) -> Json:
     """Return the JSON of /info, as this version of the API writes it."""
+    if version < (1, 52):
+        members = members | {"KernelMemoryTCP": False}
     if version < (1, 50):
         members = members | {"BridgeNfIptables": False, "BridgeNfIp6tables": False}
     if version < (1, 49):

@@ -11,10 +11,20 @@ from engine.schema.exceptions import generic_to_json, int64
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
 from proto.ids import NetworkID
-from proto.objects import Network, ServiceSpec, Task, TaskStatus, contents_of, is_job
+from proto.objects import (
+    PREDEFINED_NETWORKS,
+    Network,
+    ServiceSpec,
+    Task,
+    TaskStatus,
+    contents_of,
+    is_job,
+)
 from proto.states import TaskState
 from proto.text import printable
 from worker.task.localimage import local_image_note
+
+_UNSUCCESSFUL = frozenset({TaskState.FAILED, TaskState.REJECTED})
 
 
 def state_word(state: TaskState) -> str:
@@ -74,7 +84,9 @@ class _AttachedNetworks(dict[NetworkID, Json | None]):
 
     def __init__(self, networks: Iterable[Network]) -> None:
         super().__init__()
-        self._known = {network.id: network for network in networks}
+        self._known = {
+            network.id: network for network in (*PREDEFINED_NETWORKS.values(), *networks)
+        }
 
     def __missing__(self, network_id: NetworkID) -> Json | None:
         network = self._known.get(network_id)
@@ -94,7 +106,8 @@ def _task_to_json(
     )
     members["Status"] = status_to_json(task.status) | _contents(task.status, spec)
     members["DesiredState"] = state_word(shown_desired_state(task, is_of_job=is_job(spec.mode)))
-    if task.networks:
+    # In Docker, a task with a published port is on the ingress network.
+    if task.networks or (spec.endpoint and spec.endpoint.ports):
         members["NetworksAttachments"] = [
             {"Network": network, "Addresses": list(place.addresses)}
             for place in task.networks
@@ -104,6 +117,7 @@ def _task_to_json(
         members["GenericResources"] = generic_to_json(task.generic)
     if is_job(spec.mode):
         members["JobIteration"] = {"Index": task.spec_version}
+    members["Volumes"] = None  # These would be cluster volumes.
     return members
 
 
@@ -145,10 +159,10 @@ def status_to_json(status: TaskStatus) -> Json:
     note = "" if status.state.is_terminal else local_image_note(status.message)
     error = printable(status.err or note)
     members.update(compact({"Message": printable(status.message), "Err": error}))
-    if status.container_id:
+    if status.container_id or status.state in _UNSUCCESSFUL:
         members["ContainerStatus"] = {
             "ContainerID": printable(status.container_id),
-            "PID": int64(status.pid),
+            "PID": 0 if status.state.is_terminal else int64(status.pid),
             "ExitCode": int64(status.exit_code or 0),
         }
     ports = [to_json(port) for port in status.host_ports]

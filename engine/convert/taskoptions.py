@@ -35,7 +35,7 @@ def with_task_options(
         extra_hosts=tuple(_extra_hosts(container.hosts)),
         mounts=mounts[: len(container.mounts)],
         security_opt=tuple(_security_options(container.privileges)),
-        isolation=container.isolation,
+        isolation=container.isolation or "default",
         memory_swappiness=task.resources.memory_swappiness,
         ipc_mode="host" if "ipc" in shared else "",
         pid_mode="host" if "pid" in shared else "",

@@ -17,7 +17,13 @@ from engine.commands import COMMANDS
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.container import container_to_json
-from engine.convert.container_summary import endpoint_to_json, membership_to_json, summary_to_json
+from engine.convert.container_summary import (
+    endpoint_to_json,
+    membership_to_json,
+    predefined_endpoints,
+    summary_to_json,
+    task_endpoint_to_json,
+)
 from engine.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
 from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Place, Route
@@ -66,10 +72,26 @@ async def described(
     found = [
         summary_to_json(one, networks.get(one.id), now=now, has_ipv6=has_ipv6) for one in containers
     ]
+    paths: dict[str, str] = {}
+    for members in found:
+        _add_volume_paths(backend, members["Mounts"], paths)
     if not has_sizes:
         return found
     sizes = await _sizes(backend, containers)
     return [{**one, **sizes[one["Id"]]} for one in found]
+
+
+def _add_volume_paths(backend: Backend, mounts: Iterable[Json], paths: dict[str, str]) -> None:
+    """Set the source of each mounted volume; `paths` keeps those that were looked up."""
+    for mount in mounts:
+        if mount["Type"] != "volume":
+            continue
+        if mount["Name"] not in paths:
+            paths[mount["Name"]] = ""
+            # A volume of a plugin is created at the first start, and a record may be damaged.
+            with contextlib.suppress(NotFoundError, RuntimeFailedError):
+                paths[mount["Name"]] = backend.volumes.inspect(mount["Name"]).path
+        mount["Source"] = paths[mount["Name"]]
 
 
 async def _sizes(
@@ -91,21 +113,31 @@ def _networks_by_container(
     backend: Backend, containers: Iterable[ContainerSummary]
 ) -> Mapping[ContainerID, Mapping[str, Json]]:
     """Return the places of containers on networks, by the networks' names."""
+    wanted = {container.id: container for container in containers}
     found: dict[ContainerID, dict[str, Json]] = {
-        one.id: {place.name: membership_to_json(place, one.id) for place in one.memberships}
-        for one in containers
-        if one.memberships
+        container.id: {
+            place.name: membership_to_json(place, container.id) for place in container.memberships
+        }
+        for container in wanted.values()
+        if container.memberships
     }
     try:
-        here = backend.node_networks.here()
+        here, bridge = backend.node_networks.here(), backend.node_networks.bridge()
     except UnavailableError:
         return found  # The node is about to take over its networks; its containers can be listed.
     for network in here:
         for place in backend.node_networks.containers_on(network.id):
-            places = found.setdefault(place.container_id, {})
-            # What a user asked for is known of stand-alone containers only.
-            asked = places.get(network.spec.name, {})
-            places[network.spec.name] = asked | endpoint_to_json(place, network)
+            container = wanted.get(place.container_id)
+            if container is None:
+                continue
+            places = found.setdefault(container.id, {})
+            if container.task_id:
+                places[network.spec.name] = task_endpoint_to_json(container, network, place)
+            else:
+                asked = places.get(network.spec.name, {})
+                places[network.spec.name] = asked | endpoint_to_json(place, network)
+    for container_id, name, members in predefined_endpoints(wanted.values(), bridge):
+        found.setdefault(container_id, {})[name] = members
     return found
 
 
@@ -207,11 +239,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
         apparmor_profile=facts.apparmor_profile,
     )
     answer["ExecIDs"] = request.app[COMMANDS].running_in(container.id) or None
-    for mount in answer["Mounts"]:
-        if mount["Type"] == "volume":
-            # A volume of a plugin is created at the first start, and a record may be damaged.
-            with contextlib.suppress(NotFoundError, RuntimeFailedError):
-                mount["Source"] = backend.volumes.inspect(mount["Name"]).path
+    _add_volume_paths(backend, answer["Mounts"], {})
     if flag(request, "size"):
         answer |= (await _sizes(backend, [container]))[container.id]
     mac = "" if container.spec is None else main_mac(container.spec)

@@ -308,7 +308,7 @@ async def _import(request: web.Request) -> web.StreamResponse:
         ref = parse_tagged(ref).familiar
     store = backend_of(request).images
     changes = tuple(request.query.getall("changes", []))
-    message = request.query.get("message", "")
+    message = request.query.get("message") or "Imported from -"
     platform = request.query.get("platform", "")
 
     async def run(show: ProgressSink) -> Image:

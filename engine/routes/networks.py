@@ -93,11 +93,14 @@ if TYPE_CHECKING:
 _PREDEFINED = frozenset({BRIDGE_NAME, GWBRIDGE_NAME, *NODE_NETWORKS})
 
 
-def _local_networks(request: web.Request) -> list[Json]:
+def _local_networks(request: web.Request, *, has_containers: bool = False) -> list[Json]:
     """Return the networks that belong to this node alone, as JSON."""
     backend = backend_of(request)
     bridge = backend.node_networks.bridge()
-    own = [node_network_to_json(network, LOCAL_SCOPE) for network in NODE_NETWORKS.values()]
+    containers = backend.containers() if has_containers else ()
+    own = [
+        node_network_to_json(network, LOCAL_SCOPE, containers) for network in NODE_NETWORKS.values()
+    ]
     standalone = standalone_of(request)
     if standalone is not None:
         found = standalone.summaries()
@@ -161,7 +164,7 @@ def _local_network(request: web.Request, name: str) -> Json | None:
     """Find the network of this node that a request to inspect one names."""
     if request.query.get("scope", "") not in {"", LOCAL_SCOPE}:
         return None
-    networks = _local_networks(request)
+    networks = _local_networks(request, has_containers=name in NODE_NETWORKS)
     return next((n for n in networks if name == n["Name"] or n["Id"].startswith(name)), None)
 
 
@@ -190,6 +193,7 @@ def _without_hidden(request: web.Request, network: Json) -> Json:
             for container_id, place in (network.get("Containers") or {}).items()
             if visibility.shows(Resource("container", container_id, place.get("Name", "")))
         }
+        network.pop("Peers", None)
         for name in list(network.get("Services", ())):
             if not visibility.shows(Resource("service", name=name)):
                 del network["Services"][name]
@@ -224,6 +228,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
         raise NotFoundError("network", name, f"network {name} not found")
     backend, found = backend_of(request), _cluster_network(request, name)
     members = network_to_json(found, backend.node_networks.containers_on(found.id))
+    if backend.is_manager and (peers := backend.control().networks.peers(found)):
+        members["Peers"] = [{"Name": node.name, "IP": node.status.addr} for node in peers]
     if flag(request, "verbose") and backend.is_manager:
         members["Services"] = _services_on(backend.control(), found)
     if _has_status(request) and backend.is_manager:

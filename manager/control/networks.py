@@ -33,6 +33,7 @@ from proto.objects import (
     Network,
     NetworkAddresses,
     NetworkSpec,
+    Node,
     Service,
 )
 from proto.validation.fields import check_fields
@@ -154,6 +155,14 @@ class NetworkControl:
     def users(self, network: Network) -> list[Service]:
         """Return the services on a network, in the order of their names."""
         return users_of(self._store.view(), network)
+
+    def peers(self, network: Network) -> list[Node]:
+        """Return the nodes with containers on a network, by name; for the ingress network all."""
+        view, key = self._store.view(), (network.id, "")
+        ids: set[str] = {task.node_id for task in view.tasks.find("address", key)}
+        ids.update(view.nodes.find_ids("address", key))
+        nodes = (node for node in view.nodes if node.id in ids or network.spec.is_ingress)
+        return sorted(nodes, key=lambda node: (node.name, node.id))
 
     def addresses_on(self, network: Network) -> frozenset[str]:
         """Return the addresses that tasks, services and single containers have on a network."""

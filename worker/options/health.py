@@ -12,10 +12,13 @@ from __future__ import annotations
 
 from enum import Enum
 
+import msgspec
+
 from proto.objects import NANOSECONDS, HealthConfig
 
 INTERVAL_SECONDS = 30.0
 TIMEOUT_SECONDS = 30.0
+RESULTS_KEPT = 5
 RETRIES = 3
 START_INTERVAL_SECONDS = 5.0
 
@@ -56,6 +59,20 @@ def command_of(config: HealthConfig) -> tuple[str, ...]:
             return ("/bin/sh", "-c", " ".join(words))
         case _:
             return ()
+
+
+class HealthResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one health check; times are seconds since the epoch."""
+
+    started_at: float
+    ended_at: float
+    exit_code: int
+    output: str
+
+
+def with_result(results: tuple[HealthResult, ...], new: HealthResult) -> tuple[HealthResult, ...]:
+    """Return the newest results of a container's checks, which `inspect` shows."""
+    return (*results, new)[-RESULTS_KEPT:]
 
 
 class HealthMonitor:

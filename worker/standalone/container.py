@@ -13,7 +13,7 @@ from proto.clock import Clock
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError
 from proto.ids import ContainerID
 from proto.objects import Mount
-from worker.options.health import Health, HealthMonitor
+from worker.options.health import Health, HealthMonitor, with_result
 from worker.runtime.api import ConsoleRuntime, ContainerConsole
 from worker.standalone.planning import planned_mounts
 from worker.standalone.record import Record
@@ -22,7 +22,6 @@ from worker.summary import UP, ContainerSummary, HealthResult, NetworkMembership
 UNWANTED_SECONDS_MAX = 2.0
 """How long the runtime may go on starting a container that is to be removed by force."""
 
-_RESULTS_MAX = 5
 _OUTPUT_CHARACTERS_MAX = 4096
 _NOT_RUN = -1
 
@@ -184,7 +183,7 @@ class StandaloneContainer:
             exit_code=code,
             output=text[-_OUTPUT_CHARACTERS_MAX:],
         )
-        self._results = (*self._results, result)[-_RESULTS_MAX:]
+        self._results = with_result(self._results, result)
         former = monitor.health
         monitor.finished(is_success=code == 0, now=clock.monotonic())
         return monitor.health is not former

@@ -143,12 +143,14 @@ class HealthcheckDone(TaskEvent, frozen=True):
     """A health check has ended; `exit_code` 0 means healthy.
 
     If the node could not run the check, `is_made` is false, and the result says nothing about the
-    container.
+    container. The times are seconds since the epoch.
     """
 
     exit_code: int
     output: str = ""
     is_made: bool = True
+    started_at: float = 0.0
+    ended_at: float = 0.0
 
 
 class Published(TaskEvent, frozen=True):

@@ -31,7 +31,7 @@ from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
 from worker.container import prepared_of
 from worker.images.api import ImageConfig
-from worker.options.health import Health, HealthMonitor
+from worker.options.health import Health, HealthMonitor, HealthResult, with_result
 from worker.ports import ports_of
 from worker.runtime.api import ContainerState, ExitStatus
 from worker.task.events import (
@@ -149,6 +149,7 @@ class TaskMachine:
         self._pull_error = pull_error_in(self.status.message)
         self._has_remains = False
         self._health: HealthMonitor | None = None
+        self.health_results: tuple[HealthResult, ...] = ()
         self._timer: float | None = None
         self._remove_attempts = 0
         self._swap = ContentSwap()
@@ -180,6 +181,11 @@ class TaskMachine:
     def health(self) -> Health | None:
         """Return the container's health; None without a health check or before the start."""
         return None if self._health is None else self._health.health
+
+    @property
+    def failing_streak(self) -> int:
+        """Return how many health checks have failed in a row."""
+        return 0 if self._health is None else self._health.failing_streak
 
     def next_timer(self) -> float | None:
         """Return the time of the next `Tick`, or None."""
@@ -424,6 +430,13 @@ class TaskMachine:
         if not event.is_made:
             self._health.skipped(now)
             return []
+        result = HealthResult(
+            started_at=event.started_at,
+            ended_at=event.ended_at,
+            exit_code=event.exit_code,
+            output=event.output,
+        )
+        self.health_results = with_result(self.health_results, result)
         self._health.finished(is_success=event.exit_code == 0, now=now)
         if self._health.health is Health.UNHEALTHY:
             self._failure = UNHEALTHY

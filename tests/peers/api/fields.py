@@ -16,7 +16,16 @@ _VARYING = (
 _ANY_VALUE = (
     *("*.Index", "*.PID", "*.Pid", "*.time", "*.timeNano", "*list.Created", "*history.Created"),
     *("*TLSInfo.*", "*JoinTokens.*", "*vxlanid_list", "*.Hostname", "*list.Status", "*Size"),
-    *("*Version", "version.*", "*.Mountpoint", "*Path", "*.SandboxKey", "*.Source", "*Dir"),
+    *(
+        "*Version",
+        "version.*",
+        "*.Mountpoint",
+        "*Path",
+        "*.SandboxKey",
+        "*.SandboxID",
+        "*.Source",
+        "*Dir",
+    ),
     *("info.ID", "info.NFd", "info.NGoroutines", "info.OperatingSystem", "info.Containers*"),
 )
 _KEYS = ("Name", "Type", "NetworkID", "Destination", "Target")
@@ -42,7 +51,7 @@ def fields_of(name, value, names):
 def _shown(name, value):
     if value and any(fnmatchcase(name, pattern) for pattern in _ANY_VALUE):
         return f"some {type(value).__name__}"
-    return repr(value)
+    return repr(int(value) if isinstance(value, float) and value.is_integer() else value)
 
 
 def _key(item, names):
@@ -61,12 +70,18 @@ def _steady(text, names):
     return text
 
 
+def _is_compatible(theirs, ours):
+    """Swarm may have further members, and an empty list or object in place of null."""
+    has_more = theirs == ABSENT or (theirs, ours) == ("{}", "object")
+    return theirs == ours or has_more or (theirs == "None" and ours in {"[]", "{}"})
+
+
 def differences(theirs, ours):
     """Return the paths that differ, each with both values; none below another that differs."""
     found = {}
     for path in sorted(theirs.keys() | ours.keys()):
         values = theirs.get(path, ABSENT), ours.get(path, ABSENT)
         parents = (path[:at] for at, letter in enumerate(path) if letter == ".")
-        if values[0] != values[1] and not any(parent in found for parent in parents):
+        if not _is_compatible(*values) and not any(parent in found for parent in parents):
             found[path] = values
     return found

@@ -10,7 +10,7 @@ import docker
 from tests.peers.docker_swarm.engines import IMAGE
 
 API_VERSION = "1.45"
-WAIT_SECONDS_MAX = 60
+WAIT_SECONDS_MAX = 180
 IDLE = (IMAGE, "sleep", "100000")
 ONCE = ("--restart-condition", "none")
 QUICK = ("--init", "--update-monitor", "1s")
@@ -141,7 +141,9 @@ def create(engine):
         body = {"Name": name, "Data": "eA=="}
         responses[f"{kind}.create"] = engine.call("POST", f"/{kind}s/create", body)
     for name, spec in BY_API.items():
-        responses["service.create"] = engine.call("POST", "/services/create", {"Name": name, **spec})
+        responses["service.create"] = engine.call(
+            "POST", "/services/create", {"Name": name, **spec}
+        )
     for name, arguments in BY_CLIENT.items():
         engine.docker("service", "create", "-d", "--no-resolve-image", "--name", name, *arguments)
     engine.docker("stack", "deploy", "--resolve-image", "never", "-c", "-", "app", data=STACK)
@@ -156,7 +158,9 @@ def create(engine):
         engine.wait(name, states, update)
     service = engine.get("/services/host")
     path = f"/services/host/update?version={service['Version']['Index']}"
-    responses["service.update"] = engine.call("POST", path, service["Spec"] | {"Labels": {"a": "b"}})
+    responses["service.update"] = engine.call(
+        "POST", path, service["Spec"] | {"Labels": {"a": "b"}}
+    )
     engine.docker("create", "--name", "created", IMAGE, "true")
     engine.docker("run", "--name", "exited", IMAGE, "true")
     engine.docker("run", "-d", "--name", "running", "-p", "8082:80", "-v", "/v", *IDLE)
@@ -187,9 +191,11 @@ def collect(engine):
             engine.names[task["ID"]] = "TASK"
             found[f"task.{name}{number}.list"] = task
             found[f"task.{name}{number}.inspect"] = engine.get(f"/tasks/{task['ID']}")
-            if name in {"rich", "failed"}:
+            if name in {"bare", "rich", "host", "failed"}:
                 containers[name] = task["Status"]["ContainerStatus"]["ContainerID"]
     rows = {row["Id"]: row for row in engine.get("/containers/json?all=1")}
+    for identifier, row in rows.items():
+        engine.names[identifier] = "container-" + row["Names"][0][1:].partition(".")[0]
     for name, reference in containers.items():
         inspected = found[f"container.{name}.inspect"] = engine.get(f"/containers/{reference}/json")
         found[f"container.{name}.list"] = rows[inspected["Id"]]
@@ -199,7 +205,9 @@ def collect(engine):
     (found["image.history"],) = engine.get(f"/images/{IMAGE}/history")
     found["volume.inspect"] = engine.get("/volumes/data")
     volumes = engine.get("/volumes")
-    found["volume.list"] = volumes | {"Volumes": [v for v in volumes["Volumes"] if v["Name"] == "data"]}
+    found["volume.list"] = volumes | {
+        "Volumes": [v for v in volumes["Volumes"] if v["Name"] == "data"]
+    }
     return found
 
 
