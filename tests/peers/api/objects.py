@@ -216,7 +216,7 @@ def events(engine):
     found = {}
     for event in engine.api.events(since=1, until=int(time.time()) + 1, decode=True):
         name = event["Actor"]["Attributes"].get("name")
-        if name in {"host", "back", "key", "conf", "exited"}:
+        if name in {"plain", "back", "key", "conf", "exited"}:
             found.setdefault(f"event.{event['Type']}.{event['Action']}", event)
     return found
 
