@@ -57,6 +57,7 @@ class UserBridges:
         # The rules that were written last, their listing then, and the generation last compared.
         self._text = self._listing = ""
         self._generation = -1
+        self._described: tuple[Sequence[Bridge], Sequence[rules.ExposedPorts]] | None = None
         self._openings = FirewallOpenings(instance)
         self._opened_for: tuple[str, ...] | None = None
         self._opened = asyncio.Condition()
@@ -331,7 +332,8 @@ class UserBridges:
         self, bridges: Sequence[Bridge], exposed: Sequence[rules.ExposedPorts], *, is_repair: bool
     ) -> None:
         """Write the rules if they have to change, or another program has changed them."""
-        text = rules.table_text(self._instance, bridges, exposed)
+        is_same = self._described == (bridges, exposed)
+        text = self._text if is_same else rules.table_text(self._instance, bridges, exposed)
         with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
             generation = links.rules_generation(netfilter)
         is_filtered = links.has_bridge_netfilter()
@@ -341,11 +343,12 @@ class UserBridges:
             if text != self._text or self._listed(nft) != self._listing:
                 if is_repair and text == self._text:
                     log.warning("bridge_rules_repaired")
+                self._described = None
                 nft.run(text)
                 self._text, self._listing = text, self._listed(nft)
             is_needed = is_filtered and not all(bridge.has_icc for bridge in bridges)
             self._is_filtered = self._isolate(nft, is_needed=is_needed) and is_filtered
-        self._generation = generation
+        self._generation, self._described = generation, (bridges, exposed)
 
     def _listed(self, nft: Nft) -> str:
         table = self._instance.bridges_table
