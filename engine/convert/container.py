@@ -70,6 +70,8 @@ def container_to_json(
     settings = to_json(spec)
     settings.pop("NetworkingConfig", None)
     host = settings.pop("HostConfig", {})
+    if spec.host.memory_swappiness == -1:
+        del host["MemorySwappiness"]  # The docker client sends -1 for "not set".
     argv = container.argv or (() if config is None else config.argv)
     published: dict[str, list[Json]] = {}
     for port in ports_of(container, has_ipv6=has_ipv6):
@@ -105,8 +107,6 @@ def container_to_json(
             "IpcMode": spec.host.ipc_mode or "private",
             "ShmSize": spec.host.shm_size or SHM_BYTES,
             "MemorySwap": limits_of(spec.host).swap_bytes or 0,
-            # The docker client sends -1 for "not set".
-            "MemorySwappiness": limits_of(spec.host).memory_swappiness,
             "LogConfig": {
                 "Type": spec.host.log_driver or "json-file",
                 "Config": dict(spec.host.log_options),
