@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import os
 from collections.abc import Sequence
 
 from engine.backend import LocalNodeState, NodeInfo, SwarmFacts
@@ -11,7 +10,6 @@ from manager.store import View
 from node.config import DaemonConfig
 from node.identity import Identity
 from node.machine import Machine, RuntimeFacts
-from node.proxies import shown_proxies
 from proto.address import split_port
 from proto.ids import NodeID
 from proto.managers import ManagerPeer
@@ -31,6 +29,7 @@ def facts_of(
     counts: tuple[int, int, int],
     images: int,
     warnings: tuple[str, ...] = (),
+    proxies: tuple[str, ...] = ("", "", ""),
 ) -> NodeInfo:
     """Describe the node.
 
@@ -46,6 +45,7 @@ def facts_of(
         counts: how many containers run, are paused, and do not run.
         images: how many images the node has.
         warnings: warnings for the node's operator.
+        proxies: the daemon's proxies, as `node.proxies.shown_proxies` returns them.
     """
     running, paused, stopped = counts
     return NodeInfo(
@@ -86,7 +86,7 @@ def facts_of(
         generic=machine.generic,
         registry_mirrors=config.registry_mirrors,
         insecure_registries=config.insecure_registries,
-        proxies=shown_proxies(os.environ),
+        proxies=proxies,
         containers_running=running,
         containers_paused=paused,
         containers_stopped=stopped,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import random
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -40,6 +41,7 @@ from node.networks import LocalNetworks
 from node.parts import Parts
 from node.peers import OtherManagers
 from node.protection import PortProtection
+from node.proxies import shown_proxies
 from node.rejoining import rejoin
 from node.requests import NOT_IN_SWARM, WRONG_KEY
 from node.states import State
@@ -429,6 +431,7 @@ class SwarmNode:
             runtime=self._runtime_facts,
             counts=self._container_counts(),
             images=len(self.images.images()),
+            proxies=shown_proxies(os.environ),
             warnings=tuple(
                 text for text in (self.protection.warning, *self._parts.troubles()) if text
             ),

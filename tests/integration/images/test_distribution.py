@@ -410,6 +410,22 @@ async def test_proxies(store, mock, settings, monkeypatch):
     assert {request.headers["Proxy-Authorization"] for request in mock.requests} == {BASIC}
 
 
+async def test_a_socks_proxy_is_used(store, monkeypatch):
+    """The client has no SOCKS, so skopeo makes the connection."""
+    greetings = []
+
+    async def refuse(reader, writer):
+        greetings.append(await reader.readexactly(3))
+        writer.write(b"\x05\xff")
+        writer.close()
+
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as proxy:
+        monkeypatch.setenv("HTTPS_PROXY", f"socks5://127.0.0.1:{proxy.sockets[0].getsockname()[1]}")
+        with pytest.raises(SwarmError, match="no acceptable authentication methods"):
+            await store.pull("registry.test/web:1")
+    assert greetings[0] == b"\x05\x01\x00"
+
+
 async def test_the_signature_policy_holds(store, serve, tmp_path):
     """An image that it restricts goes through skopeo, which enforces it."""
     rejected, accepted = serve(), serve()
