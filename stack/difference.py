@@ -22,6 +22,8 @@ _UNSAID = (("TaskTemplate", "Runtime"), _FORCED)
 _DEFAULTS: Mapping[tuple[str, ...], str] = {
     ("TaskTemplate", "ContainerSpec", "Isolation"): "default",
     ("EndpointSpec", "Mode"): "vip",
+    **{(policy, "FailureAction"): "pause" for policy in ("UpdateConfig", "RollbackConfig")},
+    **{(policy, "Order"): "stop-first" for policy in ("UpdateConfig", "RollbackConfig")},
 }
 """Values that the API shows for fields that a spec leaves out."""
 

@@ -1,7 +1,8 @@
 """Three versions of swarmd in one lab. The tests build on each other.
 
-*Former* is the last commit of the feature level before this one. *Next* is a copy of this checkout
-with another level, which adds a field to containers and so concerns workers, too.
+*Former* is the last commit of the feature level before this one, and in another run the release
+without the request gate. *Next* is a copy of this checkout with another level, which adds a field
+to containers and so concerns workers, too.
 """
 
 import itertools
@@ -19,7 +20,9 @@ from proto.errors import SwarmError
 from proto.levels import FEATURE_LEVEL
 from tests.packages import PACKAGES, ROOT
 
-FORMER_COMMIT = "7c2bdb07"
+FORMER_COMMIT = "e7272be4"
+UNGATED_COMMIT = "7c2bdb07"
+LEVELS = {UNGATED_COMMIT: 3, FORMER_COMMIT: FEATURE_LEVEL - 1}
 PRESENT = ROOT
 MANAGERS = ("m1", "m2", "m3")
 NEXT_LEVEL = FEATURE_LEVEL + 1
@@ -30,11 +33,17 @@ COLOURED = {
 }
 
 
+@pytest.fixture(scope="module", params=LEVELS)
+def commit(request):
+    """The commit of the former version."""
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def former(tmp_path_factory):
+def former(tmp_path_factory, commit):
     """The code of the former version."""
     folder = tmp_path_factory.mktemp("former")
-    archive = subprocess.check_output(["git", "archive", FORMER_COMMIT, *PACKAGES], cwd=ROOT)
+    archive = subprocess.check_output(["git", "archive", commit, *PACKAGES], cwd=ROOT)
     subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
     return folder
 
@@ -59,10 +68,10 @@ def using(code):
 
 
 @pytest.fixture(scope="module")
-def cluster(make_cluster, former, rootfs):
+def cluster(make_cluster, commit, former, rootfs):
     """A cluster of the former version, with a task on each node."""
     with using(former):
-        cluster = make_cluster("upg", 3, 1, is_formed=True)
+        cluster = make_cluster(f"upg{LEVELS[commit]}", 3, 1, is_formed=True)
     # On a busy machine a restart takes longer than three heartbeats.
     cluster.swarm("m1", "update", "--dispatcher-heartbeat", "20s")
     for name in (*MANAGERS, "w1"):
@@ -137,7 +146,7 @@ def test_a_newer_worker_works_for_older_managers(cluster, install, former):
         install("w1", former)
 
 
-def test_requests_pass_between_versions_with_and_without_the_gate(cluster, install, former):
+def test_requests_pass_between_versions_with_and_without_the_gate(cluster, install, commit, former):
     """They are forwarded and relayed both ways, and `swarm audit` names the older managers."""
     container = cluster.api("w1", "GET", "/containers/json")[0]["Id"]
     for newer, asked in (("w1", "m2"), ("m2", "m2")):
@@ -147,12 +156,14 @@ def test_requests_pass_between_versions_with_and_without_the_gate(cluster, insta
         cluster.swarm(asked, "config", "create", f"by-{newer}", "-", data="x")
         shown = cluster.swarm(newer, "audit", check=False)
         assert "container.copy-to" in shown.stdout
-        assert ("its version has no audit log" in shown.stderr) == (newer == "m2")
+        is_named = "its version has no audit log" in shown.stderr
+        assert is_named == (newer == "m2" and commit == UNGATED_COMMIT)
         install(newer, former)
-    assert "no audit log" in cluster.swarm("m1", "audit", check=False).stderr
+    said = cluster.swarm("m1", "audit", check=False).stderr
+    assert ("no audit log" in said) == (commit == UNGATED_COMMIT)
 
 
-def test_managers_may_go_back_until_the_last_one_is_upgraded(cluster, install, former):
+def test_managers_may_go_back_until_the_last_one_is_upgraded(cluster, install, commit, former):
     """The former version reads what a newer leader has written, snapshots included."""
     cluster.swarm("m1", "update", "--snapshot-interval", "50")
     with nothing_lost(cluster):
@@ -161,7 +172,7 @@ def test_managers_may_go_back_until_the_last_one_is_upgraded(cluster, install, f
         install("m3", former)  # From here on a newer manager leads.
         create(cluster, "mixed", "--mode", "global")
         said = cluster.swarm("m1", "doctor", check=False).stdout
-        assert f"m3: The cluster stays at feature level {FEATURE_LEVEL - 1}" in said
+        assert f"m3: The cluster stays at feature level {LEVELS[commit]}" in said
         install("m2", former)
         install("m2", PRESENT)
 

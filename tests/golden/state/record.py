@@ -9,10 +9,15 @@ import tempfile
 from pathlib import Path
 
 from lab.image import make_rootfs_tar
-from proto.levels import RESTORE_LEVEL
+from proto.levels import RESTORE_LEVEL, STACK_LEVEL
 from tests.integration.cluster.conftest import Cluster
 
 HERE = Path(__file__).parent
+STACK = """
+services: {db: {image: "bb:1", networks: [back], secrets: [password], deploy: {replicas: 0}}}
+networks: {back: {external: true}}
+secrets: {password: {external: true}}
+"""
 
 
 def record(cluster, level):
@@ -29,6 +34,8 @@ def record(cluster, level):
         "service create -d --name nightly --mode cron --schedule @daily bb:1 true",
     ):
         cluster.swarm("m1", *line.split(), data="sesame")
+    if level >= STACK_LEVEL:
+        cluster.swarm("m1", "stack", "deploy", "-c", "-", "shop", data=STACK)
     if level >= RESTORE_LEVEL:
         backup = HERE / f"level-{level}.backup"
         cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")

@@ -27,14 +27,16 @@ from engine.convert.node import node_to_json
 from engine.convert.service import service_spec_to_json, service_to_json
 from engine.convert.swarm import swarm_to_json
 from engine.convert.task import task_to_json
+from manager.control.stacks.state import decode_state, state_of
 from manager.store import View
 from manager.store.backup import open_backup
 from node.membership import ManagerMembership
 from pki.kek import Kek
 from proto.clock import SystemClock
 from proto.errors import LockedError
-from proto.levels import LEVELS, RESTORE_LEVEL
+from proto.levels import LEVELS, RESTORE_LEVEL, STACK_LEVEL
 from proto.objects import spec_version_id
+from tests.golden.state.record import STACK
 from worker.db import WorkerDB
 
 HERE = Path(__file__).parent
@@ -80,7 +82,16 @@ def check_contents(view: View, name: str) -> None:
     assert f"level-{view.feature_level}" == name
     assert [one.data for one in view.file_versions] == [b"sesame"]
     assert {one.spec.name for one in view.networks} == {"ingress", "back"}
-    assert {one.spec.name for one in view.services} == {"web", "nightly"}
+    names = {service.spec.name for service in view.services}
+    if view.feature_level >= STACK_LEVEL:
+        (revision,) = view.stack_revisions
+        state = decode_state(revision.data)
+        assert (state.services, state.compose_files) == (
+            state_of(view, "shop").services,
+            {"-": STACK},
+        )
+        names.remove("shop_db")
+    assert names == {"web", "nightly"}
 
 
 def _id(row: Any) -> str:
