@@ -131,7 +131,7 @@ def place_requests(spec: StandaloneSpec) -> tuple[PlaceRequest, ...]:
     Raises:
         InvalidError: the request is malformed.
     """
-    return tuple(one for one in all_requests(spec) if one.network != BRIDGE_NAME)
+    return tuple(request for request in all_requests(spec) if request.network != BRIDGE_NAME)
 
 
 def all_requests(spec: StandaloneSpec) -> tuple[PlaceRequest, ...]:
@@ -541,7 +541,7 @@ def _free_address(
         forbidden |= {str(pool[-1])}
     # On a LAN the ends of a range are left out, which were the ends of a subnet for some machine.
     candidates = area.hosts() if network.spec.driver in MODES else iter(area)
-    free = next((one for one in candidates if str(one) not in forbidden), None)
+    free = next((ip for ip in candidates if str(ip) not in forbidden), None)
     if free is None:
         raise ResourceExhaustedError(
             f"network {network.spec.name} has no free IP address in {area}: remove containers, or "

@@ -129,7 +129,7 @@ class NodeMadeNetworks:
             request = PlaceRequest(
                 network.spec.name,
                 address=next((one for one in wanted if ":" not in one), ""),
-                address6=next((one for one in wanted if ":" in one), "")
+                address6=next((ip for ip in wanted if ":" in ip), "")
                 or _spread_ipv6(network, container_id),
             )
             found = places[container_id] = placed(network, request, (), taken)

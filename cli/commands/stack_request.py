@@ -106,5 +106,7 @@ def _services(
         if is_asked and not is_pinned:
             unresolved[name] = image
         auth = headers[image].get("X-Registry-Auth", "")
-        services.append({"Spec": spec, "RegistryAuth": auth, "KeepImage": not is_pinned})
+        # A digest in the file cannot have moved, but its platforms may be unknown this time.
+        keeps_image = not is_pinned or "@" in image
+        services.append({"Spec": spec, "RegistryAuth": auth, "KeepImage": keeps_image})
     return services, unresolved

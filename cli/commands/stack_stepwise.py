@@ -68,7 +68,7 @@ class StepwiseDeployment:
             for section in files
         }
         # Read now: a new content of a secret has changed the services that have it.
-        known = {one["Spec"]["Name"]: one for one in self._existing("/services")}
+        known = {row["Spec"]["Name"]: row for row in self._existing("/services")}
         for name, body in self._conversion.services(identifiers).items():
             self._deploy_service(name, body, known.get(name))
 
@@ -81,7 +81,7 @@ class StepwiseDeployment:
         for wanted in networks:
             if wanted.name not in ids:
                 yield f"network {wanted.name}: will be created"
-        services = {one["Spec"]["Name"]: one["Spec"] for one in self._existing("/services")}
+        services = {row["Spec"]["Name"]: row["Spec"] for row in self._existing("/services")}
         identifiers: dict[str, dict[str, str]] = {}
         yield from self._file_differences(identifiers, services)
         found = self._conversion.services(identifiers)
@@ -259,8 +259,8 @@ def _image_of(spec: Mapping[str, Any]) -> str:
 def _files_of(spec: Mapping[str, Any]) -> Iterator[str]:
     """Yield the IDs of the secrets and configs of a service."""
     container = spec["TaskTemplate"]["ContainerSpec"]
-    yield from (one["SecretID"] for one in container.get("Secrets") or ())
-    yield from (one["ConfigID"] for one in container.get("Configs") or ())
+    yield from (secret["SecretID"] for secret in container.get("Secrets") or ())
+    yield from (config["ConfigID"] for config in container.get("Configs") or ())
 
 
 def _encoded(data: bytes) -> str:

@@ -32,7 +32,7 @@ _UNSET: Json = {
     **dict.fromkeys(("Cgroup", "ContainerIDFile"), ""),
     **dict.fromkeys(("CpuCount", "CpuPercent", "CpuRealtimePeriod", "CpuRealtimeRuntime"), 0),
     **dict.fromkeys(("IOMaximumBandwidth", "IOMaximumIOps"), 0),
-    **dict.fromkeys(("MaskedPaths", "ReadonlyPaths")),
+    **dict.fromkeys(("MaskedPaths", "MemorySwappiness", "ReadonlyPaths")),
     "ConsoleSize": (0, 0),
     "OomKillDisable": False,
 }

@@ -803,7 +803,7 @@ def _membership(
 ) -> NetworkMembership:
     addresses = () if place is None else place.addresses
     is_closed = network.spec.is_internal and is_linux_bridge(network)
-    gateways = {":" in one.subnet: one.gateway for one in network.subnets if not is_closed}
+    gateways = {":" in net.subnet: net.gateway for net in network.subnets if not is_closed}
     address = next((one for one in addresses if ":" not in one), "")
     address6 = next((one for one in addresses if ":" in one), "")
     shown = NetworkMembership(

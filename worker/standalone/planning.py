@@ -337,7 +337,7 @@ def _bind(text: str) -> Mount:
     if not 1 <= len(rest) <= 2 or not source or not rest[0].startswith("/"):  # noqa: PLR2004
         raise InvalidError(f"invalid volume specification: '{text}'")
     options = rest[1].split(",") if len(rest) > 1 else []
-    propagation = [one for one in options if one in PROPAGATIONS]
+    propagation = [option for option in options if option in PROPAGATIONS]
     known = ({"ro", "rw"}, {"z", "Z"}, {"nocopy"}, {""}, PROPAGATIONS)
     if any(len(kind.intersection(options)) > 1 for kind in known) or not all(
         any(option in kind for kind in known) for option in options

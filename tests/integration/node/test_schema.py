@@ -17,6 +17,8 @@ TYPES = {"string": str, "integer": int, "boolean": bool, "array": list, "object"
 EXPECTED = {
     "NetworksAttachments[].Network": "the Engine writes its type swarm.Network there",
     "ContainerSpec.Healthcheck": "the schema has a typing error there: HealthCheck",
+    "HostConfig.MemorySwappiness": "the Engine writes null if it is not set",
+    ".Volumes is unknown": "the Engine writes a task's cluster volumes, as null without any",
     "ContentVersion": "ours: the versions of a secret's or config's content",
     "Resources.SwapBytes": "ours: the swap of a node that has some",
     "SecretVersions": "ours: which version a task has",
