@@ -15,10 +15,10 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from engine.routes import distribution
 from proto.errors import NotFoundError
 from proto.objects import NodeAvailability, RegistryAuth, ReplicatedMode
 from tests.registries import PASSWORD, USER
+from worker.images import sources
 from worker.images.removal import ImageUse
 
 if TYPE_CHECKING:
@@ -188,7 +188,7 @@ async def test_a_local_image_is_not_looked_up(
     """No registry knows it: the client is told at once and goes on with its warning."""
     await imported(swarm, "local:1")
     asked = Mock(side_effect=NotFoundError("image", "local:1"))
-    monkeypatch.setattr(distribution, "Registry", asked)
+    monkeypatch.setattr(sources, "open_repository", asked)
     ran = await swarm.run("service", "create", "--detach", "--name", "web", "local:1")
     assert ran.code == 0
     asked.assert_not_called()
