@@ -47,7 +47,7 @@ def revision_rows(revisions: Sequence[Mapping[str, Any]], now: float) -> list[Ro
             "CreatedAt": _ago(revision["CreatedAt"], now),
             "User": revision["User"],
             "Services": revision["ServiceCount"],
-            "Description": revision["Description"],
+            "Description": revision["Description"] + (" (failed)" if revision["Failed"] else ""),
             "Changes": revision["Summary"],
         }
         for revision in revisions

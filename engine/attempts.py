@@ -83,6 +83,7 @@ def next_attempt(
     waited: float,
     limit: float,
     is_majority_lost: bool = False,
+    lost_after: float = 0.0,
 ) -> tuple[NextStep, AttemptHistory]:
     """Decide what to do after an attempt that gave no answer.
 
@@ -94,9 +95,11 @@ def next_attempt(
         limit: how many seconds the request may take.
         is_majority_lost: whether this manager knows that it cannot reach a majority of the
             managers, so that no leader can be elected.
+        lost_after: how many seconds after the request's arrival it found that out. A leader that
+            has stalled believes it too, until it hears from its successor.
     """
     if is_majority_lost:
-        limit = min(limit, LOST_SECONDS_MAX)
+        limit = min(limit, LOST_SECONDS_MAX + (0.0 if kind is Kind.READ else lost_after))
     is_in_doubt = progress.is_in_doubt or (ended is Ended.UNKNOWN and kind is not Kind.READ)
     after = AttemptHistory(is_in_doubt)
     if is_in_doubt and kind is Kind.ONCE:

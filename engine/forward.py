@@ -9,6 +9,7 @@ forwarded again.
 from __future__ import annotations
 
 import asyncio
+import math
 
 import aiohttp
 import msgspec
@@ -102,6 +103,7 @@ class Forwarder:
         limit = self._limit_of(request, kind)
         object_id = new_id(request.app[RNG])
         progress = AttemptHistory()
+        lost_after = math.inf
         if self._waiting >= WAITING_MAX:
             raise ResourceExhaustedError(
                 f"{self._waiting} requests are already waiting for the leader: try again later"
@@ -115,13 +117,16 @@ class Forwarder:
                 done = await self._try(request, handler, kind, attempt)
                 if isinstance(done, web.StreamResponse):
                     return done
+                waited, is_lost = loop.time() - started, self._peers.is_majority_lost
+                lost_after = min(lost_after, waited) if is_lost else math.inf
                 step, progress = next_attempt(
                     done.ended,
                     kind,
                     progress,
-                    waited=loop.time() - started,
+                    waited=waited,
                     limit=limit,
-                    is_majority_lost=self._peers.is_majority_lost,
+                    is_majority_lost=is_lost,
+                    lost_after=lost_after,
                 )
                 if step is NextStep.STOP_WITHOUT_LEADER and kind is Kind.READ:
                     self._patience.failed(loop.time())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -11,6 +12,11 @@ from proto.text import quoted
 HIDDEN = frozenset({"Data"})
 """Fields whose content is not printed, as it may be secret."""
 
+_SETTINGS = frozenset({"Env", "Options"})
+_CREDENTIAL = re.compile(
+    r"(?:pass|passwd|password|secret|token|_key|credentials)=|://[^/:@\s]{0,99}:[^/@\s]{1,999}@",
+    re.IGNORECASE,
+)
 _PLACEMENT = ("TaskTemplate", "Placement")
 _FORCED = ("TaskTemplate", "ForceUpdate")
 _REPLICAS = ("Mode", "Replicated", "Replicas")
@@ -54,12 +60,22 @@ def lines_of(changes: Mapping[Path, tuple[Any, Any]]) -> Iterator[str]:
         name = ".".join(path)
         if path[-1] in HIDDEN:
             yield f"{name}: content changed"
+        elif _may_be_secret(path, before) or _may_be_secret(path, after):
+            verb = "added" if before is None else "removed" if after is None else "changed"
+            yield f"{name}: {verb}"
         elif before is None:
             yield f"{name}: {_shown(after)} is added"
         elif after is None:
             yield f"{name}: {_shown(before)} is removed"
         else:
             yield f"{name}: {_shown(before)} becomes {_shown(after)}"
+
+
+def _may_be_secret(path: Path, value: Any) -> bool:
+    """Tell whether a value looks like a credential; plans end up in the logs of CI systems."""
+    if not isinstance(value, str) or not _SETTINGS.intersection(path[:-1]):
+        return False
+    return _CREDENTIAL.search(f"{path[-1]}={value}") is not None
 
 
 def restarts_tasks(changes: Mapping[Path, tuple[Any, Any]]) -> bool:

@@ -123,6 +123,9 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str, file: str) -> InvalidE
     line = "".join(text.splitlines()[mark.line : mark.line + 1])
     if "\t" in line[: len(line) - len(line.lstrip())] or line[mark.column :].startswith("\t"):
         problem = "this line has a tab, which YAML does not allow for indentation: use spaces"
+    elif problem == "found undefined alias":
+        alias = "".join(line[mark.column :].split()[:1]).rstrip(",]}")
+        problem += f" {quoted(alias)}: its anchor has to come earlier in the same file"
     elif "\xa0" in text:
         number = text.count("\n", 0, text.index("\xa0")) + 1
         problem += f"; line {number} has a no-break space, which YAML does not count as a space"

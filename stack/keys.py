@@ -12,7 +12,7 @@ from typing import Any
 from proto.choices import FILE_SIGNAL, FILE_UPDATE, PRIORITY
 from proto.errors import InvalidError
 from proto.signals import is_signal
-from proto.text import printable
+from proto.text import printable, quoted
 from proto.updatesteps import UPDATE_STEPS, check_update_steps
 from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
 from stack.dependencies import CONDITIONS
@@ -48,6 +48,7 @@ from stack.reading import (
     word_or_none,
 )
 
+_ODD_VARIABLE = re.compile(r"[^:\s]*(?::|\s$)")
 _LIMIT_NAME = re.compile(r"[a-z]+")
 _NOT_FOR_SERVICES = "services do not support it"
 _ORDERS = choice("start-first", "stop-first")
@@ -149,6 +150,15 @@ def _hosts(value: Any, spot: Spot) -> list[str]:
 
 def _addresses(value: Any, spot: Spot) -> list[str]:
     return one_or_more(value, spot) if isinstance(value, list) else [word(value, spot)]
+
+
+def _environment(value: Any, spot: Spot) -> dict[str, str | None]:
+    found: dict[str, str | None] = pairs("=", word_or_none, missing=None)(value, spot)
+    for name in found:
+        # What follows a colon may be a password.
+        if odd := _ODD_VARIABLE.match(name):
+            spot.warn(f"has a name that begins with {quoted(odd[0])}: write NAME=value")
+    return found
 
 
 def _tmpfs(value: Any, spot: Spot) -> list[str]:
@@ -287,7 +297,7 @@ SERVICE_KEYS: dict[str, Reader] = {
     "domainname": text,
     "entrypoint": command,
     "env_file": _env_files,
-    "environment": pairs("=", word_or_none, missing=None),
+    "environment": _environment,
     "expose": items(word, is_unique=True),
     "external_links": texts,
     "extra_hosts": _hosts,
@@ -361,9 +371,25 @@ CHOICE_KEYS: dict[str, tuple[str, Reader]] = {
 }
 """Keys of our own, which Docker's client ignores, with the labels of the service that they set."""
 
-SERVICE = fields(
+_SERVICE = fields(
     SERVICE_KEYS | {key: reader for key, (_, reader) in CHOICE_KEYS.items()}, has_extensions=True
 )
+
+
+def _service(value: Any, spot: Spot) -> dict[str, Any]:
+    """Read a service, and warn of our own extensions that are misspelled or misplaced."""
+    found: dict[str, Any] = _SERVICE(value, spot)
+    for key in value.keys() - CHOICE_KEYS.keys():
+        for meant in CHOICE_KEYS if key.startswith("x-") else ():
+            if meant in {key[:-1], key.replace("_", "-")} or key == meant[:-1]:
+                spot.at(key).warn(f"is ignored; did you mean {meant}?")
+    deploy = value.get("deploy")
+    for key in sorted(CHOICE_KEYS.keys() & deploy.keys()) if isinstance(deploy, dict) else ():
+        spot.at("deploy").at(key).warn("is ignored: put it beside deploy")
+    return found
+
+
+SERVICE: Reader = _service
 
 
 def _external(value: Any, spot: Spot) -> Any:

@@ -6,7 +6,7 @@ The caller provides the function that reads files, and the environment variables
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -125,6 +125,8 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
     try:
         manifest = _Loader(settings, progress).files(files)
         services, disabled = _by_profiles(manifest["services"], settings.profiles)
+        for remark in _profile_remarks(manifest["services"], disabled, settings):
+            report.warn(remark)
         services = checked_dependencies(services, disabled, progress.mentions)
         manifest["services"] = {
             name: _finished(name, service, progress) for name, service in services.items()
@@ -173,6 +175,17 @@ def _by_profiles(
         is_active = not service.get("profiles") or profiles & {"*", *service["profiles"]}
         (active if is_active else disabled)[name] = service
     return active, disabled
+
+
+def _profile_remarks(
+    services: Mapping[str, Any], disabled: Mapping[str, Any], settings: LoadSettings
+) -> Iterator[str]:
+    """Yield why services that the user may expect are left out; --prune would remove them."""
+    known = {name for service in services.values() for name in service.get("profiles", ())}
+    for name in sorted(settings.profiles - known - {"*"}):
+        yield f"no service has the profile {quoted(name)}{did_you_mean(name, known)}"
+    if disabled and not settings.profiles and "COMPOSE_PROFILES" in set(settings.variables):
+        yield "COMPOSE_PROFILES is ignored: use --profile"
 
 
 class _Loader:

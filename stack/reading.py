@@ -32,6 +32,7 @@ _FALSE = frozenset({"0", "false", "n", "no", "off"})
 _WHOLE = re.compile(r"[-+]?[0-9]{1,18}")
 _DAYS = re.compile(r"([0-9]{1,6}(?:\.[0-9]{1,9})?)([dw])")
 _OCTAL = re.compile(r"(?:0o)?([0-7]{1,11})")
+_MODES_WITHOUT_ZERO = frozenset({400, 440, 444, 500, 550, 555, 600, 640, 644, 660, 700, 750, 755})
 _MAP_NAME = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -113,7 +114,8 @@ def flag(value: Any, spot: Spot) -> bool:
         word = value.lower()
         if word in _TRUE | _FALSE:
             return word in _TRUE
-        raise spot.wrong(f"must be true or false, not {quoted(value)}")
+        shown = _kind(value) if isinstance(value, Computed) else quoted(value)
+        raise spot.wrong(f"must be true or false, not {shown}")
     return plain_flag(value, spot)
 
 
@@ -187,11 +189,18 @@ def file_mode(value: Any, spot: Spot) -> int:
             spot.warn(f"comes from a variable, so {value} is decimal: write 0o{value[1:]}")
         return int(value)
     octal = _OCTAL.fullmatch(value) if isinstance(value, str) else None
-    return int(octal[1], 8) if octal else plain_whole(value, spot)
+    if octal:
+        return int(octal[1], 8)
+    mode = plain_whole(value, spot)
+    if mode in _MODES_WITHOUT_ZERO:
+        spot.warn(f"is decimal, so it means the permissions 0{mode:o}: write 0{mode}")
+    return mode
 
 
 def duration(value: Any, spot: Spot) -> str:
     """Read a duration in Go's notation, or with days and weeks; a duration of 0 is omitted."""
+    if type(value) in {int, float}:
+        raise spot.wrong(f"must be a duration with a unit, such as {value}s")
     written = _DAYS.sub(
         lambda part: f"{float(part[1]) * (24 if part[2] == 'd' else 168):f}h", text(value, spot)
     )
@@ -424,7 +433,9 @@ def _kind(value: Any) -> str:
         case bool():
             return str(value).lower()
         case str():
-            return f"the string {quoted(value)}"
+            # A variable may be a password.
+            is_computed = isinstance(value, Computed)
+            return "a string with a variable" if is_computed else f"the string {quoted(value)}"
         case int() | float():
             return f"the number {value}"
         case list():

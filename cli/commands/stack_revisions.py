@@ -60,13 +60,13 @@ def _diff(console: Console, _flags: Flags, arguments: list[str]) -> None:
 
 def _rollback(console: Console, flags: Flags, arguments: list[str]) -> None:
     stack, *given = arguments
-    revisions = _revisions(console, stack)
-    # The number is fixed here, so that the credentials are for the revision that is restored.
-    revision = next(iter([*given, *(str(row["Revision"]) for row in revisions[1:])]), None)
-    auths = {}
-    if revision and flags.is_on("with-registry-auth"):
+    _revisions(console, stack)
+    revision, auths = next(iter(given), None), {}
+    if flags.is_on("with-registry-auth"):
         from cli.commands.service_create import registry_headers  # noqa: PLC0415 -- only here
 
+        # The number is fixed here, so that the credentials are for the revision that is restored.
+        revision = revision or str(console.engine.get(stack_path(stack, "diff"))["Revision"])
         found = console.engine.get(stack_path(stack, f"revisions/{quoted(revision)}"))
         for spec in found["Services"]:
             image = spec["TaskTemplate"]["ContainerSpec"]["Image"]

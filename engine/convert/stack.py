@@ -100,7 +100,7 @@ class WireDifference(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class WireRevision(msgspec.Struct, frozen=True, rename="pascal"):
-    """A revision in a stack's history."""
+    """A revision in a stack's history. It has `Failed` if an update was rolled back or paused."""
 
     revision: int
     created_at: str
@@ -108,6 +108,7 @@ class WireRevision(msgspec.Struct, frozen=True, rename="pascal"):
     description: str
     summary: str
     service_count: int
+    failed: bool
 
 
 class WireRevisionDetails(WireRevision, frozen=True, rename="pascal"):

@@ -110,9 +110,10 @@ async def roll_back(request: web.Request) -> web.StreamResponse:
 
 
 def _revision_to_json(row: StackRevision) -> WireRevision:
-    created_at = rfc3339(row.created_at)
     return WireRevision(
-        row.number, created_at, row.user, row.description, row.summary, row.service_count
+        *(row.number, rfc3339(row.created_at), row.user, row.description, row.summary),
+        service_count=row.service_count,
+        failed=row.has_failed,
     )
 
 
@@ -148,7 +149,7 @@ async def diff(request: web.Request) -> web.StreamResponse:
 
 
 _DRY_RUN = {"dryRun": "With 1, return the plan and change nothing."}
-_REVISION = {"revision": "The revision's number; by default the one before the newest."}
+_REVISION = {"revision": "The revision's number; by default the previous one that has not failed."}
 ROUTES = (
     Route(
         "POST",

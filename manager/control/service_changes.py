@@ -220,10 +220,15 @@ def deployed(former: Service, service: Service) -> Service:
         if file_id in known or (has_new_template and before.get(file_id, number) != number)
     }
     status = service.update_status
-    has_failed = status and status.state.is_paused and status.message.startswith(UPDATE_FAILED)
-    if has_failed and service.spec_version != former.spec_version:
+    if is_paused_by_failure(service) and service.spec_version != former.spec_version:
         status = None
     return msgspec.structs.replace(service, deployed_contents=contents, update_status=status)
+
+
+def is_paused_by_failure(service: Service) -> bool:
+    """Tell whether failed tasks have paused a service's update, and not a user."""
+    status = service.update_status
+    return bool(status and status.state.is_paused and status.message.startswith(UPDATE_FAILED))
 
 
 def _keeps_tasks(old: ServiceSpec | None, new: ServiceSpec) -> bool:

@@ -19,6 +19,7 @@ class StackRevision(Stored, frozen=True):
         file_versions: the IDs of the `FileVersion`s that it uses, which are therefore kept.
         data: the specs and compose files, compressed by `manager.control.stacks.state`. It has no
             contents of secrets or configs.
+        has_failed: whether the update of a service to it was rolled back, or paused by failures.
     """
 
     id: str
@@ -34,3 +35,4 @@ class StackRevision(Stored, frozen=True):
     service_count: int = 0
     file_versions: tuple[str, ...] = ()
     data: bytes = b""
+    has_failed: bool = False

@@ -215,8 +215,12 @@ class _Application:
         service = service_named(tx, wanted.spec.name)
         former = None if service is None else service.spec
         if service is not None:
-            problem = obstacles.foreign("service", service.spec, self._stack)
-            if problem := problem or obstacles.mode_obstacle(service, wanted.spec):
+            problem = obstacles.foreign("service", service.spec, self._stack) or (
+                obstacles.mode_obstacle(
+                    service, wanted.spec, is_rollback=bool(self._deployment.restores)
+                )
+            )
+            if problem:
                 return problem
         if not self._deployment.restores and (problem := self._checks.problem(wanted, former)):
             return problem

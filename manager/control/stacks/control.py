@@ -12,6 +12,7 @@ from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.request import Deployment, check_deployment
 from manager.control.stacks.revisions import (
     Origin,
+    history_of,
     record,
     record_found,
     restoring,
@@ -83,10 +84,10 @@ class StackControl:
 
     def history(self, stack: str) -> list[StackRevision]:
         """Return the revisions of a stack, the newest first."""
-        return revisions_of(self._view(), stack)
+        return history_of(self._view(), stack)
 
     def revision(self, stack: str, number: int) -> tuple[StackRevision, StackState]:
-        """Return a revision with its state; 0 means the one before the newest.
+        """Return a revision with its state; 0 means the previous one.
 
         Raises:
             PreconditionError: the stack has no such revision.
@@ -95,7 +96,7 @@ class StackControl:
         return row, decode_state(row.data)
 
     def compare(self, stack: str, number: int) -> Comparison:
-        """Return a revision and the present; 0 means the one before the newest, or the only one.
+        """Return a revision and the present; 0 means the previous one, or the only one.
 
         Raises:
             PreconditionError: the stack has no such revision.
@@ -140,7 +141,7 @@ class StackControl:
         *,
         is_dry_run: bool = False,
     ) -> Outcome:
-        """Deploy a revision again, as a new one; 0 means the one before the newest.
+        """Deploy a revision again, as a new one; 0 means the previous one.
 
         Raises:
             PreconditionError: the stack has no such revision.

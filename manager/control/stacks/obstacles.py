@@ -27,7 +27,7 @@ def foreign(noun: str, spec: NetworkSpec | ServiceSpec, stack: str) -> str:
     return f"{noun} {spec.name} already exists and {whose}: use another name{remedy}"
 
 
-def mode_obstacle(service: Service, wanted: ServiceSpec) -> str:
+def mode_obstacle(service: Service, wanted: ServiceSpec, *, is_rollback: bool) -> str:
     """Return why a service cannot get a spec's mode or name; "" if it can."""
     name = service.spec.name
     old, new = (spec.mode.__struct_config__.tag for spec in (service.spec, wanted))
@@ -37,6 +37,8 @@ def mode_obstacle(service: Service, wanted: ServiceSpec) -> str:
         change = f"it cannot be renamed to {wanted.name}"
     else:
         return ""
+    if is_rollback:
+        return f"service {name}: {change}: run `swarm service rm {name}` and roll back again"
     return (
         f"service {name}: {change}: run `swarm service rm {name}` and deploy again, or give the "
         "service a new name and deploy with --prune"
@@ -62,9 +64,10 @@ def network_obstacle(view: View, network: Network, wanted: NetworkSpec, stack: s
         "the subnet": {_key(config) for config in subnets} <= set(map(_key, network.subnets)),
     }
     if changed := [setting for setting, is_same in settings.items() if not is_same]:
+        anew = "a new name and an unused subnet" if subnets else "a new name"
         return (
             f"network {old.name}: {', '.join(changed)} cannot be changed while the network exists: "
-            "give it a new name in the file, which moves the services by a rolling update, or run "
+            f"give it {anew} in the file, which moves the services by a rolling update, or run "
             f"`swarm stack rm --wait {stack}` and deploy again"
         )
     is_closing = old.is_attachable and not wanted.is_attachable

@@ -5,7 +5,7 @@ All functions are pure apart from their transaction.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -13,6 +13,7 @@ import msgspec
 from manager.control.contents import content_of, prune_contents
 from manager.control.files import KINDS
 from manager.control.registry_auth import AuthSource
+from manager.control.service_changes import is_paused_by_failure
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import (
     ObjectChange,
@@ -20,6 +21,7 @@ from manager.control.stacks.state import (
     changes_between,
     decode_state,
     encode_state,
+    with_network_names,
 )
 from manager.store import Transaction, View
 from manager.store.revisions import revisions_of
@@ -32,6 +34,7 @@ from proto.objects import (
     FileSpec,
     RegistryAuth,
     Secret,
+    Service,
     ServiceSpec,
     StackRevision,
     contents_of,
@@ -52,19 +55,57 @@ class Origin(NamedTuple):
 
 
 def record_found(tx: Transaction, stack: str, found: StackState, before: View) -> None:
-    """Record the state before a deployment, if its tasks are those of no revision.
+    """Record what a deployment finds: that the newest revision has failed, or a state of its own.
 
-    That is so after Docker's client or `service update` has changed them, and a rollback of the
-    deployment should lead there. Scaling and the rollback of a failed update do not count.
+    A state whose tasks are those of no revision becomes one, since a rollback of the deployment
+    should lead there.
     """
     newest = next(iter(revisions_of(tx, stack)), None)
     known = StackState() if newest is None else decode_state(newest.data)
-    for service in before.services.find("stack", stack):
-        name, status = service.spec.name, service.update_status
-        old, new = known.services.get(name), found.services[name]
-        if old is None or not (_has_same_tasks(old, new) or (status and status.state.is_rollback)):
-            _add(tx, stack, found, known, FOUND if newest else FOUND_FIRST, origin=Origin())
-            return
+    if newest is not None and not newest.has_failed and _is_failing(before, stack, known):
+        tx.update(replace(newest, has_failed=True))
+    if _was_changed(before, stack, known):
+        _add(tx, stack, found, known, FOUND if newest else FOUND_FIRST, origin=Origin())
+
+
+def _compared(view: View, stack: str, known: StackState) -> Iterator[tuple[Service, bool]]:
+    """Yield the services of a stack, and whether each has the tasks that a revision gives it."""
+    for service in view.services.find("stack", stack):
+        old = known.services.get(service.spec.name)
+        new = with_network_names(view, service.spec)
+        yield service, old is not None and _has_same_tasks(old, new)
+
+
+def _is_rolled_back(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.state.is_rollback
+
+
+def _was_changed(view: View, stack: str, known: StackState) -> bool:
+    """Tell whether Docker's client or `service update` has changed tasks since a revision.
+
+    Scaling and the rollback of a failed update do not count.
+    """
+    return any(
+        service.spec.name not in known.services or not (is_same or _is_rolled_back(service))
+        for service, is_same in _compared(view, stack, known)
+    )
+
+
+def _is_failing(view: View, stack: str, known: StackState) -> bool:
+    """Tell whether the update of a service to a revision was rolled back, or paused by failures."""
+    return any(
+        is_paused_by_failure(service) if is_same else _is_rolled_back(service)
+        for service, is_same in _compared(view, stack, known)
+        if service.spec.name in known.services
+    )
+
+
+def history_of(view: View, stack: str) -> list[StackRevision]:
+    """Return the revisions of a stack, the newest first; whether that one has failed is current."""
+    rows = revisions_of(view, stack)
+    if rows and _is_failing(view, stack, decode_state(rows[0].data)):
+        rows[0] = replace(rows[0], has_failed=True)
+    return rows
 
 
 def _has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
@@ -142,19 +183,26 @@ def _summary(stack: str, changes: Iterable[ObjectChange]) -> str:
 
 
 def revision_numbered(view: View, stack: str, number: int) -> StackRevision:
-    """Return a revision; 0 means the one before the newest.
+    """Return a revision; 0 means the previous one.
+
+    That is the last one before the present state which has not failed. It is the newest one if the
+    stack was changed in another way since.
 
     Raises:
         PreconditionError: the stack has no such revision.
     """
-    revisions = revisions_of(view, stack)
+    revisions = history_of(view, stack)
     if not revisions:
         raise PreconditionError(
             f"stack {stack} has no revisions: they are recorded by `swarm stack deploy`"
         )
-    candidates = [row for row in revisions if row.number == number] if number else revisions[1:]
+    if number:
+        candidates = [row for row in revisions if row.number == number]
+    else:
+        first = 0 if _was_changed(view, stack, decode_state(revisions[0].data)) else 1
+        candidates = [row for row in revisions[first:] if not row.has_failed]
     if not candidates:
-        which = f"revision {number}" if number else "previous revision"
+        which = f"revision {number}" if number else "previous revision that has not failed"
         raise PreconditionError(f"stack {stack} has no {which}: see `swarm stack history {stack}`")
     return candidates[0]
 
@@ -176,6 +224,8 @@ def restoring(
     used = {file_id for spec in state.services.values() for file_id in contents_of(spec)}
     specs: dict[type[File], list[FileSpec]] = {Secret: [], Config: []}
     kept, problems, warnings = set(), [], []
+    if revision.has_failed:
+        warnings.append(f"revision {revision.number} failed when it was deployed")
     for file in (*state.secrets.values(), *state.configs.values()):
         kind, name = type(file), file.spec.name
         present = next((view.secrets if kind is Secret else view.configs).find("name", name), None)

@@ -365,6 +365,35 @@ async def test_a_rollback_leads_to_what_ran_before_the_deployment(deploy, contro
     assert control.services.get("web").spec.task.container.image == "web:hotfix"
 
 
+async def test_a_rollback_undoes_a_change_by_another_client(deploy, control):
+    """It leads to the newest revision, and a second one undoes the first."""
+    for number in (1, 2):
+        await deploy(service("web", f"web:{number}"))
+    web = control.services.get("web")
+    await control.services.update("web", web.version, service("web", "web:3").spec)
+    assert control.stacks.compare("shop", 0).revision == 2
+    for image in ("web:2", "web:3"):
+        await roll_back(control)
+        assert control.services.get("web").spec.task.container.image == image
+
+
+@pytest.mark.parametrize("state", [UpdateState.ROLLBACK_COMPLETED, UpdateState.PAUSED])
+async def test_a_rollback_skips_a_failed_revision(deploy, control, store, state):
+    """The history marks it at once, and naming it gets a warning."""
+    await deploy(service("web", "web:good"))
+    good = control.services.get("web").spec
+    await deploy(service("web", "web:bad"))
+    web = control.services.get("web")
+    status = UpdateStatus(state=state, message="update paused due to failure of task x")
+    failed = replace(web, spec=good if state.is_rollback else web.spec, update_status=status)
+    await store.update(lambda tx: tx.update(failed))
+    assert [row.has_failed for row in control.stacks.history("shop")] == [True, False]
+    await deploy(service("web", "web:better"))
+    assert [row.has_failed for row in control.stacks.history("shop")] == [False, True, False]
+    assert (await roll_back(control)).restores == 1
+    assert (await roll_back(control, 2)).warnings == ("revision 2 failed when it was deployed",)
+
+
 async def test_revisions_end_with_the_last_object(deploy, control):
     """Docker's client removes a stack object by object."""
     await deploy(service("web"), networks=(network(),), configs=(file("c", b"1"),))

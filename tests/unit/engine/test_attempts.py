@@ -164,3 +164,20 @@ def test_a_slow_election_is_not_called_a_lost_quorum() -> None:
     sentence = no_leader(Quorum(reachable=2, total=3, has_leader=False))
     assert "2 of 3 managers reachable" in sentence
     assert "force-new-cluster" not in sentence
+
+
+def test_a_stalled_leader_waits_for_its_successor():
+    """The short wait begins when the majority seems lost, however long the attempt has taken."""
+    steps = [
+        next_attempt(
+            Ended.UNKNOWN,
+            Kind.REPEATABLE,
+            AttemptHistory(),
+            waited=waited,
+            limit=30.0,
+            is_majority_lost=True,
+            lost_after=4.0,
+        )[0]
+        for waited in (4.0, 5.0)
+    ]
+    assert steps == [NextStep.REPEAT, NextStep.STOP_IN_DOUBT]

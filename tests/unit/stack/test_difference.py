@@ -48,3 +48,18 @@ def test_labels_replicas_and_placement_replace_no_task() -> None:
     changes = changes_of(SPEC, {**SPEC, "Labels": {}, "Mode": {"Replicated": {"Replicas": 5}}})
     assert len(changes) == 2
     assert not restarts_tasks(changes)
+
+
+def test_values_that_look_like_credentials_are_hidden():
+    """Other settings are shown."""
+
+    def spec(word):
+        env = [f"DB_PASS={word}", f"URL=postgres://me:{word}@db/x", f"COLOR={word}"]
+        return {"Env": env, "Options": {"o": f"username=me,password={word}"}}
+
+    assert list(lines_of(changes_of(spec("old"), spec("new")))) == [
+        'Env.COLOR: "COLOR=old" becomes "COLOR=new"',
+        "Env.DB_PASS: changed",
+        "Env.URL: changed",
+        "Options.o: changed",
+    ]

@@ -39,6 +39,11 @@ def service(body):
         ([service("hostname: $GONE")], "are not set, and count as empty: GONE"),
         ([service("env_file: quoted.env")], "quoted.env: env_file keeps quotes"),
         ([service("env_file: quoted.env")], "check TITLE, NOTE"),
+        ([service("environment: ['KEY = v']")], 'a name that begins with "KEY "'),
+        ([service("environment: ['PW:hunter2']")], 'a name that begins with "PW:"'),
+        ([service("secrets: [{source: s, mode: 440}]")], "means the permissions 0670: write 0440"),
+        ([service("x-file-updat: swap")], "is ignored; did you mean x-file-update?"),
+        ([service("deploy: {x-priority: 5}")], "x-priority is ignored: put it beside deploy"),
         ([service("tmpfs: '/run:size=1m'")], "the text after ':' in tmpfs is ignored"),
         ([service("volumes: ['/a:/b:ro,Z']")], "the volume option Z is ignored"),
         ([service("volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 1}}]")], "volumes.tmpfs.mode"),
@@ -168,3 +173,39 @@ def test_keys_for_single_containers_become_those_of_a_service():
         "Limits": {"NanoCPUs": 500_000_000, "MemoryBytes": 8 << 20, "Pids": 9},
         "SwapBytes": 4 << 20,
     }
+
+
+def test_profiles_that_have_no_effect_get_a_warning():
+    """With --prune their services would be removed."""
+    text, said = service("profiles: [debug]"), []
+    assert "COMPOSE_PROFILES is ignored" in read(text, COMPOSE_PROFILES="debug")[1]
+    settings = LoadSettings(
+        directory="/s",
+        home="/h",
+        variables=Variables({}),
+        read=FILES.__getitem__,
+        profiles=frozenset({"debg"}),
+        warn=said.append,
+    )
+    load([("0.yml", text)], settings)
+    assert said == ['no service has the profile "debg"; did you mean debug?']
+
+
+@pytest.mark.parametrize(
+    "body", ["environment: 'P=${P}'", "healthcheck: 'ping -p${P}'", "tty: $P", "cap_add: $P"]
+)
+def test_an_error_does_not_show_a_variable(body):
+    """It may be a password."""
+    with pytest.raises(InvalidError, match="not a string with a variable") as caught:
+        read(service(body), P="hunter2")
+    assert "hunter2" not in caught.value.message
+
+
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [("stop_grace_period: 10", "with a unit, such as 10s"), ("labels: *gone", 'alias "\\*gone"')],
+)
+def test_an_error_says_what_to_write(body, error):
+    """Quoting the number would not help, and the parser does not name an alias."""
+    with pytest.raises(InvalidError, match=error):
+        read(service(body))
