@@ -218,6 +218,6 @@ def test_a_network_has_the_size_of_packets_that_its_user_names(node):
     refused = node.docker("network", "create", f"{option}12", "small", check=False)
     assert "from 576 to 65535" in refused.stderr
     node.docker("network", "create", f"{option}1300", "small")
-    command = ("bb:1", "cat", "/sys/class/net/eth0/mtu", "/sys/class/net/eth1/mtu")
+    command = ("bb:1", "cat", "/sys/class/net/eth0/mtu")
     assert "1300" in node.docker("run", "--rm", "--network", "small", *command).stdout.split()
     node.docker("network", "rm", "small")

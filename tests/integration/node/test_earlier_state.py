@@ -18,13 +18,20 @@ def start_from(node, name):
 
 def services(node):
     """Return the specs of all services by name."""
-    return {one.name: one.attrs["Spec"] for one in node.api.services.list()}
+    return specs_of(service.attrs for service in node.api.services.list())
 
 
 def expected(name):
     """Return the same as the earlier version had them."""
     answer = json.loads((STATES / f"{name}.answer.json").read_text())
-    return {one["Spec"]["Name"]: one["Spec"] for one in answer["services"]}
+    return specs_of(answer["services"])
+
+
+def specs_of(found):
+    """Return specs by name, without the default that appears once the feature level has risen."""
+    for service in (rows := list(found)):
+        service["Spec"]["TaskTemplate"]["ContainerSpec"].setdefault("Isolation", "default")
+    return {row["Spec"]["Name"]: row["Spec"] for row in rows}
 
 
 @pytest.mark.capability("upgrades")

@@ -255,8 +255,10 @@ def ipv6(engine):
     engine.see("hosts", sorted(engine.inside("db", "grep -w db /etc/hosts").split()))
     engine.see("route", engine.inside("db", "ip -6 route | grep default | cut -d' ' -f1-5"))
     # Docker's bridge cannot use its address until it has checked for duplicates.
-    attempts = (from_host(engine, "fd00:30:1::77") for _ in range(10))
-    engine.see("host_to_container", next((seen for seen in attempts if seen != "no answer"), ""))
+    # Until then the host gets no answer, or sends from its link-local address.
+    attempts = (from_host(engine, "fd00:30:1::77") for _ in range(50))
+    settled = (seen for seen in attempts if not seen.startswith(("no answer", "fe80:")))
+    engine.see("host_to_container", next(settled, ""))
     engine.see("names", engine.inside("db", "nslookup -type=aaaa web. | grep 'Address: '"))
     engine.see("published", from_host(engine, "::1", 8080) != "no answer")
     engine.see_json("network", engine.api.inspect_network("six")["IPAM"])
