@@ -565,6 +565,10 @@ class OpenSession:
         """Record what tasks of the node use; this is never stored."""
         self._leadership.note_usage(self.node_id, usages)
 
+    def has_published_ports(self) -> bool:
+        """Tell whether any service of the cluster publishes a port."""
+        return any(service.endpoint.ports for service in self._leadership.facts.view.services)
+
     async def describe(self, description: NodeDescription) -> None:
         """Store the node's description of itself; it is durable when this returns.
 

@@ -13,7 +13,11 @@ from typing import TYPE_CHECKING, Protocol
 
 import structlog
 
-from nodeport.sessions.describing import keep_described
+from nodeport.sessions.describing import (
+    DESCRIBE_ITSELF_SECONDS,
+    DESCRIBE_SECONDS,
+    keep_described,
+)
 from proto.assignments import AgentState, FileUpdate, Orders, SessionInfo, StatusUpdate
 from proto.connections import TaskRequest
 from proto.errors import SwarmError, UnavailableError
@@ -73,6 +77,7 @@ class _Local:
         self._session = session
         self._on_session = on_session
         self._on_task_request = on_task_request
+        self._next_message: asyncio.Future[None] | None = None
 
     def interrupt(self, reason: str) -> None:
         self._session.close(UnavailableError(reason))
@@ -81,6 +86,8 @@ class _Local:
         describing = asyncio.create_task(self._keep_described())
         try:
             async for message in self._session.messages():
+                if self._next_message is not None and not self._next_message.done():
+                    self._next_message.set_result(None)
                 if isinstance(message, SessionInfo):
                     self._on_session(message)
                 elif isinstance(message, TaskRequest):
@@ -103,9 +110,20 @@ class _Local:
         stored = self._session.info.node.description
         while True:
             try:
-                await keep_described(stored, self._describe, self._session.describe, is_own=True)
+                await keep_described(
+                    stored, self._describe, self._session.describe, pause=self._pause
+                )
             except SwarmError as error:
                 log.warning("description_not_stored", error=error.message)
+
+    async def _pause(self, told: NodeDescription) -> None:
+        """Wait for the next comparison: briefly only while programs could keep published ports."""
+        if not (told.listeners and self._session.has_published_ports()):
+            self._next_message = asyncio.get_running_loop().create_future()
+            await asyncio.wait([self._next_message], timeout=DESCRIBE_ITSELF_SECONDS)
+            if not self._next_message.done():
+                return
+        await asyncio.sleep(DESCRIBE_SECONDS)
 
     async def update_statuses(self, _node_id: NodeID, updates: Sequence[StatusUpdate]) -> None:
         await self._session.update_statuses(updates)

@@ -13,8 +13,9 @@ DESCRIBE_SECONDS = 5.0
 agent/agent.go does this every 20 s, but here the description also has the node's present
 troubles."""
 
-DESCRIBE_ITSELF_SECONDS = 5.0
-"""The same on the leader's own node."""
+DESCRIBE_ITSELF_SECONDS = 300.0
+"""The same on the leader's own node. It is longer, so that an idle machine wakes up less often; the
+node's troubles can be seen at once in its own `info`."""
 
 REPEAT_ROUNDS = 60
 """After how many comparisons the ports of the node's programs are sent again, changed or not. A
@@ -27,10 +28,17 @@ async def keep_described(
     send: Callable[[NodeDescription], Awaitable[None]],
     *,
     is_own: bool = False,
+    pause: Callable[[NodeDescription], Awaitable[None]] | None = None,
 ) -> None:
-    """Send each changed description until cancelled, or until `send` raises an error."""
+    """Send each changed description until cancelled, or until `send` raises an error.
+
+    `pause` replaces the wait between two comparisons; it gets the last description that was sent.
+    """
     for rounds in itertools.count(1):
-        await asyncio.sleep(DESCRIBE_ITSELF_SECONDS if is_own else DESCRIBE_SECONDS)
+        if pause is None:
+            await asyncio.sleep(DESCRIBE_ITSELF_SECONDS if is_own else DESCRIBE_SECONDS)
+        else:
+            await pause(told)
         newer = describe()
         if newer != told or (newer.listeners and rounds % REPEAT_ROUNDS == 0):
             await send(newer)

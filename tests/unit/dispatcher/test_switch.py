@@ -7,7 +7,15 @@ import pytest
 from manager.dispatcher.switch import DispatcherSwitch
 from proto.assignments import CompleteAssignments
 from proto.errors import NotLeaderError, UnavailableError
-from proto.objects import Node, NodeDescription
+from proto.objects import (
+    Listener,
+    Node,
+    NodeDescription,
+    PortConfig,
+    Service,
+    ServiceEndpoint,
+    ServiceSpec,
+)
 
 
 class Client:
@@ -77,6 +85,40 @@ def test_while_it_leads_its_own_dispatcher_is_used(play):
         assert [session.node.id for session in told] == ["n1"]
         await messages.aclose()
         assert world.dispatcher.machine.session_count == 0
+
+    play(scenario)
+
+
+def test_the_leader_watches_its_programs_only_while_ports_are_published(play):
+    """Otherwise an idle machine is left alone."""
+
+    async def scenario(world):
+        looks = []
+
+        def describe():
+            looks.append(world.clock.monotonic())
+            return NodeDescription(hostname="h", listeners=(Listener(port=22),))
+
+        async def drain():
+            async for _ in messages:
+                pass
+
+        switch = DispatcherSwitch(describe=describe)
+        switch.lead(world.dispatcher)
+        messages = await first(switch)
+        reading = asyncio.create_task(drain())
+        await asyncio.sleep(400)
+        looks.clear()
+        await asyncio.sleep(100)
+        assert looks == []
+        endpoint = ServiceEndpoint(ports=(PortConfig(target_port=80, published_port=22),))
+        service = Service(id="svc", spec=ServiceSpec(name="web"), endpoint=endpoint)
+        await world.store.update(lambda tx: tx.create(service))
+        await world.assign("t1")
+        await asyncio.sleep(22)
+        assert len(looks) == 4
+        reading.cancel()
+        await asyncio.gather(reading, return_exceptions=True)
 
     play(scenario)
 
