@@ -351,7 +351,7 @@ def _ensure_entrance(
         index = index_of(inside, inner)
         for error in inside.attempt([rt.add_route(net, index) for net in entrance.other_subnets]):
             # A container with the right to do so may have taken its link down.
-            if error.errno != errno.ENETDOWN:
+            if error.errno not in {errno.EEXIST, errno.ENETDOWN}:
                 raise error
 
 

@@ -284,6 +284,7 @@ class Connections:
         state.interfaces = layout.named(_completed(interfaces, state), present)
         await self._join_bridges(container_id, state, has_ports=has_ports)
         await self._join_others(container_id, state)
+        layout.refuse_overlaps(wanted())  # The node may only now know all subnets of a network.
         names = [link.name for link in state.interfaces]
         state.interfaces = [
             msgspec.structs.replace(link, name=name)

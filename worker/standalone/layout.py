@@ -40,6 +40,7 @@ class ContainerInterface(msgspec.Struct, frozen=True, kw_only=True):
         request: what its user has said about the network.
         is_of_cluster: whether the network is the swarm's.
         addresses: with prefix length; on a NAT bridge empty until it is connected.
+        subnets: all those of an overlay, macvlan or ipvlan network; it has a route to each.
         gateways: its routers, with the prefix length of their subnets.
         derived_gateway: the router for the IPv6 address that is derived from the IPv4 address.
         can_publish: whether the node can send packets to it.
@@ -59,6 +60,7 @@ class ContainerInterface(msgspec.Struct, frozen=True, kw_only=True):
     can_publish: bool = False
     name: str = ""
     prefix: str = "eth"
+    subnets: tuple[str, ...] = ()
 
     def address(self, version: int) -> str:
         """Return its address of one family, without prefix length; "" if it has none."""
@@ -90,6 +92,8 @@ def on_network(interface: ContainerInterface, network: OverlayNetwork | None) ->
     """Add what is known of an overlay, macvlan or ipvlan network; None if that is nothing yet."""
     if network is None:
         return interface
+    subnets = tuple(subnet.cidr for subnet in network.subnets)
+    interface = msgspec.structs.replace(interface, subnets=subnets)
     if network.parent is None:
         return msgspec.structs.replace(interface, is_internal=network.is_internal)
     gateways = tuple(map(ipaddress.ip_interface, gateways_of(network)))
@@ -183,7 +187,7 @@ def refuse_overlaps(interfaces: Sequence[ContainerInterface]) -> None:
     """
     ours = [link for link in interfaces if not link.is_of_cluster]
     for own, other in itertools.product(ours, (link for link in interfaces if link.is_of_cluster)):
-        for pair in itertools.product(own.addresses, other.addresses):
+        for pair in itertools.product(own.addresses, (*other.addresses, *other.subnets)):
             first, second = (ipaddress.ip_interface(text).network for text in pair)
             if first.version == second.version and first.overlaps(second):
                 raise ConflictError(
