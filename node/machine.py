@@ -6,7 +6,7 @@ import os
 import platform
 import re
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -26,12 +26,14 @@ from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     LINK_MTU_MAX,
     LINK_MTU_MIN,
+    LISTENERS_MAX,
     NODE_ADDRESSES_MAX,
     OCCUPIED_MAX,
     EngineDescription,
     GenericResource,
     Listener,
     NodeDescription,
+    NodePort,
     Platform,
     Resources,
 )
@@ -121,6 +123,22 @@ def read_machine() -> Machine:
         network_drivers=tuple(sorted((*NETWORK_DRIVERS, *supported_drivers()))),
         has_ipv6=has_ipv6(),
     )
+
+
+def with_container_ports(machine: Machine, published: Callable[[], Iterable[NodePort]]) -> Machine:
+    """Count the ports of standalone containers among those that services do not get here.
+
+    Such a port is kept from services on all addresses, whichever the container has. If there are
+    too many to report, those of programs come first.
+    """
+
+    def listeners() -> tuple[Listener, ...]:
+        programs = machine.listeners()
+        ports = {(port.published_port, port.protocol) for port in published()}
+        lowest = sorted(ports)[: LISTENERS_MAX - len(programs)]
+        return (*programs, *(Listener(protocol=protocol, port=port) for port, protocol in lowest))
+
+    return msgspec.structs.replace(machine, listeners=listeners)
 
 
 def describe(machine: Machine, trouble: str = "", data_path: str = "") -> NodeDescription:

@@ -35,7 +35,7 @@ from node.departure import HostShutdown, announce_restart
 from node.facts import facts_of
 from node.identity import read_identity
 from node.logs import TaskLogs
-from node.machine import Machine, RuntimeFacts, machine_addresses
+from node.machine import Machine, RuntimeFacts, machine_addresses, with_container_ports
 from node.managing import ServeTls
 from node.networks import LocalNetworks
 from node.parts import Parts
@@ -144,6 +144,8 @@ class SwarmNode:
             files: the disk of its state; the machine's own if not given.
             standalone: the containers of users; without it the node only runs tasks.
         """
+        if standalone is not None:
+            machine = with_container_ports(machine, standalone.published_ports)
         self._machine = machine
         self._runtime_facts = runtime_facts
         self._network = network

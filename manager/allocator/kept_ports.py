@@ -2,7 +2,7 @@
 
 Nodes report where their programs listen (`NodeDescription.listeners`), and leave these ports to
 them (`overlay.ports.kept`). The texts are derived whenever they are read, so they end with the
-program, and nothing has to be kept up to date.
+program, and nothing has to be kept up to date. A standalone container counts as a program.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from proto.states import TaskState
 if TYPE_CHECKING:
     from manager.store import View
 
-REMEDY = "stop the program, or publish a different port"
+REMEDY = "stop the program or standalone container, or publish a different port"
 
 
 class KeptPorts:

@@ -33,7 +33,7 @@ from proto.errors import (
 from proto.ids import ContainerID, ImageID
 from proto.logdrivers import log_settings_of
 from proto.logs import LogOptions, LogRecord
-from proto.objects import Driver, Mount, StandaloneSpec
+from proto.objects import Driver, Mount, NodePort, StandaloneSpec
 from proto.signals import parse_signal
 from proto.waiting import closing
 from worker.addressing import (
@@ -353,6 +353,15 @@ class StandaloneContainers:
             is_lasting = is_up and not record.attachments and self._has_networks.is_set()
             one.memberships = (record if is_lasting else None, found)
         return msgspec.structs.replace(one.summary(), memberships=found)
+
+    def published_ports(self) -> list[NodePort]:
+        """Return the ports of the node that lead to these containers."""
+        return [
+            port
+            for one in self._all.values()
+            if self.networks.has_ports(one.id)
+            for port in one.record.ports
+        ]
 
     def counts(self) -> tuple[int, int, int]:
         """Return the numbers of running, paused and other containers."""

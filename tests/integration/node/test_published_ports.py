@@ -31,7 +31,12 @@ def test_users_are_told_of_ports_that_programs_keep(idle_node, eventually):
             "run", "-d", "--name", mode, "--network", "host", "bb:1", *serving("node", port)
         )
         eventually(lambda port=port: page(port) == "node")
+    node.docker("run", "-d", "--name", "alone", "-p", "2224:80", "bb:1", *serving("node", 80))
     node.init()
+    assert (
+        f"{KEPT}: *:2224/tcp on "
+        in node.create("late", "-p", "2224:80", command=serving("task", 80)).stderr
+    )
     for mode, port in ports.items():
         option = f"mode={mode},published={port},target=80"
         done = node.create(mode, "-p", option, command=serving("task", 80))
@@ -40,11 +45,13 @@ def test_users_are_told_of_ports_that_programs_keep(idle_node, eventually):
         node.wait_running(mode, 1)
         eventually(lambda mode=mode: KEPT in errors(mode))
         assert page(port) == "node"
-    assert f"Service ingress: {KEPT}" in " ".join(
-        node.host.exec("swarm", "doctor", check=False).stdout.split()
-    )
+    eventually(lambda: "2224/tcp" in errors("late"))
+    assert page(2224) == "node"
+    report = " ".join(node.host.exec("swarm", "doctor", check=False).stdout.split())
+    assert f"Service ingress: {KEPT}" in report
+    assert f"Service late: {KEPT}" in report
 
-    node.docker("rm", "-f", *ports)
+    node.docker("rm", "-f", "alone", *ports)
     for mode, port in ports.items():
         eventually(lambda port=port: page(port) == "task")
         eventually(lambda mode=mode: KEPT not in errors(mode))
@@ -58,7 +65,7 @@ def test_full_network_gains_subnets_without_restarting_tasks(idle_node, eventual
     """For tasks and for VIPs; old and new tasks reach each other."""
     node = idle_node
     node.init("--default-addr-pool", "10.99.0.0/16", "--default-addr-pool-mask-length", "29")
-    node.docker("network", "create", "-d", "overlay", "app")
+    node.docker("network", "create", "-d", "overlay", "--attachable", "app")
     node.create("old", "--network", "app", command=serving("old", 80))
     first = node.wait_running("old", 1)
     node.create("many", "--network", "app", "--replicas", "8", command=serving("many", 80))
@@ -82,3 +89,23 @@ def test_full_network_gains_subnets_without_restarting_tasks(idle_node, eventual
                     node.docker(*fetch, check=False).stdout.strip() == server
                 )
             )
+
+    # A bridge may overlap with a subnet in which the container gets no address.
+    node.docker("network", "create", "--subnet", "10.99.0.16/29", "near")
+    node.docker(
+        "run", "-d", "--name", "near", "--network", "near", "-p", "80", "bb:1", "sleep", "999"
+    )
+    routes = node.docker("exec", "near", "ip", "route").stdout
+
+    def check_refusal():
+        refusal = "cannot be on both network near and network app"
+        assert refusal in node.docker("network", "connect", "app", "near", check=False).stderr
+        assert node.docker("exec", "near", "ip", "route").stdout == routes
+
+    check_refusal()
+    # Without tasks on it, the node learns the network's subnets only as a container joins.
+    node.docker("service", "rm", "old", "many", "new")
+    eventually(lambda: len(node.docker("ps", "-aq").stdout.split()) == 1)
+    check_refusal()
+    both = ("--network", "near", "--network", "app")
+    assert "overlap" in node.docker("run", "--rm", *both, "bb:1", "true", check=False).stderr
