@@ -296,7 +296,13 @@ def _address_of(published: Sequence[Port]) -> str:
         InvalidError: they name different ones, or one that is not of IPv4.
     """
     for port in published:
-        PUBLISH_ADDRESS.check({PUBLISH_ADDRESS.label: port.address})
+        try:
+            PUBLISH_ADDRESS.check({PUBLISH_ADDRESS.label: port.address})
+        except InvalidError:
+            raise InvalidError(
+                f"invalid host IP {port.address[:60]!r} in --publish: use an IPv4 address such as "
+                "127.0.0.1"
+            ) from None
     address = common_address(port.address for port in published)
     if address is None:
         raise InvalidError(

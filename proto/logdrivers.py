@@ -112,7 +112,7 @@ def log_settings_of(driver: Driver | None) -> LogSettings:
     max_bytes = _max_bytes(options, f"{start}max-size", _KEPT_BYTES if is_limited else 0)
     files_max = _max_files(options, f"{start}max-file", _KEPT_FILES if is_limited else 1)
     for option in ("env-regex", "labels-regex"):
-        _search(options.get(option, ""))
+        _search(options.get(option, ""), f"log opt {option}")
     return LogSettings(
         driver=name,
         target=target_of(name, options) if name in OPTIONS else None,
@@ -159,7 +159,7 @@ def _max_files(options: Mapping[str, str], name: str, default: int) -> int:
     return count
 
 
-def _search(pattern: str) -> Callable[[str], bool]:
+def _search(pattern: str, what: str = "log opt") -> Callable[[str], bool]:
     """Return a function that tells whether a name contains a match; "" matches no name.
 
     Raises:
@@ -170,7 +170,7 @@ def _search(pattern: str) -> Callable[[str], bool]:
     try:
         return searcher(pattern)
     except InvalidError as error:
-        raise InvalidError(f"log opt: {error.message}") from None
+        raise InvalidError(f"{what}: {error.message}") from None
 
 
 def _names_of(text: str) -> tuple[str, ...]:

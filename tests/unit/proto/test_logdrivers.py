@@ -74,6 +74,7 @@ def test_options(driver, expected):
             Driver(options={"max-size": "1m", "max-file": "two"}),
             "is not a positive integer",
         ),
+        (Driver(options={"labels-regex": "("}), "log opt labels-regex: "),
         (Driver(options={"env-regex": "(A"}), "is not a valid regular expression: missing"),
     ],
 )
