@@ -25,7 +25,7 @@ from overlay.bridges.driver import UserBridges, in_kernel
 from overlay.bridges.rules import ExposedPorts
 from proto.ids import ContainerID
 from proto.networks import NetworkPlace, NetworkUpdate
-from proto.objects import NodePort
+from proto.objects import ALL_ADDRESSES6, NodePort
 from worker.addressing import HERE
 from worker.networking import ContainerNetworks
 from worker.standalone import layout
@@ -432,7 +432,9 @@ class Connections:
             state.interfaces, _IPV6
         )
         bridge = None if link is None else self._bridges.get(link.network_id)
-        return "" if bridge is None else bridge.host_binding
+        if link is None or bridge is None:
+            return ""
+        return bridge.host_binding or ("" if link.address(_IPV4) else ALL_ADDRESSES6)
 
     def can_publish(self, container_id: ContainerID) -> bool:
         """Tell whether a container has an interface to which ports can lead."""

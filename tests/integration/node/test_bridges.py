@@ -270,6 +270,13 @@ def test_ipv6(node):
     assert node.client("host", "fd00:2::2") == "fd00:2::1"
     assert not node.pings("six", "fd00:2::2")
     assert node.interfaces("six") == {}
+    assert node.docker("port", "six").stdout == "80/tcp -> [::]:8083\n"
+    assert node.client("host", "::1", 8083) == "fd00:3::1"
+    node.docker("network", "connect", "four", "six")
+    assert node.client("outside", HOST_ADDRESS, 8083) == CLIENT_ADDRESS
+    node.docker("network", "disconnect", "four", "six")
+    assert node.docker("port", "six").stdout == "80/tcp -> [::]:8083\n"
+    assert node.client("outside", "fd77::1", 8083) == "fd77::fe"
     (place,) = node.api.api.inspect_network("six")["Containers"].values()
     assert (place["IPv4Address"], place["IPv6Address"]) == ("", "fd00:3::2/64")
     with pytest.raises(docker.errors.APIError, match=r"400 .*IPv6Address.*omit the zone"):
