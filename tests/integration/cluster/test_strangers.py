@@ -43,12 +43,15 @@ sys.stdin.read()
 
 
 @pytest.fixture(scope="module")
-def pair(make_cluster):
+def pair(make_cluster, eventually):
     """Two managers, a worker that is a crowd, and a host that wants to join."""
     cluster = make_cluster("t1s", 2, 2, is_formed=False)
     cluster.init("m1")
     cluster.join("m2", "m1", cluster.tokens("m1")["Manager"])
     cluster.join("w1", "m1", cluster.tokens("m1")["Worker"])
+    # Until the manager's firewall knows the worker, it also lets it in as a stranger.
+    listed = re.compile(rf"set members4 {{[^}}]*\b{re.escape(cluster.host('w1').address)}\b")
+    eventually(lambda: listed.search(cluster.host("m1").exec("nft", "list ruleset").stdout))
     return cluster
 
 
