@@ -55,6 +55,8 @@ _FAMILIES = 2
 
 INSTANCE_CHARACTERS_MAX = 128
 PORTS_MAX = 10_000
+PORT_NAMES_CHARACTERS_MAX = 262_144
+"""Of all ports of a task together, so that its status fits into one write."""
 FILES_MAX = 10_000
 PROCESS_ID_MAX = 2**31 - 1
 EXIT_CODE_MAX = 2**31 - 1
@@ -201,6 +203,8 @@ def checked_status(status: TaskStatus, *, since: float, now: float) -> TaskStatu
         raise InvalidError("the ID of the task's container is malformed")
     if len(status.host_ports) > PORTS_MAX:
         raise InvalidError(f"the task has more than {PORTS_MAX} ports")
+    if sum(len(port.name) for port in status.host_ports) > PORT_NAMES_CHARACTERS_MAX:
+        raise InvalidError("the names of the task's ports are too long")
     for port in status.host_ports:
         if not (0 <= port.target_port <= PORT_MAX and 0 <= port.published_port <= PORT_MAX):
             raise InvalidError("the number of one of the task's ports is out of range")
