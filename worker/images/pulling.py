@@ -241,7 +241,7 @@ class _Pull:
                     found.config,
                     names,
                     manifest=(found.exact.digest, found.documents[found.exact.digest]),
-                    blobs=tuple(Blob(each.digest, each.size, each.media_type) for each in layers),
+                    blobs=tuple(Blob(blob.digest, blob.size, blob.media_type) for blob in layers),
                     pulled_by=found.documents,
                 )
         except InvalidError:

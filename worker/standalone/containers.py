@@ -358,9 +358,9 @@ class StandaloneContainers:
         """Return the ports of the node that lead to these containers."""
         return [
             port
-            for one in self._all.values()
-            if self.networks.has_ports(one.id)
-            for port in one.record.ports
+            for container in self._all.values()
+            if self.networks.has_ports(container.id)
+            for port in container.record.ports
         ]
 
     def counts(self) -> tuple[int, int, int]:
