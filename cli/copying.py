@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import posixpath
 import tarfile
 from typing import Literal, NamedTuple
@@ -104,16 +105,10 @@ class CopiedEntries:
             self._files.add(parts)
         elif not member.isdir() or not parts:
             return None
-        return member.replace(
-            name="/".join(parts),
-            linkname=target,
-            mode=member.mode & 0o1777,
-            uid=None,  # type: ignore[arg-type]  # the user's
-            gid=None,  # type: ignore[arg-type]
-            uname=None,  # type: ignore[arg-type]
-            gname=None,  # type: ignore[arg-type]
-            deep=False,
-        )
+        entry = copy.copy(member)
+        entry.name, entry.linkname, entry.mode = "/".join(parts), target, member.mode & 0o1777
+        entry.uid, entry.gid, entry.uname, entry.gname = -1, -1, "", ""  # The owner is not changed.
+        return entry
 
     def _renamed(self, name: str) -> tuple[str, ...]:
         parts = tuple(part for part in name.split("/") if part not in {"", "."})

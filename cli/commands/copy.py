@@ -125,14 +125,16 @@ def unpack(archive: IO[bytes], directory: str, placement: CopiedEntries) -> None
         CommandError: an entry is refused.
     """
 
-    def placed(member: tarfile.TarInfo, _: str) -> tarfile.TarInfo | None:
-        entry = placement(member, directory)
-        if entry is not None:
-            _remove_link(Path(directory), entry.name)
-        return entry
+    def placed(entries: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+        for member in entries:
+            if (entry := placement(member, directory)) is not None:
+                _remove_link(Path(directory), entry.name)
+                yield entry
 
     with tarfile.open(fileobj=archive, mode="r|") as entries:
-        entries.extractall(directory, filter=placed)  # noqa: S202 -- it refuses what leads elsewhere
+        # Debian 12's Python has no argument `filter`. Newer ones must not filter a second time.
+        entries.extraction_filter = lambda entry, _: entry
+        entries.extractall(directory, placed(entries))  # noqa: S202 -- it refuses what leads elsewhere
 
 
 def _remove_link(directory: Path, name: str) -> None:

@@ -48,7 +48,8 @@ UNLOCK_KEY = "SWMKEY-1-1JUYPADsVE2+8Rv4mwNw/b4ydhe+HkEZgQuEFLqjZY0"
 def unpacked(name: str, directory: Path) -> Path:
     """Unpack a state directory and return it."""
     with tarfile.open(HERE / f"{name}.tar.xz") as tar:
-        tar.extractall(directory, filter="data")
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Not in Python 3.11.2.
+        tar.extractall(directory)
     return directory
 
 

@@ -1,5 +1,6 @@
 """Headers that `tarfile` does not write and read are what they would be there."""
 
+import copy
 import tarfile
 
 import pytest
@@ -53,7 +54,8 @@ def attributes(info):
 @pytest.mark.parametrize("owner", ["", "root"])
 def test_headers_say_the_same_as_to_tarfile(info, owner):
     """Go's library names the owner; other programs end numbers in other ways."""
-    info = info.replace(uname=owner, gname=owner)
+    info = copy.copy(info)
+    info.uname = info.gname = owner
     block = info.tobuf(tarfile.USTAR_FORMAT)
     for written in (block, block[:148] + block[148:155] + b"\0" + block[156:]):
         found = tarfile.TarInfo()
