@@ -403,7 +403,8 @@ def test_rules_changed_by_hand_are_put_right(on_node: OnNode) -> None:
         await third.publish(wanted)
 
         # Tables are listed in the order in which they were created.
-        assert sorted(lab.sh("nft list ruleset").split("table ")) == sorted(repaired.split("table "))
+        tables = lab.sh("nft list ruleset").split("table ")
+        assert sorted(tables) == sorted(repaired.split("table "))
 
     on_node(scenario)
 

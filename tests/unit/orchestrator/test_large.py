@@ -122,7 +122,7 @@ def test_another_number_of_nodes_rewrites_the_reason_of_the_first_tasks_only(
     for number in range(3):
         world.drain(number)
     world.settle()
-    assert all("3 nodes are not available" in task.status.err for task in world.wanted())
+    assert all("3 nodes not available" in task.status.err for task in world.wanted())
     world.remove_node(2)
     assert [len(world.step().updated) for _ in range(2)] == [5, 0]
 
