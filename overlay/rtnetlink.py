@@ -462,6 +462,11 @@ def add_neighbour_route(address: IPAddress, index: int) -> Message:
 
 
 def add_route(network: ipaddress.IPv4Network, index: int) -> Message:
+    """Say that a network is directly on a link, instead of what was said of it."""
+    return Message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, _route(network, index))
+
+
+def append_route(network: ipaddress.IPv4Network, index: int) -> Message:
     """Say that a network is directly on a link; an earlier route by another link stays in force.
 
     The kernel responds with `EEXIST` if it has this very route.

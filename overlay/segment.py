@@ -349,7 +349,8 @@ def _ensure_entrance(
             wait_for_carrier((network, outer), (inside, inner), (network, names.NETWORK_BRIDGE))
     if entrance.other_subnets:
         index = index_of(inside, inner)
-        for error in inside.attempt([rt.add_route(net, index) for net in entrance.other_subnets]):
+        routes = [rt.append_route(subnet, index) for subnet in entrance.other_subnets]
+        for error in inside.attempt(routes):
             # A container with the right to do so may have taken its link down.
             if error.errno not in {errno.EEXIST, errno.ENETDOWN}:
                 raise error
