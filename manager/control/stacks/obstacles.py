@@ -64,10 +64,10 @@ def network_obstacle(view: View, network: Network, wanted: NetworkSpec, stack: s
         "the subnet": {_key(config) for config in subnets} <= set(map(_key, network.subnets)),
     }
     if changed := [setting for setting, is_same in settings.items() if not is_same]:
-        anew = "a new name and an unused subnet" if subnets else "a new name"
+        required = "a new name and an unused subnet" if subnets else "a new name"
         return (
             f"network {old.name}: {', '.join(changed)} cannot be changed while the network exists: "
-            f"give it {anew} in the file, which moves the services by a rolling update, or run "
+            f"give it {required} in the file, which moves the services by a rolling update, or run "
             f"`swarm stack rm --wait {stack}` and deploy again"
         )
     is_closing = old.is_attachable and not wanted.is_attachable
