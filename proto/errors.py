@@ -130,6 +130,18 @@ class InvalidError(SwarmError):
     http_status = 400
 
 
+class DockerfileError(InvalidError):
+    """An instruction of a Dockerfile is invalid or has failed; its lines are counted from 1."""
+
+    def __init__(self, filename: str, first_line: int, last_line: int, reason: str) -> None:
+        """Put the file and the line before the reason."""
+        super().__init__(f"{filename}:{first_line}: {reason}")
+        self.filename = filename
+        self.first_line = first_line
+        self.last_line = last_line
+        self.reason = reason
+
+
 class DeniedError(SwarmError):
     """The caller may not do this."""
 
