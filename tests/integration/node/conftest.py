@@ -11,6 +11,7 @@ from pathlib import Path
 import docker
 import pytest
 
+from lab.footprint import read_host_footprint
 from lab.host import HOST_ADDRESS, Host
 from lab.image import make_rootfs_tar
 from tests import needs
@@ -81,6 +82,22 @@ class NodeUnderTest:
     def init(self, *options):
         """Begin a swarm."""
         self.docker("swarm", "init", "--advertise-addr", HOST_ADDRESS, *options)
+
+    def footprint(self):
+        """Return the kernel objects that the host has now."""
+        return read_host_footprint(self.host.init_pid, self.host.cgroup_parent)
+
+    def idle_footprint(self):
+        """Return the footprint of a swarm's node without tasks, to compare later ones with.
+
+        `swarm init` returns before the node has applied the cluster's network state, which creates
+        the overlay's table.
+        """
+        eventually(
+            lambda: "table inet swarm_overlay" in self.footprint().tables,
+            what="the node has applied the cluster's network state",
+        )
+        return self.footprint()
 
     def create(self, name, *options, image="bb:1", command=("sleep", "1000"), check=True):
         """Create a service without waiting for it."""

@@ -4,8 +4,6 @@ import json
 import random
 import time
 
-from lab.footprint import read_host_footprint
-
 
 def test_drain_stops_the_tasks_and_active_brings_them_back(node, eventually):
     """Tasks of the only node wait with the reason; a paused node keeps what it has."""
@@ -87,10 +85,7 @@ def test_kills_at_any_moment_leave_nothing(node, eventually):
     """After kills of the daemon among scale-ups, updates and removals all is as it was before."""
     rng = random.Random(7)
 
-    def look():
-        return read_host_footprint(node.host.init_pid, node.host.cgroup_parent)
-
-    before = look()
+    before = node.idle_footprint()
     for round_number in range(8):
         name = f"s{round_number % 2}"
         if round_number < 2:
@@ -106,7 +101,7 @@ def test_kills_at_any_moment_leave_nothing(node, eventually):
         service.remove()
 
     eventually(lambda: node.api.api.tasks() == [])
-    eventually(lambda: not look().difference(before), what="footprint as before")
+    eventually(lambda: not node.footprint().difference(before), what="footprint as before")
     state = node.host.state
     eventually(lambda: list((state / "containers").iterdir()) == [])
     eventually(lambda: node.docker("volume", "ls", "-q").stdout == "")

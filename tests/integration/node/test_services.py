@@ -5,8 +5,6 @@ import sys
 
 import pytest
 
-from lab.footprint import read_host_footprint
-
 HOST = "10.77.0.1"
 HTTPD = ("sh", "-c", "exec httpd -f -p 80 -h /www")
 
@@ -147,23 +145,20 @@ def test_a_gentle_stop_and_start_changes_nothing(node):
 def test_removal_leaves_nothing_behind(node, eventually):
     """Processes, mounts, cgroups, namespaces and links are as before the service."""
 
-    def look():
-        return read_host_footprint(node.host.init_pid, node.host.cgroup_parent)
-
     def processes():
         return sorted(node.host.exec("ps", "-eo", "comm=").stdout.split())
 
-    before, processes_before = look(), processes()
+    before, processes_before = node.idle_footprint(), processes()
     node.create("many", "--replicas", "10", "--publish", "8080:80", "--limit-memory", "64M",
                 "--limit-cpu", "0.5", "--mount", "type=volume,target=/data",
                 "--mount", "type=tmpfs,target=/scratch", "--init")  # fmt: skip
     node.wait_running("many", 10)
-    assert look().difference(before)
+    assert node.footprint().difference(before)
 
     node.docker("service", "rm", "many")
     eventually(lambda: node.api.api.tasks() == [])
 
-    eventually(lambda: not look().difference(before), what="footprint as before")
+    eventually(lambda: not node.footprint().difference(before), what="footprint as before")
     eventually(lambda: processes() == processes_before, what="processes as before")
     eventually(lambda: list((node.host.state / "containers").iterdir()) == [])
     volumes = node.host.state / "worker/volumes"
