@@ -1,4 +1,4 @@
-"""Checks whether a disk is full, with the message that the whole worker uses."""
+"""Checks whether a disk is full, and keeps builds and blobs out of the reserve for Raft."""
 
 from __future__ import annotations
 
@@ -6,10 +6,18 @@ import errno
 import os
 from pathlib import Path
 
+from proto.errors import ResourceExhaustedError
+
 FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 # With less free space a disk counts as full: the files of a container take a few hundred kilobytes.
 FREE_BYTES_MIN = 1024 * 1024
+
+RESERVE_BYTES_MAX = 1 << 30
+"""What builds and the cluster's blobs leave free, for Raft and for the containers of tasks."""
+RESERVE_PERCENT = 10
+"""The reserve on a small disk."""
+_RESERVE_INODES_MAX = 10_000
 
 
 def full_disk(directory: Path) -> str:
@@ -33,4 +41,41 @@ def full_disk(directory: Path) -> str:
     return (
         f"the disk of {directory} {what}: remove unused images and volumes (docker image prune, "
         "docker volume prune) or use a larger disk; running tasks are not affected"
+    )
+
+
+def reserve_bytes(total_bytes: int) -> int:
+    """Return the reserve of a disk of this size."""
+    return min(RESERVE_BYTES_MAX, total_bytes * RESERVE_PERCENT // 100)
+
+
+def spare_bytes(directory: Path) -> int:
+    """Return the free space beyond the reserve; it is negative if the reserve is being used.
+
+    Inodes have a reserve too. Without any beyond it, no space is spare.
+    """
+    found = os.statvfs(directory)
+    spare = found.f_bavail * found.f_frsize - reserve_bytes(found.f_blocks * found.f_frsize)
+    inodes = min(_RESERVE_INODES_MAX, found.f_files * RESERVE_PERCENT // 100)
+    return min(spare, -1) if found.f_ffree < inodes else spare
+
+
+def check_reserve(directory: Path, needed_bytes: int = 0) -> None:
+    """Refuse to write so much that the reserve of a directory's disk would be used.
+
+    Raises:
+        ResourceExhaustedError: there is not enough spare space.
+    """
+    if spare_bytes(directory) < needed_bytes:
+        raise reserve_error(directory)
+
+
+def reserve_error(directory: Path) -> ResourceExhaustedError:
+    """Return the error for work that would use the reserve."""
+    found = os.statvfs(directory)
+    reserve = reserve_bytes(found.f_blocks * found.f_frsize)
+    return ResourceExhaustedError(
+        f"no space left on device: the last {reserve >> 20} MiB of the disk of {directory} are "
+        "reserved for the cluster's state; free some space (docker builder prune, docker image "
+        "prune) or use a larger disk"
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Protocol
@@ -22,6 +22,8 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
         no_cache_stages: the names of the stages that ignore the cache.
         network: `default`, `none` or `host`.
         extra_hosts: `name:address`.
+        ulimits: the name, the soft and the hard limit.
+        push: the tags are pushed to their registries, with the client's credentials.
         local: the image does not enter the cluster's store.
         scope: whose cache is used. Builds of different scopes share nothing.
     """
@@ -41,6 +43,8 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     network: str = "default"
     extra_hosts: tuple[str, ...] = ()
     shm_size_bytes: int = 0
+    ulimits: tuple[tuple[str, int, int], ...] = ()
+    push: bool = False
     local: bool = False
     scope: str = ""
 
@@ -146,16 +150,59 @@ class CacheRecord(msgspec.Struct, frozen=True, kw_only=True):
     shared: bool = False
 
 
+class CacheSource(Protocol):
+    """Other files that count as build cache, such as the contexts that clients have sent."""
+
+    def records(self) -> list[CacheRecord]:
+        """List them."""
+
+    async def remove(self, record_id: str) -> None:
+        """Remove one, unless it is in use by now."""
+
+
+class Places(msgspec.Struct, frozen=True):
+    """The directories of the transports, which only root can enter.
+
+    Attributes:
+        run_dir: for sockets; emptied when the process ends.
+        scratch_dir: on the cache's disk; emptied when the process ends.
+        contexts_dir: on the cache's disk; kept.
+    """
+
+    run_dir: Path
+    scratch_dir: Path
+    contexts_dir: Path
+
+
+RootExport = Callable[[Path], Awaitable[None]]
+"""Reads the files of a result from a directory. Links in it must not be followed."""
+
+
 class Builder(Protocol):
     """Builds images. Cancelling `build` stops the build and removes what it has left."""
 
     async def build(
-        self, request: BuildRequest, inputs: BuildInputs, progress: Progress
+        self,
+        request: BuildRequest,
+        inputs: BuildInputs,
+        progress: Progress,
+        *,
+        export: RootExport | None = None,
     ) -> BuildResult:
-        """Build, tag and publish an image.
+        """Build, tag and publish an image; with `export` there is no image, and its ID is "".
 
         Raises:
             SwarmError: the build failed; a `DockerfileError` has the instruction's lines.
+        """
+
+    def add_cache_source(self, source: CacheSource) -> None:
+        """Include other files in the cache's listing, pruning and size limit."""
+
+    def check_disk(self, extra_bytes: int = 0) -> None:
+        """Refuse to write into the disk's reserve. It is cheap, and may be called in any thread.
+
+        Raises:
+            ResourceExhaustedError: there is not enough spare space.
         """
 
     async def cache_records(self) -> list[CacheRecord]:
