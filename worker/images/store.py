@@ -93,6 +93,11 @@ class ImageStore:
         self._content.disk.close()
 
     @property
+    def content(self) -> Content:
+        """The blobs and layers, for the builder and the cluster's store."""
+        return self._content
+
+    @property
     def fault(self) -> str:
         """The reason why a removal is not on the disk yet; "" if everything is."""
         return self._content.fault
