@@ -1,0 +1,51 @@
+"""The patterns of `.dockerignore`."""
+
+import pytest
+
+from proto.dockerignore import DockerIgnore, Patterns
+from proto.errors import InvalidError
+
+
+@pytest.mark.parametrize(
+    ("patterns", "excluded", "kept"),
+    [
+        (["build"], ["build", "build/a/b"], ["builder", "src/build"]),
+        (["/a/../b/"], ["b", "b/c"], ["a"]),
+        (["*.md", "!README.md"], ["a.md", "a.md/b"], ["README.md", "docs/a.md"]),
+        (["!a", "*"], ["a"], []),
+        (["**/*.pyc"], ["a.pyc", "x/y/a.pyc", "new\nline/a.pyc"], ["a.pyc2"]),
+        (["a/**"], ["a/b", "a/b/c"], ["a", "ab"]),
+        (["a/**/z"], ["a/z", "a/b/c/z"], ["a/bz"]),
+        (["**.log"], ["x.log", "a/x.log"], ["x.logs"]),
+        (["t?[a-c][^0-9]", r"\*"], ["txbx", "*"], ["txb1", "t/bx", "x"]),
+        (["*a*a*a*a*a*a*a*a*b"], ["a" * 8 + "b/c"], ["a" * 200, "\udcff"]),
+        (["a+(b).c"], ["a+(b).c"], ["aab.c"]),
+    ],
+)
+def test_the_last_matching_pattern_decides(patterns, excluded, kept):
+    """A pattern that matches a directory also matches its content."""
+    rules = Patterns(patterns)
+    assert [path for path in excluded + kept if rules.excludes(path)] == excluded
+
+
+def test_directories_are_entered_only_for_exceptions():
+    """`node_modules` need not be walked for an exception elsewhere."""
+    rules = Patterns(["*", "!src/keep", "!*.md", "!lib*/a"])
+    assert [
+        name for name in ("src", "src/x", "node_modules", "lib64") if rules.may_include_below(name)
+    ] == ["src", "lib64"]
+    assert Patterns(["*", "!**/keep"]).may_include_below("a/b")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_files_as_editors_save_them(encoding):
+    """With comments, blanks and CRLF."""
+    data = ".env\r\n# comment\r\n\r\n  tmp/ \r\n! tmp/é\r\n".encode(encoding)
+    assert DockerIgnore.parse(data).patterns == [".env", "tmp", "!tmp/é"]
+
+
+@pytest.mark.parametrize("pattern", ["a[", "a[]", "[z-a]", "a\\", "!"])
+def test_malformed_patterns_are_errors(pattern):
+    """Ignoring them would send files that were meant to stay."""
+    with pytest.raises(InvalidError, match=r"^\.dockerignore: "):
+        DockerIgnore.parse(pattern.encode())

@@ -1,0 +1,238 @@
+"""Fetches what a build takes from other servers: files by HTTP, and git repositories.
+
+Messages never contain the credentials of a URL, and git gets them in its environment, not as an
+argument.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import hashlib
+import os
+import re
+import shutil
+import signal
+import tempfile
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+import aiohttp
+from yarl import URL
+
+from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError, reason_of
+from proto.text import printable, quoted
+from worker.build.dockerfile.sources import is_url, without_credentials
+from worker.build.plan import GitSource, UrlSource
+from worker.images.distribution.proxies import proxy_for
+
+CONNECT_SECONDS = 30
+SILENCE_SECONDS = 120
+REDIRECTS_MAX = 10
+
+_COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+_REDIRECTS = frozenset({301, 302, 303, 307, 308})
+
+
+async def download(source: UrlSource, directory: Path, *, bytes_max: int) -> str:
+    """Write a file into an existing directory, and return the SHA-256 digest of its content.
+
+    The file has mode 0600, and the time of the server's `Last-Modified`, or else 0.
+
+    Raises:
+        SwarmError: the server fails, or the file is too large or has another checksum.
+    """
+    shown = printable(without_credentials(source.url.partition("?")[0]), 300)
+    timeout = aiohttp.ClientTimeout(connect=CONNECT_SECONDS, sock_read=SILENCE_SECONDS)
+    # Some servers label a .tar.gz file as encoded, and it must stay as it is.
+    headers = {"Accept-Encoding": "identity"}
+    try:
+        async with aiohttp.ClientSession(
+            timeout=timeout, headers=headers, auto_decompress=False
+        ) as session:
+            url = URL(source.url)
+            for _ in range(REDIRECTS_MAX + 1):
+                proxy = proxy_for(url, os.environ)
+                async with session.get(url, proxy=proxy, allow_redirects=False) as response:
+                    if response.status not in _REDIRECTS or "Location" not in response.headers:
+                        return await _save(response, source, directory, bytes_max, shown)
+                    url = url.join(URL(response.headers["Location"]))
+    except (aiohttp.ClientError, TimeoutError, ValueError) as error:
+        reason = without_credentials(reason_of(error))
+        raise UnavailableError(f"cannot download {shown}: {printable(reason, 300)}") from None
+    raise UnavailableError(f"cannot download {shown}: more than {REDIRECTS_MAX} redirects")
+
+
+async def _save(
+    response: aiohttp.ClientResponse, source: UrlSource, directory: Path, bytes_max: int, shown: str
+) -> str:
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        raise InvalidError(f"cannot download {shown}: invalid response status {response.status}")
+    algorithm = source.checksum.partition(":")[0] or "sha256"
+    hashes = {name: hashlib.new(name) for name in ("sha256", algorithm)}
+    path, size = directory / source.filename, 0
+    with path.open("xb") as file:
+        os.fchmod(file.fileno(), 0o600)
+        async for chunk in response.content.iter_any():
+            size += len(chunk)
+            if max(size, response.content_length or 0) > bytes_max:
+                raise ResourceExhaustedError(
+                    f"cannot download {shown}: it is larger than the {bytes_max:,} bytes that the "
+                    "build may still use"
+                )
+            file.write(chunk)
+            for running in hashes.values():
+                running.update(chunk)
+    found = f"{algorithm}:{hashes[algorithm].hexdigest()}"
+    if source.checksum not in {"", found}:
+        raise InvalidError(f"digest mismatch for {shown}: it is {found}, not {source.checksum}")
+    modified = _time_of(response.headers.get("Last-Modified", ""))
+    os.utime(path, (modified, modified))
+    return f"sha256:{hashes['sha256'].hexdigest()}"
+
+
+def _time_of(header: str) -> float:
+    try:
+        return max(parsedate_to_datetime(header).timestamp(), 0)
+    except (ValueError, OverflowError):
+        return 0
+
+
+async def checkout(
+    source: GitSource, directory: Path, *, ssh_socket: Path | None = None, token: str = ""
+) -> str:
+    """Fill a missing or empty directory with a checkout and its submodules; return the commit.
+
+    The work is done in a temporary directory beside it.
+
+    Args:
+        source: the repository.
+        directory: gets the files of `source.subdirectory`.
+        ssh_socket: the client's SSH agent. The node's own keys are never used.
+        token: for a repository that is reached by HTTP.
+
+    Raises:
+        SwarmError: git is not installed or fails, or the commit is not the expected one.
+    """
+    if shutil.which("git") is None:
+        raise InvalidError("a git repository cannot be fetched: install git on the building node")
+    remote, environment = _access(source.remote, ssh_socket, token)
+    with tempfile.TemporaryDirectory(dir=directory.parent, prefix="git-") as scratch:
+        tree = Path(scratch, "tree")
+        tree.mkdir()
+        tree.chmod(0o755)
+        git = _Git(tree, {**environment, "HOME": scratch}, printable(remote, 300))
+        await git("init", "--quiet", "--template=")
+        await git("remote", "add", "--", "origin", remote)
+        await _fetch(git, source.ref)
+        commit = await git("rev-parse", "HEAD")
+        if not commit.startswith(source.checksum):
+            raise InvalidError(
+                f"expected checksum to match {quoted(source.checksum)}, got {commit}"
+            )
+        if (tree / ".gitmodules").exists():
+            await git("submodule", "update", "--quiet", "--init", "--recursive")
+        if not source.keep_git_dir:
+            _remove_metadata(tree)
+        wanted = tree / source.subdirectory
+        if wanted.resolve() != tree.resolve() / source.subdirectory or not wanted.is_dir():
+            raise InvalidError(f"the repository has no directory {quoted(source.subdirectory)}")
+        wanted.rename(directory)
+    return commit
+
+
+async def _fetch(git: _Git, ref: str) -> None:
+    """Check out a branch, a tag or a commit."""
+    try:
+        await git("fetch", "--quiet", "--depth=1", "--no-tags", "origin", "--", ref or "HEAD")
+        ref = "FETCH_HEAD"
+    except UnavailableError as error:
+        # Plain HTTP servers have no shallow fetches, and not every server gives a commit by ID.
+        if _COMMIT.fullmatch(ref):
+            await git("fetch", "--quiet", "--tags", "origin")
+        elif "shallow" in error.message:
+            await git("fetch", "--quiet", "--no-tags", "origin", "--", ref or "HEAD")
+            ref = "FETCH_HEAD"
+        else:
+            raise
+    await git("checkout", "--quiet", "--detach", ref)
+
+
+def _remove_metadata(tree: Path) -> None:
+    shutil.rmtree(tree / ".git")
+    for parent, _, files in os.walk(tree):
+        if ".git" in files:  # of a submodule
+            Path(parent, ".git").unlink()
+
+
+def _access(remote: str, ssh_socket: Path | None, token: str) -> tuple[str, dict[str, str]]:
+    """Return the remote without credentials, and git's environment, which has them."""
+    inherited = ("PATH", "SSL_CERT_FILE", "SSL_CERT_DIR")
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if name in inherited or name.lower().endswith("_proxy")
+    }
+    environment |= {
+        "LC_ALL": "C",
+        "GIT_TERMINAL_PROMPT": "0",
+        "GIT_CONFIG_NOSYSTEM": "1",
+        # A submodule must not name a path of the node, or a helper program.
+        "GIT_ALLOW_PROTOCOL": "http:https:git:ssh",
+        "GIT_HTTP_LOW_SPEED_LIMIT": "1",
+        "GIT_HTTP_LOW_SPEED_TIME": str(SILENCE_SECONDS),
+        # ssh finds root's files without HOME. Host keys are not checked, as by Docker.
+        "GIT_SSH_COMMAND": "ssh -F /dev/null -o BatchMode=yes -o IdentityFile=/dev/null "
+        "-o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=no -o LogLevel=ERROR "
+        f"-o ConnectTimeout={CONNECT_SECONDS}",
+    }
+    if ssh_socket is not None:
+        environment["SSH_AUTH_SOCK"] = str(ssh_socket)
+    if not is_url(remote):
+        return remote, environment
+    parts = urlsplit(remote)
+    user, _, host = parts.netloc.rpartition("@")
+    if login := unquote(user) or (token and f"x-access-token:{token}"):
+        encoded = base64.b64encode((login if ":" in login else f"{login}:").encode()).decode()
+        environment |= {
+            "GIT_CONFIG_COUNT": "1",
+            "GIT_CONFIG_KEY_0": f"http.{parts.scheme}://{host}/.extraHeader",
+            "GIT_CONFIG_VALUE_0": f"Authorization: Basic {encoded}",
+        }
+    return parts._replace(netloc=host).geturl(), environment
+
+
+class _Git:
+    """Runs git in one directory."""
+
+    def __init__(self, tree: Path, environment: dict[str, str], shown: str) -> None:
+        self._tree = tree
+        self._environment = environment
+        self._shown = shown
+
+    async def __call__(self, *arguments: str) -> str:
+        process = await asyncio.create_subprocess_exec(
+            "git",
+            *arguments,
+            cwd=self._tree,
+            env=self._environment,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            start_new_session=True,
+            umask=0o022,
+        )
+        try:
+            output, errors = await process.communicate()
+        except asyncio.CancelledError:
+            with contextlib.suppress(ProcessLookupError):  # It has just ended.
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.wait()
+            raise
+        if process.returncode:
+            reason = " ".join(without_credentials(errors[-2000:].decode(errors="replace")).split())
+            raise UnavailableError(f"cannot fetch {self._shown}: {printable(reason)}")
+        return output.decode(errors="replace").strip()
