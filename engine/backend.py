@@ -35,6 +35,7 @@ from proto.objects import (
     Object,
     Task,
 )
+from worker.build.supervisor import BuildSupervisor
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
 from worker.runtime.api import (
@@ -260,6 +261,10 @@ class Backend(Protocol):
         Raises:
             UnavailableError: this daemon has none.
         """
+
+    @property
+    def builds(self) -> BuildSupervisor:
+        """The builder process."""
 
     def containers(self) -> Sequence[ContainerSummary]:
         """Return this node's containers, including those that have ended and are kept."""

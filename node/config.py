@@ -12,6 +12,7 @@ from node.proxies import Proxies
 from overlay.instance import Instance
 from overlay.ipam import AddressPools
 from proto.objects import GenericResource
+from worker.build.settings import BuilderSettings, BuildLimits
 from worker.defaults import ContainerDefaults
 from worker.runtime.hostfacts import PIDS_DEFAULT
 
@@ -49,6 +50,7 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         is_debug: whether every step is logged.
         has_lease_reads: whether a leader answers reads by its lease, without asking the other
             managers.
+        build_limits: what builds may use.
     """
 
     state_dir: Path = Path("/var/lib/swarm")
@@ -77,6 +79,17 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
     metrics_addr: str = ""
     is_debug: bool = False
     audit: AuditSettings = AuditSettings()
+    build_limits: BuildLimits = BuildLimits()
+
+    @property
+    def builder(self) -> BuilderSettings:
+        """The builder's directories, cgroup and limits."""
+        return BuilderSettings(
+            state_dir=str(self.state_dir / "build"),
+            run_dir=str(self.run_dir / "build"),
+            cgroup=f"{self.cgroup_parent.rstrip('/')}/build",
+            limits=self.build_limits,
+        )
 
     @property
     def identity_file(self) -> Path:

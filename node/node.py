@@ -63,6 +63,7 @@ from proto.logs import LogOptions, LogRecord
 from proto.metrics import Family
 from proto.objects import Node, NodeState, Object, Task
 from worker.agent import Agent
+from worker.build.supervisor import BuildSupervisor
 from worker.container import prepared_from
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
@@ -175,6 +176,7 @@ class SwarmNode:
         """Continue the stored membership. If that fails, the daemon runs on and shows the error."""
         if self._parts.resources.standalone is not None:
             await self._parts.resources.standalone.start()
+        self._parts.builds.start()
         try:
             identity = read_identity(self._parts.config.identity_file)
         except SwarmError as error:
@@ -482,6 +484,11 @@ class SwarmNode:
         if found is None:
             raise UnavailableError("this daemon only runs swarm tasks")
         return found
+
+    @property
+    def builds(self) -> BuildSupervisor:
+        """The builder process."""
+        return self._parts.builds
 
     def follow_containers(self, follower: Follower) -> None:
         """Call a function with each event of a container."""

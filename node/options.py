@@ -19,6 +19,7 @@ import msgspec
 from typing_extensions import override
 
 from node.auditing import add_audit_options, audit_settings_of
+from node.building import add_build_options, build_limits_of
 from node.config import DaemonConfig
 from node.containeroptions import (
     add_container_options,
@@ -47,6 +48,8 @@ RELOADABLE = ("is_debug", "default_advertise_addr", "opens_ports_to_containers",
 _OPTION_OF = {
     "socket": "host",
     "audit": "audit-level, audit-max-size or audit-syslog",
+    "build_limits": "build-memory, build-cpus, build-pids-limit, build-disk-limit or "
+    "build-cache-size",
     "pool": "bip",
     "instance": "instance or host-firewall",
     "pids_default": "default-pids-limit",
@@ -141,6 +144,7 @@ def make_parser() -> argparse.ArgumentParser:
     _add_options(parser)
     add_container_options(parser)
     add_audit_options(parser)
+    add_build_options(parser)
     return parser
 
 
@@ -203,6 +207,7 @@ def parse_options(arguments: Sequence[str]) -> DaemonConfig:
         metrics_addr=options.metrics_addr,
         is_debug=options.debug,
         audit=audit_settings_of(options),
+        build_limits=build_limits_of(options),
     )
 
 

@@ -28,6 +28,7 @@ from proto.ids import new_id
 from proto.managers import ManagerPeer
 from proto.objects import Departure, NodeDescription, NodeRole
 from raft.core import NOBODY
+from worker.build.supervisor import BuildSupervisor
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
 from worker.runtime.api import Runtime
@@ -47,6 +48,7 @@ class Parts:
         life: decides about the node's membership.
         driver: takes the events of the node.
         resources: the node's own containers, images and volumes.
+        builds: starts and stops the builder process.
         protection: the firewall's rules for the ports of managers.
         certificate: the node's certificate.
         link: the connection to the leader.
@@ -76,6 +78,7 @@ class Parts:
         self.life = Lifecycle()
         self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
+        self.builds = BuildSupervisor(config.builder, images, standalone)
         if standalone is not None:
             standalone.follow(self._container_changed)
         self.protection = PortProtection(self._to_protect)
@@ -149,6 +152,7 @@ class Parts:
         await self.driver.close(self._stop)
 
     async def _stop(self) -> None:
+        await self.builds.close()
         await self.managing.stop()
         await self.link.stop()
         await self.certificate.drop()

@@ -293,6 +293,7 @@ class Content:
         blobs: tuple[states.Blob, ...] = (),
         parent: ImageID = ImageID(""),  # noqa: B008 -- a string
         pulled_by: Mapping[str, bytes] | None = None,
+        is_built: bool = False,
     ) -> None:
         """Add an image. All its layers must exist and be pinned.
 
@@ -306,6 +307,7 @@ class Content:
             blobs=blobs,
             parent=parent,
             documents=tuple(pulled_by or ()),
+            is_built=is_built,
         )
         await self.in_thread(lambda _: self.disk.sync())
         await self.commit(

@@ -156,7 +156,8 @@ async def _with_manifest(
     """Return the image's record with a manifest whose blobs all exist; create one if necessary."""
     record = content.state.images[image_id]
     digests = [record.manifest, *(blob.digest for blob in record.blobs)]
-    if record.manifest and all(content.disk.blob(digest).exists() for digest in digests):
+    is_usable = record.manifest and not record.is_built
+    if is_usable and all(content.disk.blob(digest).exists() for digest in digests):
         return record
     for diff_id in dict.fromkeys(record.diff_ids):
         await _compress(content, diff_id, scratch, progress)
@@ -177,7 +178,7 @@ async def _with_manifest(
         present = state.images.get(image_id)
         if present is None:
             raise NotFoundError("image", image_id, f"No such image: {image_id}")
-        changed = msgspec.structs.replace(present, manifest=manifest, blobs=blobs)
+        changed = msgspec.structs.replace(present, manifest=manifest, blobs=blobs, is_built=False)
         return msgspec.structs.replace(state, images={**state.images, image_id: changed})
 
     await content.commit(change, documents={manifest: data})

@@ -62,6 +62,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
         parent: the image of the container from which it was made (`commit`); "" for others.
         documents: the digests of the last indexes and manifests by which it was pulled. They are
             kept, since registries meter requests for them.
+        is_built: whether its manifest is the builder's, whose layers a push has to compress.
     """
 
     diff_ids: tuple[str, ...]
@@ -71,6 +72,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     is_hidden: bool = False
     parent: ImageID = ImageID("")
     documents: tuple[str, ...] = ()
+    is_built: bool = False
 
 
 class StoreState(msgspec.Struct, frozen=True, kw_only=True):
@@ -138,7 +140,9 @@ def with_image(
     """Add an image with names; if the image exists, its manifest is kept."""
     present = state.images.get(image_id)
     if present is not None and not record.manifest:
-        record = msgspec.structs.replace(record, manifest=present.manifest, blobs=present.blobs)
+        record = msgspec.structs.replace(
+            record, manifest=present.manifest, blobs=present.blobs, is_built=present.is_built
+        )
     if present is not None:
         documents = tuple(dict.fromkeys(record.documents + present.documents))[:_DOCUMENTS_MAX]
         record = msgspec.structs.replace(record, documents=documents)

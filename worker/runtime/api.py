@@ -73,7 +73,8 @@ SECRETS_DIRECTORY = "/run/secrets"
 class ContainerFile(Value, frozen=True):
     """A read-only file in memory for a container: a secret or a config.
 
-    It is not part of `ContainerConfig`, as that is stored on the disk.
+    It is not part of `ContainerConfig`, as that is stored on the disk. With `variable`, the data
+    is the value of that environment variable instead of a file.
     """
 
     target: str
@@ -81,6 +82,7 @@ class ContainerFile(Value, frozen=True):
     uid: int = 0
     gid: int = 0
     mode: int = 0o444
+    variable: str = ""
 
     @override
     def __repr__(self) -> str:
@@ -256,6 +258,9 @@ class ContainerConfig(Value, frozen=True):
         annotations: what the runtime is told besides, as its own documentation says.
         user_namespace: the one that `Runtime.make_namespaces` has made for it, or that of another
             container; None if its IDs are the node's.
+        step_directory: for a step of a build, the directory whose `upper` gets what it writes, and
+            stays after its removal. A step has no /.dockerenv, /etc/mtab or /etc/hostname but its
+            image's.
     """
 
     id: ContainerID
@@ -310,6 +315,7 @@ class ContainerConfig(Value, frozen=True):
     umask: int = UMASK_DEFAULT
     annotations: Mapping[str, str] = {}
     user_namespace: UserNamespace | None = None
+    step_directory: str = ""
 
 
 class ExitStatus(Value, frozen=True):
@@ -606,6 +612,12 @@ class ConsoleRuntime(Runtime, Protocol):
         Raises:
             ConflictError: it does not run.
         """
+
+    def directory_of(self, container_id: ContainerID) -> str:
+        """Return the directory of a container, by which another process can attach to it."""
+
+    def containers_below(self, cgroup_parent: str) -> list[ContainerID]:
+        """Return the containers with this `cgroup_parent`, also those of an earlier daemon."""
 
     def upper_of(self, container_id: ContainerID) -> str:
         """Return the directory with what a lasting container has written; it may be missing."""

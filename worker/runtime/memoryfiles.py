@@ -6,6 +6,7 @@ files in `/run/secrets`, and one for each other file. `swapping.py` changes thei
 
     <container's directory>/files/shared     the files in /run/secrets
     <container's directory>/files/<number>   one file each
+    <container's directory>/files/config.json   the runtime's, if a variable is secret
 """
 
 from __future__ import annotations
@@ -99,6 +100,8 @@ def places_of(files: Sequence[ContainerFile]) -> list[tuple[ContainerFile, str]]
     """Return the files, each with its path in the file system in memory."""
     found = []
     for number, file in enumerate(files):
+        if file.variable:
+            continue
         inside = posixpath.relpath(file.target, SECRETS_DIRECTORY)
         found.append((file, str(number) if inside.startswith("..") else f"{_SHARED}/{inside}"))
     return found

@@ -856,6 +856,14 @@ class OciRuntime:
         """
         return joining.running_pid(kind, container_id, self._root)
 
+    def directory_of(self, container_id: ContainerID) -> str:
+        """Return the directory of a container, by which another process can attach to it."""
+        return str(self._root / container_id)
+
+    def containers_below(self, cgroup_parent: str) -> list[ContainerID]:
+        """Return the containers with this `cgroup_parent`, also those of an earlier daemon."""
+        return [key for key, parent in self._parents.items() if parent == cgroup_parent]
+
     def upper_of(self, container_id: ContainerID) -> str:
         """Return the directory with what a lasting container has written; it may be missing."""
         return str(self._root / container_id / "upper")

@@ -82,12 +82,14 @@ class Preparation:
         own = self._config.user_namespace
         # What the node's root does with the container's files is done before their IDs are mapped.
         is_lasting = self._config.is_lasting and own is None
-        rootfs.mount(self._config.layers, directory, is_lasting=is_lasting)
+        step = Path(self._config.step_directory) if self._config.step_directory else None
+        rootfs.mount(self._config.layers, directory, is_lasting=is_lasting, own=step)
         self._after_step("mount")
         with rootfs.opened(directory) as root_fd:
             identity = self._identity = identify(self._config, root_fd)
-            rootfs.clear_mount_points(root_fd, self._config.mounts)
-            rootfs.add_standard_files(root_fd)
+            rootfs.clear_mount_points(root_fd, self._config.mounts, has_hostname=step is None)
+            if step is None:
+                rootfs.add_standard_files(root_fd)
             rootfs.ensure_directory(root_fd, self._config.working_dir)
             rootfs.fill_volumes(root_fd, self._config, self._after_step)
         self._after_step("content")
@@ -105,8 +107,13 @@ class Preparation:
                 self._config, directory, mounts, self._users, after_step=self._after_step
             )
         self._seccomp = seccomp_of(self._config, self._facts)
+        secret_env = [f"{f.variable}={f.data.decode()}" for f in self._files if f.variable]
         document = spec.build(
-            msgspec.structs.replace(self._config, mounts=tuple(map(_known, mounts))),
+            msgspec.structs.replace(
+                self._config,
+                mounts=tuple(map(_known, mounts)),
+                env=(*self._config.env, *secret_env),
+            ),
             msgspec.structs.replace(
                 self._facts,
                 devices=devices.devices_of(self._config),
@@ -126,7 +133,12 @@ class Preparation:
         annotations = self._filters.annotations(self._seccomp)
         if annotations:
             document["annotations"] = {**annotations, **self._config.annotations}
-        self._directory.write("config.json", msgspec.json.encode(document))
+        if secret_env:
+            hidden = Path(memoryfiles.DIRECTORY, "config.json")
+            write_private(directory / hidden, msgspec.json.encode(document))
+            (directory / "config.json").symlink_to(hidden)
+        else:
+            self._directory.write("config.json", msgspec.json.encode(document))
         self._after_step("bundle")
 
     def hand_over_streams(self, pid: int) -> None:

@@ -35,26 +35,30 @@ _ENVIRONMENT_FILE_MODE = 0o755
 _OWN_MOUNTS = ("/dev", "/proc", "/sys", *sorted(packing.RUNTIME_FILES))
 
 
-def mount(layers: Sequence[str], directory: Path, *, is_lasting: bool = False) -> None:
+def mount(
+    layers: Sequence[str], directory: Path, *, is_lasting: bool = False, own: Path | None = None
+) -> None:
     """Mount `layers` (lowest first) at `directory/rootfs`, with `directory/upper` for changes.
 
     With `is_lasting`, the changes may be mounted again later, also after a crash of the machine.
+    With `own`, they go to `own/upper`.
 
     Raises:
         RuntimeFailedError: a layer is missing, or the kernel refuses the mount.
     """
     if not layers:
         raise RuntimeFailedError("the image has no layers: its unpacked content is missing")
-    for name in ("work", "rootfs"):
-        (directory / name).mkdir(exist_ok=True)
-    if not (directory / "upper").exists():
+    own = own or directory
+    for path in (own / "work", directory / "rootfs"):
+        path.mkdir(exist_ok=True)
+    if not (own / "upper").exists():
         # The root of an overlay has the mode and the owner of the upper directory. Its container
         # may change them, so they are only set when the directory is new.
-        new = directory / "upper.new"
+        new = own / "upper.new"
         new.mkdir(exist_ok=True)
         _copy_attributes(layers, new)
-        new.rename(directory / "upper")
-    mount_overlay(layers, directory, directory / "rootfs", is_lasting=is_lasting)
+        new.rename(own / "upper")
+    mount_overlay(layers, own, directory / "rootfs", is_lasting=is_lasting)
 
 
 def mount_overlay(
@@ -251,7 +255,9 @@ def _mount_point(root: int, path: str, *, is_directory: bool) -> int | None:
         os.close(above)
 
 
-def clear_mount_points(root_fd: int, mounts: Sequence[ContainerMount]) -> None:
+def clear_mount_points(
+    root_fd: int, mounts: Sequence[ContainerMount], *, has_hostname: bool = True
+) -> None:
     """See to it that no link of the image or the container takes a mount where it must not be.
 
     Links at the places of the mounts that all containers have are removed, as in Docker; the
@@ -262,6 +268,8 @@ def clear_mount_points(root_fd: int, mounts: Sequence[ContainerMount]) -> None:
             volume would bring the image's files to /dev.
     """
     for path in _OWN_MOUNTS:
+        if path == "/etc/hostname" and not has_hostname:
+            continue
         above, name = posixpath.split(path)
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):
             directory = beneath.open_in_root(root_fd, above, os.O_PATH | os.O_DIRECTORY)

@@ -240,6 +240,8 @@ def _mounts(
     config: ContainerConfig, facts: HostFacts, paths: BundlePaths
 ) -> list[dict[str, object]]:
     targets = {clean_target(mount.target) for mount in config.mounts}
+    if config.step_directory:
+        targets.add("/etc/hostname")
     result = [entry for entry in _default_mounts(config) if entry["destination"] not in targets]
     options = ["rbind", "rprivate"] + (["ro"] if config.read_only else [])
     of_network = [

@@ -7,6 +7,7 @@ block.
     <run>/users/<container's ID>/        only its root can enter it, and the node's
         user, net     the user namespace, and a network namespace that belongs to it
         layers        the image's layers with mapped IDs, while the overlay is being mounted
+        step          the directory of a build's step with mapped IDs, as long as `stage`
         stage         the container's directory with mapped IDs, while the runtime creates it
         stage/mapped  its bind mounts with mapped IDs
 
@@ -38,7 +39,7 @@ from worker.runtime.idranges import FIRST_ID
 
 _NAMESPACES = ("user", "net")
 _MAPPED = "mapped"
-_STAGE, _LAYERS = "stage", "layers"
+_STAGE, _LAYERS, _STEP = "stage", "layers", "step"
 # File systems that cannot map IDs (EINVAL), and mounts that do it already (EPERM).
 _NOT_MAPPED = frozenset({errno.EINVAL, errno.EPERM})
 _KEPT_OPTIONS = (
@@ -157,7 +158,7 @@ def unstage(place: Path) -> None:
     Raises:
         OSError: they cannot be unmounted.
     """
-    for name in (_LAYERS, _STAGE):
+    for name in (_LAYERS, _STEP, _STAGE):
         syscalls.unmount_all(str(place / name), has_copies=True)
 
 
@@ -194,8 +195,9 @@ def stage(
         unstage(place)
         rootfs.unmount(directory)
         # The kernel refuses the same one a second time after a mount that does not sync.
-        tree.remove(directory / "work")
-        (directory / "work").mkdir()
+        work = Path(config.step_directory or directory, "work")
+        tree.remove(work)
+        work.mkdir()
         # runc calls itself in this directory for later commands, when nothing is mounted any more.
         (shown / "rootfs").mkdir(parents=True, exist_ok=True)
         _show(str(directory), shown, namespace)
@@ -203,9 +205,13 @@ def stage(
         common = posixpath.commonpath(layers)
         _show(common, place / _LAYERS, namespace)
         lower = [str(place / _LAYERS / posixpath.relpath(layer, common)) for layer in layers]
+        changes = shown
+        if config.step_directory:
+            changes = place / _STEP
+            _show(config.step_directory, changes, namespace)
         with syscalls.files_made_as(own.first_id):
             target = directory / "rootfs"
-            rootfs.mount_overlay(lower, shown, target, is_lasting=config.is_lasting)
+            rootfs.mount_overlay(lower, changes, target, is_lasting=config.is_lasting)
         syscalls.unmount_all(str(place / _LAYERS))
         after_step("mapped root")
         syscalls.mount(str(target), str(shown / "rootfs"), "", syscalls.MS_BIND, "")

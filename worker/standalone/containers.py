@@ -303,6 +303,10 @@ class StandaloneContainers:
                 one.change(attachments=())
                 await self._runs.save(one)
 
+    async def wait_until_adopted(self) -> None:
+        """Wait until `networks` may be used; raises `UnavailableError` if that takes too long."""
+        await self._adopted()
+
     async def _adopted(self) -> None:
         """Wait until nothing of an earlier daemon can be harmed by a change.
 

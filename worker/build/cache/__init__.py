@@ -1,0 +1,1 @@
+"""The build cache; see README.md."""

@@ -1,0 +1,1 @@
+"""File operations of builds, on trees that may be hostile; see README.md."""

@@ -1,0 +1,187 @@
+"""Writes the directory of a layer as an uncompressed tar archive, and computes its digest.
+
+Equal directories give equal archives: entries are sorted, and have numeric owners and whole
+seconds. Whiteouts and opaque directories of overlayfs become the markers of the OCI format. Sockets
+cannot be archived, and are deleted, so that the directory equals the archive. This blocks.
+
+Source: OCI image specification, "Image Layer Filesystem Changeset".
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import stat
+import tarfile
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+
+from proto.errors import InvalidError
+from proto.text import quoted
+from worker.build.files import paths
+from worker.files import packing, tarheader, tree
+from worker.images.work import StoppedError
+
+_WHITEOUT = ".wh."
+_OPAQUE = ".wh..wh..opq"
+_CHUNK_BYTES = 1 << 20
+# The kernel is asked to write each such part to the disk, so that the final sync finds little.
+_WRITEBACK_BYTES = 32 << 20
+_TYPES = {
+    stat.S_IFREG: tarfile.REGTYPE,
+    stat.S_IFDIR: tarfile.DIRTYPE,
+    stat.S_IFLNK: tarfile.SYMTYPE,
+    stat.S_IFIFO: tarfile.FIFOTYPE,
+    stat.S_IFCHR: tarfile.CHRTYPE,
+    stat.S_IFBLK: tarfile.BLKTYPE,
+}
+
+
+class Packed(msgspec.Struct, frozen=True):
+    """The digest and the length of an archive, and the size of its regular files."""
+
+    diff_id: str
+    tar_bytes: int
+    size_bytes: int
+
+
+def pack(
+    directory: Path,
+    blob: Path,
+    stop: threading.Event,
+    check_room: Callable[[int], None],
+    time_of: Callable[[int], int] = int,
+) -> Packed:
+    """Archive a directory. `time_of` converts times, and `check_room` precedes large writes.
+
+    Raises:
+        InvalidError: a name is reserved by the format, or a path is too long.
+    """
+    top = os.open(directory, tree.DIRECTORY_FLAGS)
+    try:
+        with blob.open("wb") as file, tree.Cursor(top, crosses_mounts=False) as cursor:
+            return _Archive(file, stop, check_room, time_of).write(cursor)
+    finally:
+        os.close(top)
+
+
+class _Archive:
+    def __init__(
+        self,
+        file: BinaryIO,
+        stop: threading.Event,
+        check_room: Callable[[int], None],
+        time_of: Callable[[int], int],
+    ) -> None:
+        self._file = file
+        self._stop = stop
+        self._check_room = check_room
+        self._time_of = time_of
+        self._hash = hashlib.sha256()
+        self._buffer = bytearray()
+        self._linked: dict[int, str] = {}
+        self._tar_bytes = self._size_bytes = self._written_back = 0
+
+    def write(self, cursor: tree.Cursor) -> Packed:
+        levels = [("", iter(paths.names_in(cursor.fd)))]
+        while levels:
+            above, names = levels[-1]
+            name = next(names, None)
+            if name is None:
+                levels.pop()
+                if levels:
+                    cursor.leave()
+            elif self._entry(cursor.fd, above, name):
+                cursor.enter(name)
+                levels.append((f"{above}{name}/", iter(paths.names_in(cursor.fd))))
+        self._flush(bytes(2 * tarfile.BLOCKSIZE))
+        return Packed(f"sha256:{self._hash.hexdigest()}", self._tar_bytes, self._size_bytes)
+
+    def _entry(self, directory: int, above: str, name: str) -> bool:
+        """Write an entry; return whether it is a directory."""
+        path = above + name
+        if name.startswith(_WHITEOUT):
+            raise InvalidError(
+                f"an image cannot hold {quoted('/' + path)}: the prefix .wh. is reserved"
+            )
+        if len(path) > packing.PATH_CHARACTERS_MAX:
+            raise InvalidError(f"the directories in {quoted('/' + path)} are nested too deeply")
+        if len(self._buffer) >= _CHUNK_BYTES:
+            self._flush()
+        status = os.stat(name, dir_fd=directory, follow_symlinks=False)
+        if stat.S_ISSOCK(status.st_mode):
+            os.unlink(name, dir_fd=directory)
+            return False
+        if packing.is_whiteout(status):
+            self._buffer += tarheader.written(tarfile.TarInfo(above + _WHITEOUT + name))
+            return False
+        info = tarfile.TarInfo(path)
+        info.type, info.mode = _TYPES[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode)
+        info.uid, info.gid = status.st_uid, status.st_gid
+        info.mtime = self._time_of(max(status.st_mtime_ns // 10**9, 0))
+        if info.isreg():
+            self._regular(directory, name, info, status)
+            return False
+        if info.issym():
+            info.linkname = os.readlink(name, dir_fd=directory)
+        elif info.isdir():
+            _add_attributes(info, paths.of_descriptor(directory, name))
+        else:
+            info.devmajor, info.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)
+        self._buffer += tarheader.written(info)
+        if info.isdir() and packing.is_opaque(directory, name):
+            self._buffer += tarheader.written(tarfile.TarInfo(f"{path}/{_OPAQUE}"))
+        return info.isdir()
+
+    def _regular(
+        self, directory: int, name: str, info: tarfile.TarInfo, status: os.stat_result
+    ) -> None:
+        if status.st_nlink > 1:
+            first = self._linked.setdefault(status.st_ino, info.name)
+            if first != info.name:
+                info.type, info.linkname = tarfile.LNKTYPE, first
+                self._buffer += tarheader.written(info)
+                return
+        left = info.size = status.st_size
+        self._size_bytes += left
+        if left > _CHUNK_BYTES:
+            self._check_room(left)
+        file = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory)
+        try:
+            _add_attributes(info, file)
+            self._buffer += tarheader.written(info)
+            while left:
+                data = os.read(file, min(left, _CHUNK_BYTES))
+                assert data, "a file of a layer has shrunk"
+                left -= len(data)
+                if len(data) == _CHUNK_BYTES:
+                    self._flush(data)
+                else:
+                    self._buffer += data
+        finally:
+            os.close(file)
+        self._buffer += bytes(-info.size % tarfile.BLOCKSIZE)
+
+    def _flush(self, more: bytes = b"") -> None:
+        if self._stop.is_set():
+            raise StoppedError
+        for data in (self._buffer, more):
+            self._hash.update(data)
+            self._file.write(data)
+            self._tar_bytes += len(data)
+        self._buffer.clear()
+        if (count := self._tar_bytes - self._written_back) >= _WRITEBACK_BYTES:
+            os.posix_fadvise(self._file.fileno(), self._written_back, count, os.POSIX_FADV_DONTNEED)
+            self._written_back = self._tar_bytes
+
+
+def _add_attributes(info: tarfile.TarInfo, file: int | str) -> None:
+    if attributes := paths.attributes_of(file):
+        info.pax_headers = {
+            f"SCHILY.xattr.{key}": value.decode("utf-8", "surrogateescape")
+            for key, value in attributes
+        }

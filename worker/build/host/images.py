@@ -1,0 +1,152 @@
+"""What one build does with the node's image store: it leases layers, and adds an image.
+
+A lease is a pin of the store's content. An image may be removed during a build; its layers stay
+until the build has ended.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterable
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import msgspec
+
+from proto import references
+from proto.errors import NotFoundError
+from worker.build.messages import AddedImage, BaseImage, NewLayer
+from worker.images import manifests
+from worker.images import state as states
+from worker.images.api import Image
+from worker.images.config import digest_of, parse_config
+from worker.images.manifests import Descriptor
+from worker.images.store import ImageStore
+from worker.images.unpack import Unpacked
+
+
+class BuildImages:
+    """The leases of one build."""
+
+    def __init__(self, store: ImageStore) -> None:
+        """Begin without leases."""
+        self._store = store
+        self._content = store.content
+        self._pins = AsyncExitStack()
+
+    async def close(self) -> None:
+        """Release all layers, and remove those that no image has."""
+        await self._pins.aclose()
+        if states.collected(self._content.state, ())[1].layers:
+            await self._content.collect()
+
+    async def lease_layers(self, diff_ids: Iterable[str]) -> dict[str, str]:
+        """Lease layers; return the directories of those that the store has."""
+        wanted = list(diff_ids)
+        await self._pins.enter_async_context(self._content.pinned(wanted))
+        layers = self._content.state.layers
+        return {
+            diff_id: str(self._content.disk.layer(layers[diff_id].directory))
+            for diff_id in wanted
+            if diff_id in layers
+        }
+
+    def find(self, reference: str, platform: str) -> Image | None:
+        """Return the image with a name or a whole ID, if it is for this platform."""
+        found = states.find_image(self._content.state, reference)
+        is_id = references.is_digest(reference) or references.is_hex_id(reference)
+        if found is None or (found[1] is None and not is_id):
+            return None
+        try:
+            self._store.check_platform(found[0], platform)
+        except NotFoundError:
+            return None
+        return self._content.image(found[0])
+
+    async def lease(self, image: Image) -> BaseImage:
+        """Lease an image.
+
+        Raises:
+            NotFoundError: it has just been removed.
+        """
+        directories = await self.lease_layers([image.id, *image.diff_ids])
+        self._content.image(image.id)
+        return BaseImage(
+            id=image.id,
+            config=self._content.disk.blob(image.id).read_bytes(),
+            diff_ids=image.diff_ids,
+            directories=tuple(directories[diff_id] for diff_id in image.diff_ids),
+        )
+
+    async def add_layer(self, layer: NewLayer) -> str:
+        """Take a layer's files, unless the store has that layer; return its directory."""
+        content, diff_id = self._content, layer.diff_id
+        if _is_on_disk_of(Path(layer.blob), content.disk.scratch):
+            async with content.locked([f"layer {diff_id}"]):
+                if diff_id not in content.state.layers:
+                    unpacked = Unpacked(
+                        blob_digest=diff_id,
+                        diff_id=diff_id,
+                        tar_bytes=layer.tar_bytes,
+                        size_bytes=layer.size_bytes,
+                    )
+                    await content.install_layer(unpacked, Path(layer.directory), Path(layer.blob))
+        else:
+            await self._copy_layer(layer)
+        return str(content.disk.layer(content.state.layers[diff_id].directory))
+
+    async def _copy_layer(self, layer: NewLayer) -> None:
+        """Add a layer to a store that is on another file system than the builder's files."""
+        import shutil  # noqa: PLC0415 -- rarely needed
+
+        async with self._content.scratch() as scratch:
+            blob = scratch / "layer.tar"
+            await self._content.in_thread(lambda _: shutil.copyfile(layer.blob, blob))
+            await self._content.ensure_layer(
+                layer.diff_id, blob, scratch, blob_digest=layer.diff_id
+            )
+
+    async def add_image(self, config: bytes, tags: Iterable[str]) -> AddedImage:
+        """Add an image with an OCI manifest, or tag it if the store has it."""
+        content = self._content
+        parsed = parse_config(config, "the built image")
+        names = [references.parse_new_name(tag) for tag in tags]
+        await self.lease_layers([parsed.id])
+        present = content.state.images.get(parsed.id)
+        if present is not None and present.manifest and not present.is_hidden:
+            if any(content.state.tags.get(name.full()) != parsed.id for name in names):
+                await content.commit(
+                    lambda state: (
+                        states.with_image(state, parsed.id, present, names)
+                        if parsed.id in state.images
+                        else state
+                    )
+                )
+            if parsed.id in content.state.images:
+                return AddedImage(id=parsed.id, digest=present.manifest)
+        blobs = tuple(self._blob_of(diff_id) for diff_id in parsed.diff_ids)
+        await self.lease_layers(blob.digest for blob in blobs)
+        manifest = manifests.oci_manifest(
+            Descriptor(media_type=manifests.OCI_CONFIG, digest=parsed.id, size=len(config)),
+            [Descriptor(**msgspec.structs.asdict(blob)) for blob in blobs],
+        )
+        digest = digest_of(manifest)
+        await content.add_image(
+            parsed, config, names, manifest=(digest, manifest), blobs=blobs, is_built=True
+        )
+        return AddedImage(id=parsed.id, digest=digest)
+
+    def _blob_of(self, diff_id: str) -> states.Blob:
+        layer = self._content.state.layers[diff_id]
+        suffix = "" if layer.blob == diff_id else "+gzip" if layer.is_gzip else "+zstd"
+        return states.Blob(layer.blob, layer.blob_bytes, manifests.OCI_LAYER + suffix)
+
+
+def _is_on_disk_of(file: Path, directory: Path) -> bool:
+    """Tell whether a file can be renamed into a directory; two mounts of one disk forbid that."""
+    try:
+        # The kernel compares the mounts before it looks for the file.
+        file.with_name("missing").rename(directory / "missing")
+    except OSError as error:
+        return error.errno != errno.EXDEV
+    return True

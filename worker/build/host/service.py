@@ -1,0 +1,123 @@
+"""Answers the calls of the builder process, with the daemon's images, runtime and networks."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+import msgspec
+import structlog
+
+from proto.errors import SwarmError
+from worker.build import messages
+from worker.build.channel import Notify
+from worker.build.daemon import Daemon
+from worker.build.host.images import BuildImages
+from worker.build.host.steps import StepContainers
+from worker.build.messages import BaseImage, Published
+from worker.images.api import ProgressMessage
+from worker.images.content import ProgressSink
+from worker.images.work import to_the_end
+from worker.standalone.containers import StandaloneContainers
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+
+class _Build(msgspec.Struct, frozen=True):
+    """What a build holds in the daemon."""
+
+    images: BuildImages
+    steps: StepContainers
+
+
+class HostService:
+    """The daemon's side of all builds of one builder process."""
+
+    def __init__(self, daemon: Daemon, standalone: StandaloneContainers) -> None:
+        """Begin without builds."""
+        self._daemon = daemon
+        self._store = daemon.images
+        self._standalone = standalone
+        self._builds: dict[int, _Build] = {}
+
+    async def close(self) -> None:
+        """End all builds, after their process has gone."""
+        for number in list(self._builds):
+            await self._end(number)
+
+    async def handle(self, call: messages.Call, notify: Notify) -> object:  # noqa: C901, PLR0911 -- a table
+        """Carry out a call."""
+        build = self._build(call.build)
+        match call:
+            case messages.FindImage():
+                return await self._find(build, call)
+            case messages.PullImage():
+                image = await self._store.pull(
+                    call.reference, auth=call.auth, platform=call.platform, progress=_lines(notify)
+                )
+                self._store.check_platform(image.id, call.platform)
+                return await build.images.lease(image)
+            case messages.LeaseLayers():
+                return await build.images.lease_layers(call.diff_ids)
+            case messages.CreateStep():
+                return await build.steps.create(call)
+            case messages.RunStep():
+                return await build.steps.run(call.container_id)
+            case messages.RemoveStep():
+                await build.steps.remove(call.container_id)
+                return None
+            case messages.AddLayer():
+                return await build.images.add_layer(call.layer)
+            case messages.AddImage():
+                return await build.images.add_image(call.config, call.tags)
+            case messages.PushImage():
+                pushed = await self._store.push(call.tag, auth=call.auth, progress=_lines(notify))
+                return pushed.digest
+            case messages.Publish():
+                return await self._publish(call.tags)
+            case messages.EndBuild():
+                return await to_the_end(self._end(call.build))
+            case _:
+                assert_never(call)
+
+    def _build(self, number: int) -> _Build:
+        if number not in self._builds:
+            steps = StepContainers(self._standalone, self._daemon.settings.steps_cgroup)
+            self._builds[number] = _Build(BuildImages(self._store), steps)
+        return self._builds[number]
+
+    async def _end(self, number: int) -> None:
+        build = self._builds.pop(number)
+        for close in (build.steps.close, build.images.close):
+            try:
+                await close()
+            except SwarmError as error:
+                log.warning("build_not_cleaned_up", error=error.message)
+
+    async def _find(self, build: _Build, call: messages.FindImage) -> BaseImage | None:
+        image = None if call.skip_local else build.images.find(call.reference, call.platform)
+        fetch = self._daemon.fetch
+        if image is None and fetch is not None and (fetched := await fetch(call.reference)):
+            image = build.images.find(fetched, call.platform)
+        return None if image is None else await build.images.lease(image)
+
+    async def _publish(self, tags: tuple[str, ...]) -> Published:
+        if self._daemon.publish is None:
+            return Published()
+        outcomes = await self._daemon.publish(tags)
+        is_complete = bool(outcomes) and all(outcome.digest for outcome in outcomes)
+        return Published(
+            digest=outcomes[0].digest if is_complete else "",
+            note="\n".join(outcome.message for outcome in outcomes if outcome.message),
+        )
+
+
+def _lines(notify: Notify) -> ProgressSink:
+    """Return a sink that tells each status of a layer once, without the counts of bytes."""
+    told: dict[str, str] = {}
+
+    def tell(message: ProgressMessage) -> None:
+        if told.get(message.id) != message.status:
+            told[message.id] = message.status
+            notify(f"{message.id}: {message.status}\n" if message.id else f"{message.status}\n")
+
+    return tell

@@ -1,0 +1,1 @@
+"""Carries out the steps of a build plan; see README.md."""
