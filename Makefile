@@ -73,9 +73,9 @@ bench-peer: setup
 peers: setup
 	$(PY) -m pytest -rs tests/peers
 
-# The same containers, networks and API objects on that Docker and here; docs/differences.md lists what differs.
+# The same containers, networks, API objects and builds on that Docker and here; docs/differences.md lists what differs.
 same-as-docker: setup
-	$(PY) -m pytest -rs tests/peers/test_same_as_docker.py tests/peers/test_same_json.py
+	$(PY) -m pytest -rs tests/peers/test_same_as_docker.py tests/peers/test_same_json.py tests/peers/test_same_build.py
 
 # Real members of the replicated log under faults; PySyncObj is the control that must lose writes.
 torture: setup
