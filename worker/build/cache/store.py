@@ -53,6 +53,7 @@ class CacheStore:
         self._holders: Counter[str] = Counter()
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._saved = b""
+        self._synced = self._files()
         for path in directory.iterdir():
             if path.name not in self.entries and path.name != _INDEX:
                 tree.remove(path)
@@ -184,16 +185,22 @@ class CacheStore:
             data = msgspec.json.encode(Index(VERSION, list(self.entries.values()), self._memos))
             if data == self._saved:
                 return
+            files = self._files()
             try:
-                await to_the_end(asyncio.to_thread(self._write, data))
+                is_synced = files <= self._synced
+                await to_the_end(asyncio.to_thread(self._write, data, is_synced=is_synced))
             except OSError as error:
                 log.warning("build_cache_not_saved", error=reason_of(error))
             else:
-                self._saved = data
+                self._saved, self._synced = data, files
 
-    def _write(self, data: bytes) -> None:
-        with overlay.opened(self.directory) as directory:
-            kernel.sync_filesystem(directory)
+    def _files(self) -> set[tuple[str, bool, bool]]:
+        return {(e.id, e.has_directory, e.packed is None) for e in self.entries.values()}
+
+    def _write(self, data: bytes, *, is_synced: bool) -> None:
+        if not is_synced:
+            with overlay.opened(self.directory) as directory:
+                kernel.sync_filesystem(directory)
         replace_file(self.directory / _INDEX, data)
 
     def disk_bytes(self) -> int:

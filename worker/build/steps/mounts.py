@@ -27,6 +27,8 @@ from worker.runtime.api import ContainerFile, ContainerMount
 
 SECRET_BYTES_MAX = 1 << 20
 """The size of a build secret."""
+AGENT_CONNECTIONS_MAX = 64
+"""The connections of one step to an SSH agent that are served at once."""
 _AGENT_CHUNK_BYTES = 1 << 16
 _AGENT_VARIABLE = "SSH_AUTH_SOCK"
 
@@ -178,10 +180,6 @@ class StepMounts:
 
             work = self._session.in_thread(write)
             await self._session.disk.guard(work, needed_bytes=scan.size_bytes)
-
-
-AGENT_CONNECTIONS_MAX = 64
-"""The connections of one step to an SSH agent that are served at once."""
 
 
 async def _relay_all(listener: socket.socket, agent: Path) -> None:
