@@ -103,6 +103,11 @@ application: setup
 cycles: setup
 	SWARM_CYCLES=$(CYCLES) $(PY) -m pytest -rs tests/integration/node/test_cycles.py
 
+# The power of the manager that has just published an image is cut 100 times. `make test-all` does it once.
+.PHONY: power-cuts
+power-cuts: setup
+	SWARM_POWER_CUTS=100 $(PY) -m pytest tests/integration/cluster/test_image_store.py -k power
+
 # 1,500 generated specs of each kind against a real daemon; SEED chooses them.
 specs: setup
 	SWARM_SPECS=1500 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py

@@ -21,6 +21,7 @@ nav:
       - secrets.md
       - volumes.md
       - images.md
+      - cluster-images.md
       - placement.md
       - containers.md
       - cli.md

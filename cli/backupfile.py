@@ -3,7 +3,8 @@
     swarm-backup 1 argon2id BASE64     salt, nonce, and the key under AES-256-GCM
     swarm-backup 1 x25519 BASE64       the key under HPKE, for a recipient's public key
 
-The body follows the line; only daemons read it (`manager/store/backup.py`).
+The body follows the line; only daemons read it (`manager/store/backup.py`). With `1+images` in
+place of the 1, the body has the cluster's images as well (`node/images/backup.py`).
 
 Source: RFC 9106, section 4, the second recommended setting; RFC 9180, the base mode.
 """
@@ -26,7 +27,7 @@ from proto.backups import BACKUP_KEY_BYTES, NONCE_BYTES
 
 HEADER_BYTES_MAX = 512
 _NAME = b"swarm-backup"
-_FORMAT = b"1"
+_FORMAT, _FORMAT_WITH_IMAGES = b"1", b"1+images"
 _PURPOSE = b"swarm backup key 1"
 _SALT_BYTES = 16
 _SUITE = hpke.Suite(hpke.KEM.X25519, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
@@ -37,10 +38,12 @@ class BackupHeader(NamedTuple):
 
     method: Literal["argon2id", "x25519"]
     wrapped: bytes
+    has_images: bool = False
 
     def line(self) -> bytes:
         """Return the first line of the file."""
-        words = (_NAME, _FORMAT, self.method.encode(), base64.b64encode(self.wrapped))
+        number = _FORMAT_WITH_IMAGES if self.has_images else _FORMAT
+        words = (_NAME, number, self.method.encode(), base64.b64encode(self.wrapped))
         return b" ".join(words) + b"\n"
 
 
@@ -57,11 +60,12 @@ def read_header(line: bytes) -> BackupHeader:
         name = number = method = wrapped = b""
     if name != _NAME:
         raise CommandError("this file is not a backup: specify a file written by swarm backup")
-    if number != _FORMAT or method not in {b"argon2id", b"x25519"}:
+    if number not in {_FORMAT, _FORMAT_WITH_IMAGES} or method not in {b"argon2id", b"x25519"}:
         raise CommandError(
             "this backup was written by a newer version of swarm: install that version"
         )
-    return BackupHeader("argon2id" if method == b"argon2id" else "x25519", wrapped)
+    has_images = number == _FORMAT_WITH_IMAGES
+    return BackupHeader("argon2id" if method == b"argon2id" else "x25519", wrapped, has_images)
 
 
 def may_be_replaced(beginning: bytes) -> bool:

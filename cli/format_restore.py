@@ -42,3 +42,9 @@ Clients ({clients}):
 Unlock key:
   {lock}
 """
+
+
+def images_report(count: int, *, is_included: bool) -> str:
+    """Say what becomes of the images in the cluster's store."""
+    source = "Restored from the backup." if is_included else "Fetched from the nodes that rejoin."
+    return f"Images ({count}):\n  {source} swarm image ls --cluster shows those that are missing.\n"

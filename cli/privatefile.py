@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
+from collections.abc import Iterable
 from pathlib import Path
 
 MODE = 0o600
 DIRECTORY_MODE = 0o700
 
 
-def write_private(path: Path, data: bytes, *, mode: int = MODE) -> None:
+def write_private(path: Path, data: bytes | Iterable[bytes], *, mode: int = MODE) -> None:
     """Replace a file as a whole, so that a reader or a crash finds either the old or the new one.
 
     The new file has its mode from the beginning. If the path is a symbolic link, the file that it
@@ -26,7 +27,7 @@ def write_private(path: Path, data: bytes, *, mode: int = MODE) -> None:
     descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            file.write(data)
+            file.writelines([data] if isinstance(data, bytes) else data)
             file.flush()
             os.fsync(file.fileno())
         partial.replace(path)

@@ -2,10 +2,10 @@
 
 On the unix socket, the mode of the socket's file decides who may connect. Over TLS, managers of
 this cluster and clients to which it has issued a certificate may make all requests; everybody else,
-workers included, only those for joining. The caller's certificate proves its ID, and the cluster's
-state says whether that is still a manager, or a client that was not revoked. This is checked at the
-beginning of a request, and again while a long answer is being sent. `quorum.py` makes sure that
-this state is current.
+workers included, only those for joining and for the blobs of their tasks. The caller's certificate
+proves its ID, and the cluster's state says whether that is still a manager, or a client that was
+not revoked. This is checked at the beginning of a request, and again while a long answer is being
+sent. `quorum.py` makes sure that this state is current.
 """
 
 from __future__ import annotations
@@ -148,6 +148,10 @@ async def only_certified(request: web.Request, handler: Handler) -> web.StreamRe
         await _check_own(request)
         await _read_small_body(request)
         return await handler(request)
+    if audience is Audience.NODES:
+        _check_node(request)
+        await _read_small_body(request)
+        return await handler(request)
     caller = await _checked_caller(request)
     request[CLIENT if caller.role in CLIENTS else CALLER] = caller
     await _check_current(request, caller)
@@ -204,6 +208,15 @@ async def _check_own(request: web.Request) -> None:
             "withdraw its own join" if request.method == "DELETE" else "make requests about itself"
         )
         raise DeniedError(f"node {identity.node_id} may only {what}")
+
+
+def _check_node(request: web.Request) -> None:
+    """Admit any node with a certificate of this cluster; the handler decides by its row."""
+    identity = _shown(request)
+    request[CALL].principal = _principal_of(request, identity)
+    reject_voucher(request)
+    cluster = backend_of(request).control().cluster.get()
+    check_identity(identity, cluster.id, request.app[CLOCK].wall(), roles=NODES)
 
 
 class Callers:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 
 from aiohttp import web
@@ -46,6 +47,7 @@ from engine.routes import (
     events,
     files,
     images,
+    imagestore,
     innerports,
     inside,
     join,
@@ -90,6 +92,7 @@ _TABLES = (
     commands.ROUTES,
     logs.ROUTES,
     images.ROUTES,
+    imagestore.ROUTES,
     events.ROUTES,
     distribution.ROUTES,
     doctor.ROUTES,
@@ -145,6 +148,7 @@ def make_app(
     app[LASTING] = set()
     app[COMMANDS] = Commands()
     app[PACE] = Pace()
+    app[imagestore.SENDS] = asyncio.Semaphore(imagestore.SENDS_MAX)
     app[FRESHNESS] = Freshness(patience)
     app[CLOCK] = clock or SystemClock()
     app[RNG] = rng or random.SystemRandom()

@@ -8,7 +8,7 @@ interface to the other managers is in `peers.py`.
 from __future__ import annotations
 
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Literal, Protocol
 
@@ -21,6 +21,7 @@ from nodeport.relay.api import NodeConnection
 from pki.identity import Credentials
 from proto.checks import Check
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
+from proto.imagestore import Export, Publication
 from proto.logdrivers import LOG_DRIVERS
 from proto.logs import LogOptions, LogRecord
 from proto.managers import ManagerPeer
@@ -240,6 +241,49 @@ class NodeNetworks(Protocol):
         """Return this node's containers on a network."""
 
 
+class ImageBackup(Protocol):
+    """A backup with images that is being read."""
+
+    async def state(self) -> bytearray:
+        """Return the encrypted state; call this first."""
+
+    def restored_blobs(self) -> AbstractAsyncContextManager[None]:
+        """Store all blobs for a block that restores the cluster; delete them if that fails."""
+
+
+class ImageStoreAccess(Protocol):
+    """The cluster's image store on this node."""
+
+    async def publish(
+        self, names: Sequence[str], node_id: NodeID | None = None
+    ) -> list[Publication]:
+        """Publish built images; those that stay local have the reason in their outcome."""
+
+    async def publish_one(self, text: str, node_id: NodeID | None = None) -> Publication:
+        """Put the image with this name on a node, by default this one, into the store.
+
+        Raises:
+            SwarmError: it has stayed local, for the reason in the message.
+        """
+
+    async def export(self, name: str) -> Export:
+        """Describe an image of this node for a manager that publishes it."""
+
+    def backup(
+        self, view: View, state: bytes, key: bytes
+    ) -> AbstractAsyncContextManager[AsyncGenerator[bytes]]:
+        """Provide the pieces of a backup: the encrypted `state` of a view, and its images."""
+
+    def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> ImageBackup:
+        """Begin to read a backup with images."""
+
+    async def blob_path(self, digest: str) -> str:
+        """Return the path of this node's file with a blob, or raise `NotFoundError`."""
+
+    def verify_soon(self, digest: str) -> None:
+        """Verify a blob that another node has found damaged; it is replaced if that is so."""
+
+
 class Backend(Protocol):
     """The daemon, as the API sees it."""
 
@@ -335,6 +379,10 @@ class Backend(Protocol):
         """The node's images."""
 
     @property
+    def cluster_images(self) -> ImageStoreAccess:
+        """The cluster's image store."""
+
+    @property
     def node_id(self) -> str:
         """This node's ID in the cluster; "" outside of one."""
 
@@ -375,6 +423,14 @@ class Backend(Protocol):
         """Connect with the API of the other node that a task is on.
 
         Raises:
+            UnavailableError: the node cannot be reached.
+        """
+
+    async def connect_node_by_id(self, node_id: NodeID) -> NodeConnection:
+        """Connect with the API of another node, which need not have a task.
+
+        Raises:
+            PreconditionError: that node or the cluster is below feature level 6.
             UnavailableError: the node cannot be reached.
         """
 

@@ -22,7 +22,7 @@ from aiohttp.web_protocol import RequestHandler
 from engine.gate.call import CALL
 from engine.gate.entrances import ENTRANCE
 from engine.gate.principal import PRINCIPAL_HEADER, Principal
-from engine.gate.route import Place
+from engine.gate.route import Audience, Place
 from engine.released import module_getattr
 from engine.requests import backend_of
 from engine.routes.containers import found_container
@@ -98,7 +98,8 @@ class RelayListener:
             call.principal = Principal("node", name="manager")
             if PRINCIPAL_HEADER in request.headers:
                 call.accept_voucher(request.headers[PRINCIPAL_HEADER])
-            if not is_relayed(request):
+            is_for_nodes = call.route is not None and call.route.audience is Audience.NODES
+            if not is_for_nodes and not is_relayed(request):
                 raise DeniedError("other nodes may only access task containers on this port")
             name = request.match_info.get("name")
             if name is not None and not found_container(backend_of(request), name).task_id:

@@ -132,6 +132,16 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "images"
 
     @property
+    def blobs_dir(self) -> Path:
+        """A manager's copies of the cluster's images."""
+        return self.state_dir / "blobs"
+
+    @property
+    def fetched_dir(self) -> Path:
+        """The records of the images that this node has fetched from the cluster's store."""
+        return self.images_dir / "fetched"
+
+    @property
     def containers_dir(self) -> Path:
         """The containers' own layers, bundles and logs."""
         return self.state_dir / "containers"

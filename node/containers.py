@@ -16,6 +16,7 @@ from worker.agent import Agent
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
 from worker.runtime.api import Runtime
+from worker.taskimages import FetchStored
 
 
 class Containers:
@@ -33,9 +34,11 @@ class Containers:
         describe: Callable[[], NodeDescription],
         clock: Clock,
         rng: random.Random,
+        fetch_stored: FetchStored | None = None,
     ) -> None:
         """Begin without an agent; `resources` refers to the agent while there is one."""
         self._config = config
+        self._fetch_stored = fetch_stored
         self._resources = resources
         self._images = images
         self._runtime = runtime
@@ -75,6 +78,7 @@ class Containers:
             log_driver=self._config.defaults.log,
             changed=self._resources.task_changed,
             measure=self._resources.measure,
+            fetch_stored=self._fetch_stored,
         )
 
     async def remove(self) -> None:

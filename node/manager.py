@@ -39,6 +39,7 @@ from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.scaler import Autoscaler
 from manager.store import Transaction
+from manager.store.imagecopies import awaited_images, staying_managers
 from node.identity import Identity
 from node.membership import ManagerMembership
 from node.roles import RoleManager
@@ -77,6 +78,9 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 # The pause before keys are encrypted again after this has failed.
 SEAL_RETRY_SECONDS = 1.0
+
+HAND_OVER_SECONDS_MAX = 30.0
+"""How long a manager that leaves by force waits until others have its images."""
 
 LEADER_LOOPS = (
     "dispatcher",
@@ -206,6 +210,17 @@ class Manager:
         They learn this when they come back, and keep their tasks.
         """
         await self.store.update(lambda tx: demote_others(tx, self._identity.node_id))
+
+    async def hand_over_images(self) -> None:
+        """Give the other managers some time to fetch the images that would lack copies."""
+        me = self._identity.node_id
+        deadline = self._clock.monotonic() + HAND_OVER_SECONDS_MAX
+        while not self.is_majority_lost and self._clock.monotonic() < deadline:
+            view = self.store.view()
+            ready = {node.id for node in view.nodes if node.status.state is NodeState.READY}
+            if not awaited_images(view.images, me, staying_managers(view, me), {me, *ready}):
+                return
+            await asyncio.sleep(0.1)
 
     async def close(self) -> None:
         """Stop all loops, hand leadership over, and close the membership.

@@ -77,6 +77,7 @@ class Managing:
         clock: Clock,
         rng: random.Random,
         files: Files | None,
+        keep_images: Callable[[Manager], Awaitable[None]] | None = None,
     ) -> None:
         """Begin without a manager.
 
@@ -92,8 +93,10 @@ class Managing:
             clock: the time, for the log and the manager.
             rng: for the log and the manager.
             files: the disk.
+            keep_images: keeps a manager's copies of the cluster's images, until cancelled.
         """
         self._config = config
+        self._keep_images = keep_images
         self._certificate = certificate
         self._link = link
         self._protection = protection
@@ -250,6 +253,8 @@ class Managing:
         self._supervisor.start("store watch", lambda: self._watch(manager))
         if self.serve_tls is not None:
             self._supervisor.start("address", lambda: self._tell_address(identity, manager))
+            if (keep_images := self._keep_images) is not None:
+                self._supervisor.start("image store", lambda: keep_images(manager))
         return manager
 
     async def _watch(self, manager: Manager) -> None:
@@ -324,6 +329,7 @@ class Managing:
         """Have the other managers remove this one from the group, if that leaves a quorum."""
         manager = self.manager
         assert manager is not None
+        await manager.hand_over_images()
         if manager.store.term:
             with contextlib.suppress(SwarmError):
                 await manager.raft.transfer_leadership()

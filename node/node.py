@@ -95,6 +95,7 @@ if TYPE_CHECKING:
     from manager.doctor.networks import NetworkDoctor
 
 if TYPE_CHECKING:
+    from node.images.service import ClusterImages
     from node.manager import Manager
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -177,6 +178,8 @@ class SwarmNode:
         if self._parts.resources.standalone is not None:
             await self._parts.resources.standalone.start()
         self._parts.builds.start()
+        if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
+            self._parts.cluster_images()  # It removes what is not needed any more.
         try:
             identity = read_identity(self._parts.config.identity_file)
         except SwarmError as error:
@@ -458,6 +461,11 @@ class SwarmNode:
         )
 
     @property
+    def cluster_images(self) -> ClusterImages:
+        """The cluster's image store."""
+        return self._parts.cluster_images()
+
+    @property
     def volumes(self) -> VolumeStore:
         """The node's volumes, which exist without a swarm, too."""
         return self._parts.resources.volumes
@@ -616,6 +624,13 @@ class SwarmNode:
         if connector is None:
             raise UnavailableError(f"node {task.node_id} is no longer in the swarm")
         return await connector.connect(task)
+
+    async def connect_node_by_id(self, node_id: NodeID) -> NodeConnection:
+        """Connect with the API of another node, which need not have a task."""
+        connector = self._managing().connector
+        if connector is None:
+            raise UnavailableError(f"node {node_id} is no longer in the swarm")
+        return await connector.connect_node(node_id)
 
     def task_logs(
         self, task_ids: Sequence[TaskID], options: LogOptions

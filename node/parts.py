@@ -26,7 +26,7 @@ from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.ids import new_id
 from proto.managers import ManagerPeer
-from proto.objects import Departure, NodeDescription, NodeRole
+from proto.objects import ClusterImage, Departure, NodeDescription, NodeRole
 from raft.core import NOBODY
 from worker.build.supervisor import BuildSupervisor
 from worker.images.store import ImageStore
@@ -37,6 +37,7 @@ from worker.standalone.containers import StandaloneContainers
 from worker.summary import ContainerSummary
 
 if TYPE_CHECKING:
+    from node.images.service import ClusterImages
     from node.manager import Manager
 
 
@@ -75,10 +76,15 @@ class Parts:
         self._machine = machine
         self._images = images
         self._runtime = runtime
+        self._clock = clock
+        self._rng = rng
+        self._cluster_images: ClusterImages | None = None
         self.life = Lifecycle()
         self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
         self.builds = BuildSupervisor(config.builder, images, standalone)
+        self.builds.publish = lambda names: self.cluster_images().publish(names)
+        self.builds.fetch = lambda name: self.cluster_images().fetch(name)
         if standalone is not None:
             standalone.follow(self._container_changed)
         self.protection = PortProtection(self._to_protect)
@@ -106,6 +112,7 @@ class Parts:
             describe=self.described,
             clock=clock,
             rng=rng,
+            fetch_stored=lambda reference: self.cluster_images().fetch_pinned(reference),
         )
         self.managing = Managing(
             config,
@@ -118,6 +125,7 @@ class Parts:
             clock=clock,
             rng=rng,
             files=files,
+            keep_images=self._keep_images,
         )
         if standalone is not None:
             standalone.networks.cluster = ClusterNetworks(
@@ -160,9 +168,28 @@ class Parts:
         await self._containers.stop()
         if self.resources.standalone is not None:
             await self.resources.standalone.close()
+        if self._cluster_images is not None:
+            await self._cluster_images.close()
         await self._runtime.close()
         await self.resources.close()
         await self._images.close()
+
+    def cluster_images(self) -> ClusterImages:
+        """Return the cluster's image store on this node; its code is loaded at the first call."""
+        if self._cluster_images is None:
+            from node.images.service import ClusterImages  # noqa: PLC0415 -- see above
+
+            self._cluster_images = ClusterImages(self, self._images, self._clock, self._rng)
+        return self._cluster_images
+
+    async def _keep_images(self, manager: Manager) -> None:
+        """Keep a manager's copies of the cluster's images, as soon as there are any."""
+        async with manager.store.watch(ClusterImage) as watch:
+            if not len(watch.view.images) and not self.config.blobs_dir.exists():
+                async for _ in watch:
+                    if len(manager.store.view().images):
+                        break
+        await self.cluster_images().replicate(manager)
 
     def described(self) -> NodeDescription:
         """Return the description that this node sends to the managers."""

@@ -9,17 +9,18 @@ before it loses the certificate. Source of the rules: swarmkit manager/role_mana
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 import structlog
 
-from manager.store import Store, Transaction
+from manager.store import Store, Transaction, View
+from manager.store.imagecopies import awaited_images, staying_managers
 from nodeport.standing import check_candidate
 from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError
 from proto.ids import NodeID
-from proto.objects import Node, NodeRole
+from proto.objects import ClusterImage, Node, NodeRole
 from proto.pacing import rest_after
 from raft.node import MemberStatus, RaftNode
 
@@ -52,13 +53,16 @@ class Admit(msgspec.Struct, frozen=True):
 Action = SetRole | Expel | Admit
 
 
-def plan(nodes: Iterable[Node], members: Sequence[MemberStatus]) -> list[Action]:
+def plan(
+    nodes: Iterable[Node], members: Sequence[MemberStatus], needed: Collection[NodeID] = ()
+) -> list[Action]:
     """Return the actions that are due, in their order. Pure.
 
     Args:
         nodes: all nodes of the cluster.
         members: the group's members. One whose node is not (or no more) in the cluster is
             expelled; so is one that shall be a worker, and only then its role changes.
+        needed: demoted managers that stay members until others have fetched their images.
     """
     by_id = {node.id: node for node in nodes}
     member_ids = {member.node_id for member in members}
@@ -73,11 +77,25 @@ def plan(nodes: Iterable[Node], members: Sequence[MemberStatus]) -> list[Action]
             actions.append(SetRole(node.id, NodeRole.WORKER))
     for member in sorted(members, key=lambda member: member.node_id):
         known = by_id.get(NodeID(member.node_id))
+        if member.node_id in needed:
+            continue
         if known is None or known.spec.role is NodeRole.WORKER:
             actions.append(Expel(NodeID(member.node_id)))
         elif not member.is_voter:
             actions.append(Admit(known.id, member.address))
     return actions
+
+
+def needed_for_images(view: View, members: Sequence[MemberStatus]) -> frozenset[NodeID]:
+    """Return the demoted managers whose copies of images have not been replaced yet. Pure."""
+    reachable = {NodeID(member.node_id) for member in members if member.is_reachable}
+    return frozenset(
+        node.id
+        for node in map(view.nodes.get, reachable)
+        if node is not None
+        and node.spec.role is NodeRole.WORKER
+        and awaited_images(view.images, node.id, staying_managers(view, node.id), reachable)
+    )
 
 
 class RoleManager:
@@ -96,7 +114,7 @@ class RoleManager:
         Everything is checked every few seconds, because members may change without a change of any
         node's row. With a single node there is nothing to check.
         """
-        async with self._store.watch(Node) as watch:
+        async with self._store.watch(Node, ClusterImage) as watch:
             while True:
                 await self.reconcile()
                 await rest_after(len(self._store.view().nodes))
@@ -112,9 +130,10 @@ class RoleManager:
         """Try each action that is due once; a failure does not prevent the others."""
         tried: set[Action] = set()
         while True:
+            view, members = self._store.view(), self._raft.status()
             todo = [
                 action
-                for action in plan(self._store.view().nodes, self._raft.status())
+                for action in plan(view.nodes, members, needed_for_images(view, members))
                 if action not in tried
                 and not (isinstance(action, Admit) and action.node_id in self._admitted)
             ]

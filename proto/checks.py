@@ -25,6 +25,7 @@ Topic = Literal[
     "leftovers",
     "security",
     "logs",
+    "images",
 ]
 
 _NAMED_MAX = 5

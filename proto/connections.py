@@ -18,12 +18,14 @@ class ConnectionRequest(msgspec.Struct, frozen=True, kw_only=True):
         task_id: a task that is on the node.
         manager_id: the node ID of the manager.
         address: the address of that manager's node port.
+        node_id: the node, in place of `task_id`; from feature level 6 on.
     """
 
     id: str
     task_id: TaskID
     manager_id: NodeID
     address: str
+    node_id: NodeID = NodeID("")
 
 
 TaskRequest = LogRequest | ConnectionRequest

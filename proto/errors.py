@@ -50,8 +50,13 @@ def copy_error(error: SwarmError) -> SwarmError:
     If several callers wait for one result, each is given a copy. An error that they shared would
     collect the tracebacks of all of them.
     """
+    return with_message(error, error.message)
+
+
+def with_message(error: SwarmError, message: str) -> SwarmError:
+    """Return an error of the same class and with the same fields, but with another text."""
     fields = {name: value for name, value in vars(error).items() if name != "message"}
-    return make_error(type(error), error.message, fields)
+    return make_error(type(error), message, fields)
 
 
 def reason_of(error: BaseException) -> str:

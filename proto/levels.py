@@ -51,6 +51,9 @@ LISTENERS_LEVEL = GROWTH_LEVEL = PORT_RANGES_LEVEL = 5
 """From this level on nodes report the ports of their programs, networks can gain subnets, and nodes
 understand ranges of ports in the routing mesh."""
 
+IMAGE_STORE_LEVEL = 6
+"""From this level on a cluster has an image store, and managers can connect with any node."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -67,6 +70,10 @@ LEVELS: Mapping[int, FeatureLevel] = {
             "NodeDescription.listeners",
             "Listener",
         ),
+        worker_level_min=1,
+    ),
+    6: FeatureLevel(
+        additions=("ClusterImage", "ImageBlob", "ImageTag", "StackRevision.images"),
         worker_level_min=1,
     ),
 }

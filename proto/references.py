@@ -194,16 +194,21 @@ def _split_digest(text: str) -> tuple[str, str]:
     return rest, digest
 
 
+def has_host(text: str) -> bool:
+    """Tell whether a reference begins with a registry, be it `docker.io`."""
+    first, slash, _ = text.partition("/")
+    return bool(slash) and (
+        "." in first or ":" in first or first == "localhost" or first.lower() != first
+    )
+
+
 def _split_domain(text: str) -> tuple[str, str]:
     """Split a name into registry and path.
 
     The first part names a registry if it has a dot, a colon or a capital letter, or is `localhost`.
     """
-    first, slash, rest = text.partition("/")
-    is_domain = slash and (
-        "." in first or ":" in first or first == "localhost" or first.lower() != first
-    )
-    domain, remainder = (first, rest) if is_domain else (DEFAULT_DOMAIN, text)
+    first, _, rest = text.partition("/")
+    domain, remainder = (first, rest) if has_host(text) else (DEFAULT_DOMAIN, text)
     if domain == _LEGACY_DEFAULT_DOMAIN:
         domain = DEFAULT_DOMAIN
     if domain == DEFAULT_DOMAIN and "/" not in remainder:

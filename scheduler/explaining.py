@@ -110,7 +110,7 @@ def _in_detail(
         case filters.NO_CONSTRAINT:
             failed = next(each for each in constraints if not each.matches(one.node))
             return f"{failed} is not satisfied: {_actual(one.node, failed.key)}"
-        case filters.NO_PLUGIN | filters.NO_PLATFORM:
+        case filters.NO_PLUGIN | filters.NO_PLATFORM | filters.NO_IMAGE_STORE:
             return _unfit(one.node, group.spec, refusal)
         case filters.NO_RESOURCES:
             return _shortage(one, group)
@@ -127,6 +127,8 @@ def _unfit(node: Node, spec: TaskSpec, refusal: str) -> str:
     if refusal == filters.NO_PLUGIN:
         missing = needed_plugins(spec).difference(node.description.engine.plugins)
         return f"it has no volume plugin {', '.join(sorted(name for _, name in missing))}"
+    if refusal == filters.NO_IMAGE_STORE:
+        return "its swarmd is too old to fetch the image from the cluster's store"
     own = node.description.platform
     return f"it is {own.os}/{own.architecture}, but the image is for {_platforms(spec)}"
 

@@ -11,6 +11,8 @@ import msgspec
 
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
+from proto.imagestore import STORE_LABEL
+from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import (
     GenericResource,
     Node,
@@ -56,6 +58,7 @@ NO_CONSTRAINT = "scheduling constraints not satisfied"
 HOST_PORT_TAKEN = "host-mode port already in use"
 NO_PLATFORM = "unsupported platform"
 NO_PLUGIN = "missing plugin"
+NO_IMAGE_STORE = "swarmd too old for the image store"
 MAX_REPLICAS = "max replicas per node limit exceed"
 
 
@@ -169,7 +172,15 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
         return NO_PLUGIN
     if not all(constraint.matches(node) for constraint in constraints):
         return NO_CONSTRAINT
-    return None if has_platform(spec, node) else NO_PLATFORM
+    if not has_platform(spec, node):
+        return NO_PLATFORM
+    return None if can_fetch_image(spec, node) else NO_IMAGE_STORE
+
+
+def can_fetch_image(spec: TaskSpec, node: Node) -> bool:
+    """Tell whether a node knows the cluster's image store, if a task's image comes from there."""
+    is_stored = STORE_LABEL in spec.container.labels
+    return not is_stored or node.description.engine.feature_level >= IMAGE_STORE_LEVEL
 
 
 def needed_plugins(spec: TaskSpec) -> frozenset[tuple[str, str]]:

@@ -11,13 +11,14 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from proto.ids import NodeID
+from proto.imagestore import STORE_LABEL
 from proto.objects import Node, Platform, TaskSpec
 from scheduler.filters import constraints_of, lasting_refusal, needed_plugins
 
 KINDS_MAX = 1000
 """For how many kinds of specs the answer is kept."""
 
-_Key = tuple[tuple[str, ...], tuple[Platform, ...], frozenset[tuple[str, str]]]
+_Key = tuple[tuple[str, ...], tuple[Platform, ...], frozenset[tuple[str, str]], bool]
 
 
 class Suitable(msgspec.Struct, frozen=True):
@@ -51,7 +52,8 @@ class Fleet:
     def suitable(self, spec: TaskSpec) -> Suitable:
         """Return the nodes that pass the filters whose answer does not depend on other tasks."""
         plugins = needed_plugins(spec)
-        key = (spec.placement.constraints, spec.placement.platforms, plugins)
+        is_stored = STORE_LABEL in spec.container.labels
+        key = (spec.placement.constraints, spec.placement.platforms, plugins, is_stored)
         found = self._kinds.get(key)
         if found is None:
             if len(self._kinds) >= KINDS_MAX:

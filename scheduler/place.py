@@ -26,6 +26,7 @@ from scheduler.filters import (
     NODE_UNAVAILABLE,
     Candidate,
     TaskGroup,
+    can_fetch_image,
     constraints_of,
     first_refusal,
     has_platform,
@@ -156,7 +157,9 @@ def suits(spec: TaskSpec, node: Node) -> bool:
 
     The node's state and availability do not matter here.
     """
-    return meets_constraints(spec, node) and has_platform(spec, node)
+    return (
+        meets_constraints(spec, node) and has_platform(spec, node) and can_fetch_image(spec, node)
+    )
 
 
 def _explain(reasons: Counter[str]) -> str:

@@ -66,6 +66,7 @@ from worker.task.machine import TaskMachine
 from worker.task.phases import Phase
 from worker.task.shutdown import due_stops
 from worker.task.table import Remains, TaskTable
+from worker.taskimages import FetchStored
 from worker.volumerecord import NOBODY
 from worker.volumes import VolumeStore
 from worker.waits import NO_TASK, SHOWN_SECONDS
@@ -122,6 +123,7 @@ class Agent:
         log_driver: Driver | None = None,
         measure: Measure = unknown,
         changed: Callable[[TaskID], None] = lambda _: None,
+        fetch_stored: FetchStored | None = None,
     ) -> None:
         """Create the agent; `run` starts it.
 
@@ -129,7 +131,7 @@ class Agent:
         `changed` is called when a task has another state, or is gone.
         `guests` returns the containers without a task that are on networks of the cluster.
         `log_driver` is that of containers whose service names none. `measure` returns what a
-        container uses.
+        container uses. `fetch_stored` brings an image from the cluster's store.
         """
         self._guests = guests
         self._removed = removed
@@ -164,6 +166,7 @@ class Agent:
         self._runner = Runner(
             runtime=runtime,
             images=images,
+            fetch_stored=fetch_stored,
             network=self._network,
             volumes=self.volumes,
             node=self._facts,

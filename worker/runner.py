@@ -86,8 +86,8 @@ from worker.task.events import (
     Waiting,
 )
 from worker.taskfiles import file_ids_of, files_of
+from worker.taskimages import FetchStored, TaskImages
 from worker.taskimages import Images as Images  # noqa: PLC0414 -- exported
-from worker.taskimages import TaskImages
 from worker.volumes import VolumeStore
 from worker.waits import NO_TASK, SHOWN_SECONDS, Waits
 
@@ -129,6 +129,7 @@ class Runner:
         emit: Callable[[Event], None],
         contents: FileContents,
         networks: NetworkFollower,
+        fetch_stored: FetchStored | None = None,
     ) -> None:
         """Begin without running instructions.
 
@@ -143,7 +144,7 @@ class Runner:
         self._emit = emit
         self._contents = contents
         self.waits = Waits(clock, self._note_wait)
-        self._images = TaskImages(images, contents, self.waits, clock)
+        self._images = TaskImages(images, contents, self.waits, clock, fetch_stored)
         self._limit = ConcurrencyLimit(PREPARATIONS_MAX)
         self._working: set[asyncio.Task[None]] = set()
         self._watching: set[asyncio.Task[None]] = set()

@@ -1,4 +1,4 @@
-"""Finds the image of a task: on this node, or in its registry.
+"""Finds the image of a task: on this node, in the cluster's store, or in its registry.
 
 A missing image is pulled. A tag that came from a registry is checked there (`tagchecks`). After any
 error, the task gets the node's image if there is one, and the error for its status.
@@ -20,9 +20,12 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
     reason_of,
+    with_message,
 )
+from proto.imagestore import stored_digest
 from proto.objects import RegistryAuth
-from proto.references import DEFAULT_DOMAIN, registry_of
+from proto.references import DEFAULT_DOMAIN, is_digest, registry_of
+from proto.storenames import store_name
 from proto.text import printable
 from worker.api import Assignment
 from worker.contents import FileContents
@@ -63,16 +66,30 @@ class Images(Protocol):
         """Pull an image from its registry."""
 
 
+FetchStored = Callable[[str], Awaitable[Image]]
+"""Brings the image with the digest of a reference from the cluster's store."""
+
+
 class TaskImages:
     """Provides the images of this node's tasks."""
 
-    def __init__(self, images: Images, contents: FileContents, waits: Waits, clock: Clock) -> None:
+    def __init__(
+        self,
+        images: Images,
+        contents: FileContents,
+        waits: Waits,
+        clock: Clock,
+        fetch_stored: FetchStored | None = None,
+    ) -> None:
         """Use `contents` for credentials, and report long pulls to `waits`."""
         self._images = images
         self._contents = contents
         self._waits = waits
         self._clock = clock
         self._checks = TagChecks()
+        self._fetches = fetch_stored and SharedPulls(
+            lambda ref, _auth, _report: fetch_stored(ref), lambda _: False
+        )
         self._pulls = SharedPulls(
             lambda ref, auth, report: images.pull(ref, auth=auth, progress=report),
             # If the image itself was loaded meanwhile, nobody needs to wait for the registry.
@@ -98,6 +115,10 @@ class TaskImages:
             SwarmError: the pull has failed, and this node does not have the image.
         """
         task, reference = assignment.task, assignment.spec.task.container.image
+        if self._fetches is not None and stored_digest(assignment.spec.task.container):
+            name = reference.partition("@")[0]
+            with self._waits.on(task.id, f"image {name} from the cluster's image store"):
+                return await self._fetches.pull(reference), ""
         is_check = self._local(reference) is not None
         log.info("image_pull_began", task_id=task.id, image=reference, is_check=is_check)
         try:
@@ -105,10 +126,7 @@ class TaskImages:
         except SwarmError as error:
             local = self._local(reference)
             if local is None:
-                if reference in error.message or isinstance(error, DeniedError):
-                    raise
-                message = f"No such image: {reference} ({error.message})"
-                raise NotFoundError("image", reference, message) from error
+                raise _missing(assignment, error, has_store=bool(self._fetches)) from error
             image, reason = local, printable(error.message, _ERROR_CHARACTERS_MAX)
             log.warning("local_image_used", task_id=task.id, image=reference, error=reason)
         self._checks.record(task, reason, self._clock.monotonic())
@@ -156,6 +174,21 @@ class TaskImages:
             return self._images.resolve(reference)
         except NotFoundError:
             return None
+
+
+def _missing(assignment: Assignment, error: SwarmError, *, has_store: bool) -> SwarmError:
+    """Return the error for an image that is neither here nor in its registry."""
+    reference = assignment.spec.task.container.image
+    if reference not in error.message and not isinstance(error, DeniedError):
+        error = NotFoundError("image", reference, f"No such image: {reference} ({error.message})")
+    name = store_name(reference) if has_store and not is_digest(reference) else ""
+    if not name or not isinstance(error, NotFoundError | DeniedError | UnavailableError):
+        return error
+    return with_message(
+        error,
+        f"{error.message}; if a manager has the image, run 'swarm image publish {name}' there, "
+        f"then 'swarm service update --image {name} {assignment.spec.name}'",
+    )
 
 
 def _denied(assignment: Assignment, *, has_auth: bool) -> str:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import secrets
 import sys
+from collections.abc import Iterable
 from getpass import getpass
 from pathlib import Path
 from typing import BinaryIO
@@ -15,12 +17,14 @@ from cli import backupfile
 from cli.clusterspec import availability
 from cli.commands.cluster import ADDRESSES, LISTEN_DEFAULT
 from cli.contentfile import STDIN, given_text
-from cli.errors import CommandError
+from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags
-from cli.format_restore import restore_report
+from cli.format_restore import images_report, restore_report
 from cli.privatefile import write_private
 from cli.program import Console, Spec
+from cli.transport import Query
 from proto.backups import BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
+from proto.storenames import STORE_PATH
 from proto.text import system_reason
 
 
@@ -42,7 +46,7 @@ def _passphrase(flags: Flags, *, is_new: bool) -> str:
     return passphrase
 
 
-def _write(name: str, data: bytes) -> None:
+def _write(name: str, data: bytes | Iterable[bytes]) -> None:
     path = Path(name)
     if path.exists() and not path.is_file():
         raise CommandError(
@@ -76,18 +80,38 @@ def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
         header = backupfile.for_recipient(key, given_text(flags.text("recipient")))
     else:
         header = backupfile.for_passphrase(key, _passphrase(flags, is_new=True))
+    has_images = flags.is_on("images")
+    query = {"consistency": "stale" if flags.is_on("stale") else None}
+    if has_images:
+        _warn_of_missing_images(console, query)
     body = console.engine.stream(
         "POST",
         "/backup/v1/create",
-        {"consistency": "stale" if flags.is_on("stale") else None},
+        query | {"images": "1" if has_images else None},
         headers={BACKUP_KEY_HEADER: key.hex()},
     )
-    data = b"".join((header.line(), *body))
+    first = next(body, b"")  # If the daemon refuses, nothing is written.
+    pieces = itertools.chain((header._replace(has_images=has_images).line(), first), body)
     if name == STDIN:
-        sys.stdout.buffer.write(data)
+        sys.stdout.buffer.writelines(pieces)
         return
-    _write(name, data)
-    console.line(f"Backup written to {name}. It does not include images or volume data.")
+    _write(name, pieces)
+    lacking = "volume data, nor images that are" if has_images else "images or volume data"
+    outside = " outside the cluster's image store" if has_images else ""
+    console.line(f"Backup written to {name}. It does not include {lacking}{outside}.")
+
+
+def _warn_of_missing_images(console: Console, query: Query) -> None:
+    try:
+        images = console.engine.get(f"{STORE_PATH}/images", query)
+    except DaemonError as error:
+        if error.is_not_found:  # It would ignore the request for images.
+            raise CommandError("this daemon has no image store: omit --images") from error
+        raise
+    for image in images:
+        if not image["Copies"]:
+            name = f"{image['LastName']}@{image['Digest']}"
+            console.warn(f"WARNING: no manager has the image {name}, so the backup lacks it")
 
 
 def _backup_key(console: Console, _flags: Flags, arguments: list[str]) -> None:
@@ -137,13 +161,18 @@ def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
         "Ignore": ",".join(flags.many("ignore")),
     }
     with _opened(name) as file:
-        key = _key_of(backupfile.read_header(file.readline(backupfile.HEADER_BYTES_MAX)), flags)
+        header = backupfile.read_header(file.readline(backupfile.HEADER_BYTES_MAX))
+        key = _key_of(header, flags)
+        if header.has_images:
+            query["images"] = "1"
         parts = console.engine.stream(
             "POST", "/backup/v1/restore", query, upload=file, headers={BACKUP_KEY_HEADER: key.hex()}
         )
         answer = json.loads(b"".join(parts))
     node = console.engine.get(f"/nodes/{answer['NodeID']}")
     console.write(restore_report(answer, node["ManagerStatus"]["Addr"]))
+    if answer.get("Images"):
+        console.write(images_report(answer["Images"], is_included=header.has_images))
 
 
 def _rejoin(console: Console, _flags: Flags, arguments: list[str]) -> None:
@@ -157,6 +186,7 @@ _PASSPHRASE = Flag(
 BACKUP = Spec(
     _backup,
     (
+        Flag("images", "", "Include the images of the cluster's image store"),
         _PASSPHRASE,
         Flag("recipient", "file", "Encrypt with this public key (see swarm backup-key)"),
         Flag("stale", "", "Back up this manager's state even if it has no quorum"),

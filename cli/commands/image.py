@@ -19,6 +19,11 @@ from proto.text import system_reason
 
 
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
+    if flags.is_on("cluster"):
+        from cli.commands.image_store import list_stored  # noqa: PLC0415 -- only here
+
+        list_stored(console, flags, arguments)
+        return
     from cli.format_image import DIGEST_VIEW, VIEW, image_rows  # noqa: PLC0415 -- only here
 
     more = {"reference": arguments} if arguments else {}
@@ -254,6 +259,11 @@ def _save(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
+    if flags.is_on("cluster"):
+        from cli.commands.image_store import remove_stored  # noqa: PLC0415 -- only here
+
+        remove_stored(console, flags, arguments)
+        return
     query = {
         "force": "1" if flags.is_on("force") else None,
         "noprune": "1" if flags.is_on("no-prune") else None,
@@ -309,6 +319,7 @@ LIST = Spec(
     _list,
     (
         Flag("all", "", "Show all images (default hides intermediate images)", "a"),
+        Flag("cluster", "", "List the cluster's image store, with copies and users"),
         Flag("digests", "", "Show digests"),
         common.FILTER,
         common.FORMAT,
@@ -383,6 +394,7 @@ SAVE = Spec(
 REMOVE = Spec(
     _remove,
     (
+        Flag("cluster", "", "Remove the name from the cluster's image store, not from this node"),
         Flag("force", "", "Force removal of the image", "f"),
         Flag("no-prune", "", "Do not delete untagged parents"),
         _PLATFORM,

@@ -15,7 +15,7 @@ from cli.servicespec import References, at, create_spec
 from cli.serviceupdate import NOT_AN_UPDATE, PROGRESS, update_spec
 from cli.transport import filters, quoted
 from proto.errors import InvalidError, UnavailableError
-from proto.references import parse_reference, with_tag
+from proto.references import has_host, parse_reference, with_tag
 
 NO_DIGEST_WARNING = """\
 image {image} could not be accessed on a registry to record
@@ -23,6 +23,10 @@ its digest. Each node will access {image} independently,
 possibly leading to different nodes running different
 versions of the image.
 """
+LOCAL_DIFFERS_WARNING = (
+    "WARNING: this node's image {image} is not the one in the cluster's image store, which is "
+    "used. To deploy the local one, run: swarm image publish {image}"
+)
 
 
 def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -112,7 +116,8 @@ class RegistryAnswers:
     def of(self, image: str, headers: dict[str, str]) -> Any:
         """Return the answer about an image; None if its registry has none, or is away."""
         domain = parse_reference(image).domain
-        if image not in self._found and domain not in self._absent:
+        # The cluster's store may have a name without a registry, even if Docker Hub is away.
+        if image not in self._found and (domain not in self._absent or not has_host(image)):
             path = f"/distribution/{quoted(image)}/json"
             try:
                 self._found[image] = self._console.engine.call("GET", path, {}, headers=headers)
@@ -120,6 +125,8 @@ class RegistryAnswers:
                 self._found[image] = None
                 if error.status == UnavailableError.http_status:
                     self._absent.add(domain)
+            if (self._found[image] or {}).get("LocalImageDiffers"):
+                self._console.warn(LOCAL_DIFFERS_WARNING.format(image=image))
         return self._found.get(image)
 
 

@@ -60,6 +60,7 @@ class Audience(Enum):
 
     AUTHORIZED = "clients and managers, as the policy allows"
     OWN_NODE = "the node that the parameter id names"
+    NODES = "the nodes of the cluster, as the handler allows"
     ANYONE = "anyone"
 
 

@@ -6,13 +6,15 @@ All are POST requests, so that a proxy which lets dashboards read the API gives 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import AsyncGenerator
 
 import msgspec
 from aiohttp import web
 
 from engine.backend import InitRequest, RestoreRequest
 from engine.convert.wire import WireInit, decoded
-from engine.gate.route import Body, Doc, Route
+from engine.gate.route import UPLOAD, Doc, Route
 from engine.gate.targets import (
     SWARM,
 )
@@ -21,11 +23,13 @@ from engine.requests import (
     FRESHNESS,
     PEERS,
     RNG,
+    STREAMS,
     backend_of,
+    flag,
     json_response,
     to_the_end,
 )
-from engine.uploads import UPLOAD_PAUSE_SECONDS_MAX
+from engine.uploads import UPLOAD_PAUSE_SECONDS_MAX, upload_of
 from proto.backups import BACKUP_BYTES_MAX, BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
 from proto.errors import InvalidError, UnavailableError
 
@@ -47,6 +51,7 @@ class Restored(msgspec.Struct, frozen=True, rename="pascal"):
     former_nodes: list[str]
     revoked_clients: list[str]
     auto_lock_managers: bool
+    images: int = 0
 
 
 def _key_of(request: web.Request) -> bytes:
@@ -75,7 +80,26 @@ async def create(request: web.Request) -> web.StreamResponse:
     view, peers = backend.control().cluster.state(), request.app[PEERS]
     backup = Backup(request.app[CLOCK].wall(), view, peers.credentials() if peers else None)
     body = await seal_backup(backup, key, request.app[RNG])
-    return web.Response(body=body, content_type="application/octet-stream")
+    if not flag(request, "images"):
+        return web.Response(body=body, content_type=_ENCRYPTED)
+    async with backend.cluster_images.backup(view, body, key) as pieces:
+        return await _streamed(request, pieces)
+
+
+async def _streamed(request: web.Request, pieces: AsyncGenerator[bytes]) -> web.StreamResponse:
+    """Send a backup. If that is interrupted, the response has no end, so the client notices."""
+    response = web.StreamResponse(headers={"Content-Type": _ENCRYPTED})
+    with request.app[STREAMS].held():
+        async with contextlib.aclosing(pieces):
+            await response.prepare(request)
+            try:
+                async for piece in pieces:
+                    await response.write(piece)
+            except BaseException:
+                if request.transport is not None:
+                    request.transport.abort()
+                raise
+    return response
 
 
 async def restore(request: web.Request) -> web.StreamResponse:
@@ -85,7 +109,11 @@ async def restore(request: web.Request) -> web.StreamResponse:
     key = _key_of(request)
     given = {name: request.query[name] for name in _OF_THE_NODE if name in request.query}
     wire = decoded(given, WireInit)
-    backup = await asyncio.to_thread(open_backup, await _whole_body(request), key)
+    backend, reader = backend_of(request), None
+    if flag(request, "images"):
+        reader = backend.cluster_images.backup_reader(upload_of(request), key)
+    state = await (_whole_body(request) if reader is None else reader.state())
+    backup = await asyncio.to_thread(open_backup, state, key)
     view, ignored = backup.view, frozenset(request.query.get("Ignore", "").split(","))
     init = InitRequest(
         listen_addr=wire.listen_addr,
@@ -94,7 +122,11 @@ async def restore(request: web.Request) -> web.StreamResponse:
         availability=wire.availability,
         restored=RestoreRequest(view, backup.credentials, ignored),
     )
-    node_id = await to_the_end(request, backend_of(request).swarm_init(init))
+    async with contextlib.AsyncExitStack() as stack:
+        # A node that is in a swarm refuses the restore, and need not read the blobs first.
+        if reader is not None and not backend.node_id:
+            await stack.enter_async_context(reader.restored_blobs())
+        node_id = await to_the_end(request, backend.swarm_init(init))
     return json_response(
         Restored(
             node_i_d=node_id,
@@ -107,6 +139,7 @@ async def restore(request: web.Request) -> web.StreamResponse:
             former_nodes=sorted(node.name or node.id for node in view.nodes),
             revoked_clients=sorted(client.name for client in view.clients),
             auto_lock_managers=bool(view.require_cluster().unlock_key),
+            images=len(view.images),
         )
     )
 
@@ -140,7 +173,10 @@ ROUTES = (
         SWARM,
         doc=Doc(
             "Return the encrypted cluster state.",
-            query={"consistency": "With `stale`, no quorum is needed on the socket."},
+            query={
+                "consistency": "With `stale`, no quorum is needed on the socket.",
+                "images": "With 1, the blobs of the cluster's image store follow, of any size.",
+            },
             headers=_KEY_HEADER,
             response=_ENCRYPTED,
         ),
@@ -151,12 +187,13 @@ ROUTES = (
         restore,
         "swarm.restore",
         SWARM,
-        body=Body(bytes_max=BACKUP_BYTES_MAX, is_streamed=True),
+        body=UPLOAD,
         doc=Doc(
             "Restore a cluster from a backup, with this node as its only manager.",
             query={
                 **dict.fromkeys(_OF_THE_NODE, "As in `POST /swarm/init`."),
                 "Ignore": "Comma-separated addresses at which no old manager responds.",
+                "images": "With 1, the backup was created with images.",
             },
             headers=_KEY_HEADER,
             request=_ENCRYPTED,

@@ -1,4 +1,4 @@
-"""The route /distribution: the digest and the platforms of an image in its registry.
+"""The route /distribution: the digest and the platforms of an image in its registry or the store.
 
 Clients ask for the digest when they create a service, so that all nodes run the same image. For an
 image that exists only on this node the answer is an error at once, without asking a registry: the
@@ -18,10 +18,11 @@ from engine.gate.route import Route
 from engine.gate.targets import (
     DAEMON,
 )
-from engine.requests import backend_of, json_response, registry_auth
+from engine.requests import FRESHNESS, backend_of, json_response, registry_auth
+from manager.control.images.pinning import find_image
 from proto.errors import NotFoundError, UnavailableError
 from proto.json_text import JsonError, decode_json
-from proto.references import Reference, parse_tagged
+from proto.references import Reference, has_host, parse_tagged
 from worker.images.config import digest_of
 from worker.images.manifests import checked_digest, parse_manifest
 
@@ -36,9 +37,11 @@ _MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Ask the registry for an image's digest and platforms."""
+    reference = parse_tagged(request.match_info["name"])
+    if (stored := await _in_store(request)) is not None:
+        return json_response(stored)
     from worker.images import sources  # noqa: PLC0415 -- loaded on first use
 
-    reference = parse_tagged(request.match_info["name"])
     _refuse_local(request, reference)
     auth, limits = registry_auth(request), sources.quick_limits(CONNECT_SECONDS_MAX)
     try:
@@ -58,6 +61,29 @@ async def inspect(request: web.Request) -> web.StreamResponse:
             f"the registry {reference.domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"
         ) from None
     return json_response(distribution_to_json(manifest, platforms or []))
+
+
+async def _in_store(request: web.Request) -> Json | None:
+    """Describe the image if the cluster's store has it.
+
+    `LocalImageDiffers` is not in Docker's API. It says that this node has another image under that
+    name, which the user may believe to be deploying.
+    """
+    backend, name = backend_of(request), request.match_info["name"]
+    if not backend.is_manager or has_host(name):
+        return None
+    await request.app[FRESHNESS].is_fresh(backend)
+    image = find_image(backend.control().cluster.state(), name)
+    if image is None:
+        return None
+    try:
+        differs = backend.images.resolve(name).id != image.image_id
+    except NotFoundError:
+        differs = False
+    platform = {"architecture": image.architecture, "os": image.os, "variant": image.variant}
+    descriptor = {"mediaType": image.media_type, "digest": image.id, "size": image.blobs[0].size}
+    found: Json = {"Descriptor": descriptor, "Platforms": [compact(platform)]}
+    return found | ({"LocalImageDiffers": True} if differs else {})
 
 
 def _refuse_local(request: web.Request, reference: Reference) -> None:

@@ -50,9 +50,11 @@ from engine.requests import (
 from engine.timestamps import rfc3339
 from manager.allocator.kept_ports import REMEDY, KeptPorts
 from manager.control import AuthSource, UpdateOrder, warnings_about
+from manager.control.images.pinning import source_notes
 from proto.autoscaling import scaling_rule
 from proto.errors import InvalidError, NameConflictError, NotFoundError, SequenceConflictError
 from proto.ids import ServiceID
+from proto.imagestore import stored_digest
 from proto.levels import STACK_LEVEL
 from proto.objects import RegistryAuth, ReplicatedMode, Service, ServiceSpec
 from proto.text import printable, whole_number
@@ -157,8 +159,21 @@ async def create(request: web.Request) -> web.StreamResponse:
         service_id = await create_named(spec)
     else:
         service_id = await _created_with_a_name(create_named, spec, request.app[RNG])
-    warnings = _warnings(request, spec, service_id)
+    warnings = _source_notes(control, service_id) + _warnings(request, spec, service_id)
     return json_response({"ID": service_id, "Warnings": warnings or None}, 201)
+
+
+def _present_spec(control: Control, reference: str) -> ServiceSpec | None:
+    try:
+        return control.services.get(reference).spec
+    except (NotFoundError, InvalidError):
+        return None  # Whatever needs the service reports that.
+
+
+def _source_notes(control: Control, reference: str, former: ServiceSpec | None = None) -> list[str]:
+    """Say so if a service has just got an image from the cluster's store."""
+    spec = _present_spec(control, reference)
+    return [] if spec is None else source_notes(control.nodes.all, spec, former)
 
 
 def _warnings(request: web.Request, spec: ServiceSpec, reference: str) -> list[str]:
@@ -220,7 +235,7 @@ async def update(request: web.Request) -> web.StreamResponse:
     if "progress" in request.query:
         await control.services.order(reference, version, _order_of(request.query["progress"]))
         return json_response({"Warnings": None})
-    spec = await _spec_of(request)
+    spec, former = await _spec_of(request), _present_spec(control, reference)
     auth = _new_registry_auth(request)
     try:
         await control.services.update(reference, version, spec, registry_auth=auth)
@@ -232,10 +247,17 @@ async def update(request: web.Request) -> web.StreamResponse:
             error,
             given=version,
             committed=found.asked_version,
-            is_wanted=found.spec == spec
+            is_wanted=(found.spec == spec or _has_pinned(control, found, spec))
             and (isinstance(auth, AuthSource) or found.registry_auth == auth),
         )
-    return json_response({"Warnings": _warnings(request, spec, reference) or None})
+    warnings = _source_notes(control, reference, former) + _warnings(request, spec, reference)
+    return json_response({"Warnings": warnings or None})
+
+
+def _has_pinned(control: Control, service: Service, spec: ServiceSpec) -> bool:
+    """Tell whether a service has a spec, with the digest that the leader has added to it."""
+    is_stored = bool(stored_digest(service.spec.task.container))
+    return is_stored and service.spec == control.services.pinned(spec, service.previous_spec)
 
 
 def _order_of(text: str) -> UpdateOrder:

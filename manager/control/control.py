@@ -28,6 +28,7 @@ from proto.ids import NodeID, ServiceID
 from proto.objects import Config, Secret
 
 if TYPE_CHECKING:
+    from manager.control.images.control import ImageControl
     from manager.control.stacks.control import StackControl
 
 
@@ -95,6 +96,13 @@ class Control:
         from manager.control.stacks.control import StackControl  # noqa: PLC0415 -- see above
 
         return StackControl(self._store, self._rng, self.networks)
+
+    @cached_property
+    def images(self) -> ImageControl:
+        """The cluster's image store; its code is loaded at the first use."""
+        from manager.control.images.control import ImageControl  # noqa: PLC0415 -- see above
+
+        return ImageControl(self._store)
 
     def suppose(self, what: Supposition) -> tuple[View, tuple[NodeID, ...]]:
         """Return the state that changes would lead to, and the nodes that die; see `supposed`."""

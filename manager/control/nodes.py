@@ -10,6 +10,7 @@ from manager.control.placement import explain_node
 from manager.control.references import find_node
 from manager.control.validation import check_node_spec, check_version
 from manager.store import Store, Transaction, View
+from manager.store.imagecopies import awaited_images, staying_managers
 from proto.errors import PreconditionError
 from proto.ids import NodeID
 from proto.levels import check_node_level
@@ -105,6 +106,7 @@ class NodeControl:
         def change(tx: Transaction) -> None:
             node = find_node(tx, ref)
             if self._is_manager(node):
+                _refuse_while_copying(tx, node)
                 raise PreconditionError(
                     f"node {node.id} is a cluster manager and is a member of the raft cluster. "
                     "It must be demoted to worker before removal"
@@ -140,6 +142,17 @@ def _with_manager_status(node: Node, managers: Mapping[NodeID, ManagerStatus]) -
     if status == node.manager_status:
         return node
     return msgspec.structs.replace(node, manager_status=status)
+
+
+def _refuse_while_copying(view: View, node: Node) -> None:
+    """Say so if a demoted manager is still one because others lack its images."""
+    if node.spec.role is NodeRole.WORKER:
+        ready = {row.id for row in view.nodes if row.status.state is NodeState.READY}
+        if awaited := awaited_images(view.images, node.id, staying_managers(view, node.id), ready):
+            raise PreconditionError(
+                f"node {node.id} stays a manager until the others have fetched {len(awaited)} of "
+                "its images: see swarm image ls --cluster, and try again then"
+            )
 
 
 def _refuse_last_demotion(view: View) -> None:

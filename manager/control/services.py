@@ -14,6 +14,7 @@ from typing import Literal
 from manager.control import service_changes as changes
 from manager.control.balance import PlannedMove, begun, obstacle_of, planned, refuse_bound
 from manager.control.history import KeptVersion, kept_versions, returned_to
+from manager.control.images.pinning import pinned
 from manager.control.placement import explain_service
 from manager.control.references import find_service
 from manager.control.support import refuse_unsupported
@@ -90,6 +91,10 @@ class ServiceControl:
         refuse_unsupported(spec)
         refuse_disallowed(self._store.view(), spec)
 
+    def pinned(self, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
+        """Return a spec as an update from `former` would pin it to the cluster's image store."""
+        return pinned(self._store.view(), spec, former)
+
     async def create(
         self,
         spec: ServiceSpec,
@@ -98,6 +103,8 @@ class ServiceControl:
         registry_auth: RegistryAuth | None = None,
     ) -> ServiceID:
         """Create a service, with its published ports and the first version of its spec.
+
+        An image that the cluster's store has is pinned to its digest, here and in `update`.
 
         Args:
             spec: the service's spec.
@@ -125,7 +132,7 @@ class ServiceControl:
                 return  # An earlier attempt has created the service.
             refuse_disallowed(tx, spec)
             service = changes.created(
-                tx, new, spec, version=tx.version, registry_auth=registry_auth
+                tx, new, pinned(tx, spec), version=tx.version, registry_auth=registry_auth
             )
             tx.create(service)
             tx.create(changes.spec_version_of(service))
@@ -173,7 +180,11 @@ class ServiceControl:
             else:
                 refuse_disallowed(tx, spec, service.spec)
                 updated = changes.updated(
-                    tx, service, spec, version=tx.version, registry_auth=registry_auth
+                    tx,
+                    service,
+                    pinned(tx, spec, service.spec),
+                    version=tx.version,
+                    registry_auth=registry_auth,
                 )
             write_update(tx, updated)
 

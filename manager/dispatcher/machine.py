@@ -82,7 +82,12 @@ from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
 from manager.dispatcher.slowness import DELAY_SECONDS_MIN, Slowness, extra_for
 from manager.dispatcher.statuses import IgnoredStatuses, cost
-from manager.dispatcher.subscriptions import SUBSCRIPTIONS_MAX, LogSubscriptions, obstacle_to
+from manager.dispatcher.subscriptions import (
+    SUBSCRIPTIONS_MAX,
+    LogSubscriptions,
+    node_asked_by,
+    obstacle_to,
+)
 from manager.store.tables import View
 from manager.store.watch import Change, Resync
 from nodeport.allowance import Allowance, Rate
@@ -765,8 +770,7 @@ class DispatcherMachine:
 
     def _pass_on(self, request: TaskRequest) -> None:
         """Send a request to the task's node, and tell the manager whether that was possible."""
-        task = self._view.tasks.get(request.task_id)
-        session = None if task is None else self._of_node.get(task.node_id)
+        session = self._of_node.get(node_asked_by(request, self._view))
         if session is None:
             self._out.append(AnswerSubscriber(request.id, obstacle_to(request, self._view)))
             return

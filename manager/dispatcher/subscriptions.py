@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from manager.store.tables import View
-from proto.connections import TaskRequest
+from proto.connections import ConnectionRequest, TaskRequest
 from proto.ids import NodeID, TaskID
 
 SUBSCRIPTIONS_MAX = 20_000
@@ -62,6 +62,8 @@ class LogSubscriptions:
             task = view.tasks.get(task_id)
             if task is not None and task.node_id == node_id:
                 yield from requests.values()
+            elif not task_id:
+                yield from (r for r in requests.values() if node_asked_by(r, view) == node_id)
 
     def check(self) -> None:
         """Verify that both indexes hold the same."""
@@ -70,16 +72,24 @@ class LogSubscriptions:
         assert all(self._by_task.values())
 
 
+def node_asked_by(request: TaskRequest, view: View) -> NodeID:
+    """Return the node that a request is for; "" if there is none."""
+    if isinstance(request, ConnectionRequest) and request.node_id:
+        return request.node_id
+    task = view.tasks.get(request.task_id)
+    return NodeID("") if task is None else task.node_id
+
+
 def obstacle_to(request: TaskRequest, view: View) -> str:
     """Return the reason why no node can be asked for the output of a task."""
-    task = view.tasks.get(request.task_id)
-    if task is None:
+    node_id = node_asked_by(request, view)
+    if not node_id and request.task_id not in view.tasks:
         return f"task {request.task_id} no longer exists"
-    if not task.node_id:
+    if not node_id:
         return f"task {request.task_id} is not assigned to a node yet"
-    node = view.nodes.get(task.node_id)
+    node = view.nodes.get(node_id)
     if node is None:
-        return f"node {task.node_id} is no longer in the swarm"
+        return f"node {node_id} is no longer in the swarm"
     hostname = node.description.hostname
     name = f"{hostname} ({node.id})" if hostname else node.id
     return f"node {name} is not connected to a manager"

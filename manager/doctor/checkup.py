@@ -9,6 +9,7 @@ import msgspec
 
 from manager.allocator.kept_ports import port_checks
 from manager.doctor import cluster
+from manager.doctor.images import image_checks
 from manager.doctor.logshippers import log_shipper_checks
 from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
 from manager.store import View
@@ -85,6 +86,7 @@ async def check_cluster(
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
         *cluster.growth_checks(view),
+        *image_checks(view),
         *port_checks(view),
         *log_shipper_checks(service.spec for service in view.services),
         *or_else_ok(

@@ -15,8 +15,9 @@ from manager.logbroker.collector import START_SECONDS_MAX, Subscriber
 from manager.store.tables import View
 from nodeport.relay.api import CONNECTIONS_MAX, NodeConnection
 from proto.connections import ConnectionRequest
-from proto.errors import NotFoundError, UnavailableError
-from proto.ids import NodeID, new_id
+from proto.errors import NotFoundError, PreconditionError, UnavailableError
+from proto.ids import NodeID, TaskID, new_id
+from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import NodeState, Task
 
 IDLE_MAX = 8
@@ -76,17 +77,39 @@ class Connector:
         if node is None or node.status.state is NodeState.DOWN:
             state = "is no longer in the swarm" if node is None else "is down"
             raise UnavailableError(f"node {task.node_id}, which runs task {task.id}, {state}")
-        known = self._nodes.setdefault(task.node_id, _OfNode())
+        return await self._connection(task.node_id, task.id)
+
+    async def connect_node(self, node_id: NodeID) -> NodeConnection:
+        """Return a connection with a node, whether it has tasks or not.
+
+        Raises:
+            PreconditionError: the node's swarmd, or that of a manager, is too old for this.
+            UnavailableError: the node cannot be reached.
+        """
+        view = self._view()
+        node = view.nodes.get(node_id)
+        if node is None or node.status.state is NodeState.DOWN:
+            state = "is no longer in the swarm" if node is None else "is down"
+            raise UnavailableError(f"node {node_id if node is None else node.name} {state}")
+        if min(view.feature_level, node.description.engine.feature_level) < IMAGE_STORE_LEVEL:
+            raise PreconditionError(
+                f"this needs feature level {IMAGE_STORE_LEVEL} on node {node.name} and on all "
+                "managers: upgrade swarmd on them"
+            )
+        return await self._connection(node_id, TaskID(""))
+
+    async def _connection(self, node_id: NodeID, task_id: TaskID) -> NodeConnection:
+        known = self._nodes.setdefault(node_id, _OfNode())
         if known.idle:
             return known.idle.pop()
         if len(known.open) >= CONNECTIONS_MAX:
             raise UnavailableError(
-                f"node {task.node_id} has {CONNECTIONS_MAX} client connections through this "
+                f"node {node_id} has {CONNECTIONS_MAX} client connections through this "
                 "manager, which is the limit: close some of them, or use another manager"
             )
-        return await self._requested(task, known)
+        return await self._requested(node_id, task_id, known)
 
-    async def _requested(self, task: Task, known: _OfNode) -> NodeConnection:
+    async def _requested(self, node_id: NodeID, task_id: TaskID, known: _OfNode) -> NodeConnection:
         obstacle: str | None = "there is no leader"
 
         def answer(text: str) -> None:
@@ -95,9 +118,10 @@ class Connector:
 
         request = ConnectionRequest(
             id=new_id(self._rng),
-            task_id=task.id,
+            task_id=task_id,
             manager_id=self._manager_id,
             address=self.address,
+            node_id=NodeID("") if task_id else node_id,
         )
         arrival: asyncio.Future[NodeConnection] = asyncio.get_running_loop().create_future()
         known.waiting.append(arrival)
@@ -107,7 +131,7 @@ class Connector:
                 return await arrival
         except TimeoutError:
             reason = obstacle or "it did not connect to this manager when requested"
-            raise UnavailableError(f"cannot reach node {task.node_id}: {reason}") from None
+            raise UnavailableError(f"cannot reach node {node_id}: {reason}") from None
         finally:
             self._subscriber.unsubscribe(request.id)
             if arrival in known.waiting:

@@ -20,21 +20,25 @@ import msgspec
 from proto.autoscaling import AUTOSCALE
 from proto.errors import InvariantViolationError, UnavailableError
 from proto.fixed_addresses import has_fixed_address
+from proto.imagestore import stored_digest
 from proto.levels import FIRST_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     AttachedContainer,
     ClientCertificate,
     Cluster,
+    ClusterImage,
     Config,
     File,
     FileVersion,
+    ImageTag,
     Network,
     NetworkAddresses,
     Node,
     Object,
     Secret,
     Service,
+    ServiceSpec,
     ServiceSpecVersion,
     StackRevision,
     Task,
@@ -148,6 +152,12 @@ def _has_registry_auth(service: Service) -> tuple[Hashable, ...]:
     return (True,) if service.registry_auth or service.previous_registry_auth else ()
 
 
+def _stored_images(*specs: ServiceSpec | None) -> tuple[Hashable, ...]:
+    """Return the digests of the specs' images that are in the cluster's image store."""
+    digests = {stored_digest(spec.task.container) for spec in specs if spec is not None}
+    return tuple(sorted(digests - {""}))
+
+
 def _tunnel_keys(node: Node) -> tuple[Hashable, ...]:
     keys = (node.description.tunnel_key, node.description.spare_tunnel_key)
     return tuple(key for key in keys if key)
@@ -218,6 +228,7 @@ SERVICES = TableSpec(
         # Services that are scaled by what their tasks use.
         Index("autoscaled", lambda service: (True,) if AUTOSCALE in service.spec.labels else ()),
         _STACK,
+        Index("image", lambda service: _stored_images(service.spec, service.previous_spec)),
     ),
 )
 SPEC_VERSIONS = TableSpec(
@@ -225,7 +236,10 @@ SPEC_VERSIONS = TableSpec(
     "spec_versions",
     "service spec version",
     ServiceSpecVersion,
-    (Index("service_id", lambda row: (row.service_id,)),),
+    (
+        Index("service_id", lambda row: (row.service_id,)),
+        Index("image", lambda row: _stored_images(row.spec)),
+    ),
 )
 TASKS = TableSpec(
     5,
@@ -285,12 +299,19 @@ STACK_REVISIONS = TableSpec(
     (
         Index("stack", lambda revision: (revision.stack,)),
         Index("file_version", lambda revision: revision.file_versions),
+        Index("image", lambda revision: revision.images),
     ),
+)
+IMAGES = TableSpec(
+    12, "images", "image", ClusterImage, (Index("image_id", lambda image: (image.image_id,)),)
+)
+IMAGE_TAGS = TableSpec(
+    13, "image_tags", "image name", ImageTag, (Index("image", lambda tag: (tag.digest,)),)
 )
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
-    *(SECRETS, CONFIGS, FILE_VERSIONS, CLIENTS, STACK_REVISIONS),
+    *(SECRETS, CONFIGS, FILE_VERSIONS, CLIENTS, STACK_REVISIONS, IMAGES, IMAGE_TAGS),
 )
 
 _BY_KIND: dict[type[Any], int] = {spec.kind: i for i, spec in enumerate(TABLES)}
@@ -582,6 +603,19 @@ class View:
         Services, networks, secrets and configs have an index `stack` as well.
         """
         return self._tables[10]
+
+    @property
+    def images(self) -> TableView[ClusterImage]:
+        """The images of the cluster's store, by the digest of their manifest; index `image_id`."""
+        return self._tables[11]
+
+    @property
+    def image_tags(self) -> TableView[ImageTag]:
+        """The names in the cluster's store; the key of the index `image` is a digest.
+
+        Services, spec versions and stack revisions have such an index as well.
+        """
+        return self._tables[12]
 
     def check(self) -> None:
         """Verify every table; raises `InvariantViolationError`."""

@@ -57,6 +57,7 @@ def connection_request_to_wire(request: ConnectionRequest) -> pb.ConnectionReque
         task_id=request.task_id,
         manager_id=request.manager_id,
         address=request.address,
+        node_id=request.node_id,
     )
 
 
@@ -67,6 +68,7 @@ def connection_request_of(message: pb.ConnectionRequest) -> ConnectionRequest:
         task_id=TaskID(message.task_id),
         manager_id=NodeID(message.manager_id),
         address=message.address,
+        node_id=NodeID(message.node_id),
     )
 
 

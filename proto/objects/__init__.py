@@ -50,6 +50,7 @@ from proto.objects.files import (
     file_version_id,
     with_contents,
 )
+from proto.objects.images import ClusterImage, ImageBlob, ImageTag
 from proto.objects.network import (
     ATTACHMENTS_BYTES_MAX,
     BRIDGE_NETWORK,
@@ -150,6 +151,7 @@ __all__ = [
     "Attempts",
     "ClientCertificate",
     "Cluster",
+    "ClusterImage",
     "ClusterSpec",
     "Config",
     "ConfigReference",
@@ -174,6 +176,8 @@ __all__ = [
     "GlobalMode",
     "HealthConfig",
     "HostSettings",
+    "ImageBlob",
+    "ImageTag",
     "JobRun",
     "JobSchedule",
     "JoinTokens",

@@ -24,6 +24,7 @@ from proto.levels import FIRST_LEVEL
 from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.clients import ClientCertificate
 from proto.objects.files import Config, FileVersion, Secret
+from proto.objects.images import ClusterImage, ImageTag
 from proto.objects.network import (
     DATA_PATH_PORT,
     SUBNET_SIZE,
@@ -598,6 +599,8 @@ Object = (
     | FileVersion
     | ClientCertificate
     | StackRevision
+    | ClusterImage
+    | ImageTag
 )
 
 ObservedObject = Cluster | Node | Service

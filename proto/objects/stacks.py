@@ -20,6 +20,7 @@ class StackRevision(Stored, frozen=True):
         data: the specs and compose files, compressed by `manager.control.stacks.state`. It has no
             contents of secrets or configs.
         has_failed: whether the update of a service to it was rolled back, or paused by failures.
+        images: the digests of its images in the cluster's store, which are therefore kept.
     """
 
     id: str
@@ -36,3 +37,4 @@ class StackRevision(Stored, frozen=True):
     file_versions: tuple[str, ...] = ()
     data: bytes = b""
     has_failed: bool = False
+    images: tuple[str, ...] = ()

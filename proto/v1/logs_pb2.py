@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13proto/v1/logs.proto\x12\x08swarm.v1\"_\n\nLogRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x0f\n\x07options\x18\x03 \x01(\x0c\x12\x12\n\nmanager_id\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\"U\n\x11\x43onnectionRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x12\n\nmanager_id\x18\x03 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\"\x82\x01\n\x06LogAsk\x12)\n\tsubscribe\x18\x01 \x01(\x0b\x32\x14.swarm.v1.LogRequestH\x00\x12\x15\n\x0bunsubscribe\x18\x02 \x01(\tH\x00\x12.\n\x07\x63onnect\x18\x03 \x01(\x0b\x32\x1b.swarm.v1.ConnectionRequestH\x00\x42\x06\n\x04kind\")\n\tLogAnswer\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08obstacle\x18\x02 \x01(\t\"=\n\x08LogLines\x12\x0f\n\x07records\x18\x01 \x01(\x0c\x12\x0f\n\x07is_last\x18\x02 \x01(\x08\x12\x0f\n\x07problem\x18\x03 \x01(\t\"\x0e\n\x0cLogPublished2q\n\x04Logs\x12\x30\n\x03\x41sk\x12\x10.swarm.v1.LogAsk\x1a\x13.swarm.v1.LogAnswer(\x01\x30\x01\x12\x37\n\x07Publish\x12\x12.swarm.v1.LogLines\x1a\x16.swarm.v1.LogPublished(\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13proto/v1/logs.proto\x12\x08swarm.v1\"_\n\nLogRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x0f\n\x07options\x18\x03 \x01(\x0c\x12\x12\n\nmanager_id\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\"f\n\x11\x43onnectionRequest\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x12\n\nmanager_id\x18\x03 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x0f\n\x07node_id\x18\x05 \x01(\t\"\x82\x01\n\x06LogAsk\x12)\n\tsubscribe\x18\x01 \x01(\x0b\x32\x14.swarm.v1.LogRequestH\x00\x12\x15\n\x0bunsubscribe\x18\x02 \x01(\tH\x00\x12.\n\x07\x63onnect\x18\x03 \x01(\x0b\x32\x1b.swarm.v1.ConnectionRequestH\x00\x42\x06\n\x04kind\")\n\tLogAnswer\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08obstacle\x18\x02 \x01(\t\"=\n\x08LogLines\x12\x0f\n\x07records\x18\x01 \x01(\x0c\x12\x0f\n\x07is_last\x18\x02 \x01(\x08\x12\x0f\n\x07problem\x18\x03 \x01(\t\"\x0e\n\x0cLogPublished2q\n\x04Logs\x12\x30\n\x03\x41sk\x12\x10.swarm.v1.LogAsk\x1a\x13.swarm.v1.LogAnswer(\x01\x30\x01\x12\x37\n\x07Publish\x12\x12.swarm.v1.LogLines\x1a\x16.swarm.v1.LogPublished(\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,15 +34,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LOGREQUEST']._serialized_start=33
   _globals['_LOGREQUEST']._serialized_end=128
   _globals['_CONNECTIONREQUEST']._serialized_start=130
-  _globals['_CONNECTIONREQUEST']._serialized_end=215
-  _globals['_LOGASK']._serialized_start=218
-  _globals['_LOGASK']._serialized_end=348
-  _globals['_LOGANSWER']._serialized_start=350
-  _globals['_LOGANSWER']._serialized_end=391
-  _globals['_LOGLINES']._serialized_start=393
-  _globals['_LOGLINES']._serialized_end=454
-  _globals['_LOGPUBLISHED']._serialized_start=456
-  _globals['_LOGPUBLISHED']._serialized_end=470
-  _globals['_LOGS']._serialized_start=472
-  _globals['_LOGS']._serialized_end=585
+  _globals['_CONNECTIONREQUEST']._serialized_end=232
+  _globals['_LOGASK']._serialized_start=235
+  _globals['_LOGASK']._serialized_end=365
+  _globals['_LOGANSWER']._serialized_start=367
+  _globals['_LOGANSWER']._serialized_end=408
+  _globals['_LOGLINES']._serialized_start=410
+  _globals['_LOGLINES']._serialized_end=471
+  _globals['_LOGPUBLISHED']._serialized_start=473
+  _globals['_LOGPUBLISHED']._serialized_end=487
+  _globals['_LOGS']._serialized_start=489
+  _globals['_LOGS']._serialized_end=602
 # @@protoc_insertion_point(module_scope)

@@ -63,11 +63,14 @@ class ConnectionRequest(_message.Message):
     TASK_ID_FIELD_NUMBER: _builtins.int
     MANAGER_ID_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
+    NODE_ID_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     task_id: _builtins.str
     manager_id: _builtins.str
     """Who wants it, and the address of its node port."""
     address: _builtins.str
+    node_id: _builtins.str
+    """The node, in place of a task."""
     def __init__(
         self,
         *,
@@ -75,10 +78,11 @@ class ConnectionRequest(_message.Message):
         task_id: _builtins.str = ...,
         manager_id: _builtins.str = ...,
         address: _builtins.str = ...,
+        node_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "id", b"id", "manager_id", b"manager_id", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "id", b"id", "manager_id", b"manager_id", "node_id", b"node_id", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

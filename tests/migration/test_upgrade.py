@@ -20,7 +20,7 @@ from proto.errors import SwarmError
 from proto.levels import FEATURE_LEVEL
 from tests.packages import PACKAGES, ROOT
 
-FORMER_COMMIT = "e7272be4"
+FORMER_COMMIT = "e3a44d73"
 UNGATED_COMMIT = "7c2bdb07"
 LEVELS = {UNGATED_COMMIT: 3, FORMER_COMMIT: FEATURE_LEVEL - 1}
 PRESENT = ROOT

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
+from concurrent.futures import Executor
 from pathlib import Path
 from typing import Protocol, TypeVar
 
@@ -114,12 +115,15 @@ class StreamReader:
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
 
-async def in_thread(function: Callable[[threading.Event], T], where: Path) -> T:
+async def in_thread(
+    function: Callable[[threading.Event], T], where: Path, threads: Executor | None = None
+) -> T:
     """Run `function` in a thread, and wait until it has ended, even if the caller is cancelled.
 
     Args:
         function: the function. It gets the event that tells it to stop.
         where: the directory to which it writes; errors name it.
+        threads: the threads to use; by default those of the event loop.
 
     Raises:
         ResourceExhaustedError: the disk is full.
@@ -127,7 +131,7 @@ async def in_thread(function: Callable[[threading.Event], T], where: Path) -> T:
     """
     stop = threading.Event()
     loop = asyncio.get_running_loop()
-    future = loop.run_in_executor(None, _translated, function, stop, where)
+    future = loop.run_in_executor(threads, _translated, function, stop, where)
     try:
         return await asyncio.shield(future)
     except asyncio.CancelledError:

@@ -25,6 +25,7 @@ from manager.control.contents import (
     set_content,
 )
 from manager.control.files import KINDS, check_file_spec
+from manager.control.images.pinning import pinned, source_notes
 from manager.control.networks import check_network_spec, note_on
 from manager.control.registry_auth import AuthSource
 from manager.control.services import delete_service, write_update
@@ -227,6 +228,9 @@ class _Application:
         if self._failed and not self._failed.isdisjoint(_references(wanted.spec)):
             return ""
         spec = with_files(tx, merged_spec(wanted, former), self._contents)
+        if not self._deployment.restores:
+            spec = pinned(tx, spec, former, is_deployment=not wanted.keeps_image)
+            self._warnings += source_notes(lambda: tx.nodes, spec, former)
         self._warnings += warnings_about(spec)
         if service is None:
             self._create_service(spec, wanted)

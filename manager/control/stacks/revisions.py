@@ -156,6 +156,7 @@ def _add(
             service_count=len(state.services),
             file_versions=state.file_versions(),
             data=encode_state(state),
+            images=state.images(),
         )
     )
     return number

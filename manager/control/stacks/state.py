@@ -10,6 +10,7 @@ import msgspec
 
 from manager.control.contents import file_versions_of
 from manager.store import View
+from proto.imagestore import stored_digest
 from proto.objects import Config, NetworkSpec, Secret, ServiceSpec, file_version_id
 from proto.objects.spec import Stored
 
@@ -38,6 +39,11 @@ class StackState(Stored, frozen=True):
         for spec in self.services.values():
             found |= {row for row in file_versions_of(spec) if row.partition(".")[0] in own}
         return tuple(sorted(found))
+
+    def images(self) -> tuple[str, ...]:
+        """Return the digests of its services' images that are in the cluster's store."""
+        digests = {stored_digest(spec.task.container) for spec in self.services.values()}
+        return tuple(sorted(digests - {""}))
 
 
 class ObjectChange(NamedTuple):

@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 from lab.image import make_rootfs_tar
-from proto.levels import RESTORE_LEVEL, STACK_LEVEL
+from proto.levels import IMAGE_STORE_LEVEL, RESTORE_LEVEL, STACK_LEVEL
 from tests.integration.cluster.conftest import Cluster
 
 HERE = Path(__file__).parent
@@ -34,6 +34,8 @@ def record(cluster, level):
         "service create -d --name nightly --mode cron --schedule @daily bb:1 true",
     ):
         cluster.swarm("m1", *line.split(), data="sesame")
+    if level >= IMAGE_STORE_LEVEL:
+        cluster.swarm("m1", "image", "publish", "bb:1")
     if level >= STACK_LEVEL:
         cluster.swarm("m1", "stack", "deploy", "-c", "-", "shop", data=STACK)
     if level >= RESTORE_LEVEL:

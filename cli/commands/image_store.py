@@ -1,0 +1,105 @@
+"""The commands for the cluster's image store: `image publish`, and `--cluster` of `ls` and `rm`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from datetime import datetime
+from fnmatch import fnmatchcase
+from typing import Any
+
+from cli.commands import common
+from cli.errors import CommandError
+from cli.flags import Flag, Flags
+from cli.format_image import NONE, SIZE_DIGITS, short_id
+from cli.program import Console, Spec
+from cli.transport import quoted
+from cli.views import Listing, Row
+from gotext.durations import human_duration
+from gotext.units import human_size
+from proto.storenames import STORE_PATH, publication_line
+
+VIEW = Listing(
+    headers={
+        "Repository": "REPOSITORY",
+        "Tag": "TAG",
+        "Digest": "DIGEST",
+        "ID": "IMAGE ID",
+        "CreatedSince": "PUBLISHED",
+        "Size": "SIZE",
+        "Platform": "PLATFORM",
+        "Copies": "COPIES",
+        "Managers": "MANAGERS",
+        "Users": "USED BY",
+    },
+    columns=("Repository", "Tag", "Digest", "CreatedSince", "Size", "Copies", "Users"),
+)
+
+
+def _rows(image: Mapping[str, Any], now: float, *, truncate: bool) -> Iterator[Row]:
+    age = now - datetime.fromisoformat(image["CreatedAt"]).timestamp()
+    copies = f"{len(image['Copies'])}/{image['Managers']}"
+    users = ", ".join(image["Services"])
+    if image["Rollbacks"]:
+        users = f"{users} (rollback: {', '.join(image['Rollbacks'])})".lstrip()
+    for name in image["Names"] or [f"{image['LastName'].rpartition(':')[0] or NONE}:{NONE}"]:
+        repository, _, tag = name.rpartition(":")
+        yield {
+            "Repository": repository,
+            "Tag": tag,
+            "Digest": short_id(image["Digest"]) if truncate else image["Digest"],
+            "ID": short_id(image["ImageID"]) if truncate else image["ImageID"],
+            "CreatedSince": f"{human_duration(age)} ago",
+            "Size": human_size(image["Size"], SIZE_DIGITS),
+            "Platform": image["Platform"],
+            "Copies": copies if image["Copies"] else f"{copies} missing",
+            "Managers": ",".join(image["Copies"]),
+            "Users": users,
+        }
+
+
+def list_stored(console: Console, flags: Flags, arguments: list[str]) -> None:
+    """Show the images of the store, or those with a name that matches a pattern."""
+    if flags.many("filter"):
+        raise CommandError("--filter cannot be used with --cluster: give a name or a pattern")
+    images = console.engine.get(f"{STORE_PATH}/images")
+    truncate = not (flags.is_on("no-trunc") or flags.is_on("digests"))
+    rows = [
+        row
+        for image in images
+        for row in _rows(image, console.now, truncate=truncate)
+        if not arguments
+        or fnmatchcase(str(row["Repository"]), arguments[0])
+        or fnmatchcase(f"{row['Repository']}:{row['Tag']}", arguments[0])
+    ]
+    common.show(console, flags, VIEW, rows)
+    problems = {pair for image in images for pair in image["Problems"].items()}
+    for manager, problem in sorted(problems):
+        console.warn(f"WARNING: manager {manager} cannot store images: {problem}")
+
+
+def remove_stored(console: Console, flags: Flags, arguments: list[str]) -> None:
+    """Remove names from the store."""
+
+    def remove(name: str) -> None:
+        console.engine.delete(f"{STORE_PATH}/names/{quoted(name)}")
+        console.line(f"Untagged: {name}")
+
+    common.each(arguments, remove, forgives_missing=flags.is_on("force"))
+
+
+def _publish(console: Console, flags: Flags, arguments: list[str]) -> None:
+    def publish(name: str) -> None:
+        query = {"name": name, "node": flags.text("node") or None}
+        answer = console.engine.post(f"{STORE_PATH}/publish", query=query)
+        console.line(publication_line(answer["Name"], answer["Digest"], answer["Copies"]))
+
+    common.each(arguments, publish)
+
+
+PUBLISH = Spec(
+    _publish,
+    (Flag("node", "string", "Publish the image of this node instead of the daemon's own"),),
+    "[OPTIONS] NAME[:TAG] [NAME[:TAG]...]",
+    least=1,
+    most=None,
+)

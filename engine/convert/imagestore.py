@@ -1,0 +1,97 @@
+"""The list of the images in the cluster's store. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from engine.gate.policy import Resource
+from engine.gate.targets import resource_of
+from engine.timestamps import rfc3339
+from manager.store import View
+from manager.store.imagecopies import managers_of
+from proto.imagestore import stored_digest
+from proto.names import NAMESPACE_LABEL
+from proto.objects import ClusterImage
+
+
+class WireStoredImage(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """An image of the store.
+
+    Attributes:
+        names: its present names.
+        last_name: the name under which it was last published, which may have moved since.
+        copies: the managers that have it.
+        managers: how many managers there are.
+        problems: why other managers cannot store it, by their names.
+        services: the services that run it.
+        rollbacks: the services and stack revisions that keep it for a rollback.
+    """
+
+    digest: str
+    image_i_d: str
+    names: list[str]
+    last_name: str
+    created_at: str
+    size: int
+    platform: str
+    copies: list[str]
+    managers: int
+    problems: dict[str, str]
+    services: list[str]
+    rollbacks: list[str]
+
+
+def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireStoredImage]:
+    """List the images that a caller may see, the newest first."""
+    managers = {
+        node.id: node.name or node.id for node in map(view.nodes.get, managers_of(view)) if node
+    }
+    found = []
+    for image in sorted(view.images, key=lambda image: (-image.created_at, image.id)):
+        names = sorted(view.image_tags.find_ids("image", image.id))
+        visible = [name for name in names if shows(Resource("image", image.image_id, name))]
+        is_last_shown = shows(Resource("image", image.image_id, image.name))
+        if not visible and (names or not is_last_shown):
+            continue
+        services, rollbacks = _users(view, image, shows)
+        found.append(
+            WireStoredImage(
+                digest=image.id,
+                image_i_d=image.image_id,
+                names=visible,
+                last_name=image.name if is_last_shown else "",
+                created_at=rfc3339(image.created_at),
+                size=image.size_bytes,
+                platform="/".join(filter(None, (image.os, image.architecture, image.variant))),
+                copies=sorted(managers[key] for key in image.holders if key in managers),
+                managers=len(managers),
+                problems={
+                    managers[key]: text for key, text in image.problems.items() if key in managers
+                },
+                services=services,
+                rollbacks=rollbacks,
+            )
+        )
+    return found
+
+
+def _users(
+    view: View, image: ClusterImage, shows: Callable[[Resource], bool]
+) -> tuple[list[str], list[str]]:
+    """Return the services that run an image, and what keeps it for a rollback."""
+    service_ids = {row.service_id for row in view.spec_versions.find("image", image.id)}
+    running: list[str] = []
+    keeping: list[str] = []
+    for service_id in {*service_ids, *view.services.find_ids("image", image.id)}:
+        service = view.services.get(service_id)
+        if service is not None and shows(resource_of("service", service)):
+            is_present = stored_digest(service.spec.task.container) == image.id
+            (running if is_present else keeping).append(service.spec.name)
+    keeping += [
+        f"{row.stack}#{row.number}"
+        for row in view.stack_revisions.find("image", image.id)
+        if shows(Resource("stack", row.stack, row.stack, {NAMESPACE_LABEL: row.stack}))
+    ]
+    return sorted(running), sorted(keeping)

@@ -1,0 +1,307 @@
+"""The routes /imagestore/v1: the cluster's image store, for users and for other nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator
+from http import HTTPStatus
+from pathlib import Path
+
+import msgspec
+import structlog
+from aiohttp import web
+
+from engine.attempts import Kind
+from engine.convert.imagestore import WireStoredImage, stored_images
+from engine.gate.call import principal_of
+from engine.gate.policy import Resource
+from engine.gate.route import Audience, Consistency, Doc, Place, Route
+from engine.gate.targets import created, in_path, listed, whole
+from engine.gate.visibility import visibility_of
+from engine.lists import list_response
+from engine.requests import (
+    FRESHNESS,
+    STREAMS,
+    attempt_of,
+    backend_of,
+    body_bytes,
+    json_response,
+)
+from engine.routes.nodes import node_ref
+from proto.errors import (
+    DeniedError,
+    InvalidError,
+    NotFoundError,
+    SwarmError,
+    reason_of,
+    with_message,
+)
+from proto.ids import NodeID
+from proto.imagestore import Publication, StoreChange
+from proto.objects import NodeRole
+from proto.references import is_digest
+from proto.storenames import STORE_PATH, store_name
+from proto.text import printable
+
+# ruff: noqa: PLC0415 -- A cluster that does not use the store loads none of its code.
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+SENDS_MAX = 8
+"""How many large blobs a node sends at once; others wait, and then ask another manager."""
+
+SEND_WAIT_SECONDS_MAX = 5.0
+SEND_SILENCE_SECONDS_MAX = 60.0
+_PIECE_BYTES = 512 * 1024
+_BINARY = "application/octet-stream"
+
+SENDS: web.AppKey[asyncio.Semaphore] = web.AppKey("blob sends", asyncio.Semaphore)
+
+
+async def _lookup(_request: web.Request, name: str) -> Resource:
+    return Resource("image", name=store_name(name) or name)
+
+
+async def list_all(request: web.Request) -> web.StreamResponse:
+    """List the images of the store."""
+    visibility = visibility_of(request)
+    view = backend_of(request).control().cluster.state()
+    rows = await asyncio.to_thread(stored_images, view, visibility.shows)
+    return await list_response(request, rows, list)
+
+
+async def publish(request: web.Request) -> web.StreamResponse:
+    """Put an image of this node, or of another one, into the store."""
+    backend, name, node_id = backend_of(request), request.query.get("name", ""), None
+    if node := request.query.get("node"):
+        node_id = backend.control().nodes.get(node_ref(request, node)).id
+    try:
+        return json_response(await backend.cluster_images.publish_one(name, node_id))
+    except SwarmError as error:
+        message = f"cannot publish {printable(name, 300)}: {error.message}"
+        raise with_message(error, message) from error
+
+
+async def remove_name(request: web.Request) -> web.StreamResponse:
+    """Remove a name from the store."""
+    try:
+        await backend_of(request).control().images.remove_name(request.match_info["name"])
+    except NotFoundError:
+        if not attempt_of(request).is_repeat:
+            raise
+    return web.Response(status=HTTPStatus.NO_CONTENT)
+
+
+# --- for other nodes ---
+
+
+def _calling_node(request: web.Request) -> NodeID:
+    """Return the node that has sent a request; "" for a manager on a relayed connection."""
+    principal = principal_of(request)
+    if principal.kind != "node":
+        raise DeniedError("only the nodes of the cluster may make this request")
+    return NodeID(principal.id)
+
+
+def _is_allowed(request: web.Request, node_id: NodeID, digest: str) -> bool:
+    """Tell whether a node is a manager, or has a task that needs a blob."""
+    from manager.control.images.usage import may_read
+
+    view = backend_of(request).control().cluster.state()
+    node = view.nodes.get(node_id)
+    if node is None or node.role is NodeRole.MANAGER:
+        return node is not None
+    return may_read(view, node_id, request.query.get("image", ""), digest)
+
+
+async def _readable_blob(request: web.Request) -> str:
+    """Return the digest in the path if the caller may read that blob."""
+    node_id, digest = _calling_node(request), request.match_info["digest"]
+    if not is_digest(digest):
+        raise InvalidError(f"{printable(digest, 100)} is not a SHA-256 digest")
+    if node_id and not _is_allowed(request, node_id, digest):
+        # The node may have got its task before this manager has applied that change.
+        await request.app[FRESHNESS].is_fresh(backend_of(request))
+        if not _is_allowed(request, node_id, digest):
+            raise DeniedError(f"node {node_id} has no task that needs this blob")
+    return digest
+
+
+async def send_blob(request: web.Request) -> web.StreamResponse:
+    """Send a blob to another node, which verifies it."""
+    digest = await _readable_blob(request)
+    path = Path(await backend_of(request).cluster_images.blob_path(digest))
+    try:
+        size = path.stat().st_size
+        if size <= _PIECE_BYTES:
+            body = await asyncio.to_thread(path.read_bytes)
+            return web.Response(body=body, content_type=_BINARY)
+    except FileNotFoundError:
+        raise NotFoundError("blob", digest, "it has just removed the blob") from None
+    sends = request.app[SENDS]
+    try:
+        async with asyncio.timeout(SEND_WAIT_SECONDS_MAX):
+            await sends.acquire()
+    except TimeoutError:
+        message = f"it is sending {SENDS_MAX} blobs already"
+        return json_response({"message": message}, HTTPStatus.TOO_MANY_REQUESTS)
+    try:
+        return await _send_file(request, path, size)
+    finally:
+        sends.release()
+
+
+async def _send_file(request: web.Request, path: Path, size: int) -> web.StreamResponse:
+    """Send a file piece by piece. After a failure the connection ends before the stated length."""
+    response = web.StreamResponse(headers={"Content-Type": _BINARY})
+    response.content_length = size
+    sent = 0
+    with request.app[STREAMS].held():
+        await response.prepare(request)
+        try:
+            async with contextlib.aclosing(file_pieces(path)) as pieces:
+                async for piece in pieces:
+                    async with asyncio.timeout(SEND_SILENCE_SECONDS_MAX):
+                        await response.write(piece)
+                    sent += len(piece)
+        except OSError as error:
+            log.info("blob_not_sent", path=str(path), error=reason_of(error))
+            if not isinstance(error, ConnectionError | TimeoutError):
+                backend_of(request).cluster_images.verify_soon(request.match_info["digest"])
+    if sent != size and request.transport is not None:
+        request.transport.abort()
+    return response
+
+
+async def file_pieces(path: Path) -> AsyncGenerator[bytes]:
+    """Yield the content of a file, which threads read."""
+    with await asyncio.to_thread(path.open, "rb") as file:
+        while piece := await asyncio.to_thread(file.read, _PIECE_BYTES):
+            yield piece
+
+
+async def verify_blob(request: web.Request) -> web.StreamResponse:
+    """Take a node's word that a blob may be damaged, and check it."""
+    backend_of(request).cluster_images.verify_soon(await _readable_blob(request))
+    return web.Response(status=HTTPStatus.ACCEPTED)
+
+
+async def change(request: web.Request) -> web.StreamResponse:
+    """Store a manager's upload, name or report; only the leader can."""
+    node_id = _calling_node(request)
+    node = backend_of(request).control().cluster.state().nodes.get(node_id)
+    if node is None or node.role is not NodeRole.MANAGER:
+        raise DeniedError(f"node {node_id} is not a manager of this cluster")
+    try:
+        wanted = msgspec.msgpack.decode(await body_bytes(request), type=StoreChange)
+    except msgspec.MsgspecError as error:
+        raise InvalidError(f"invalid change of the image store: {error}") from error
+    return json_response(await backend_of(request).control().images.apply(node_id, wanted))
+
+
+async def export(request: web.Request) -> web.StreamResponse:
+    """Describe an image of this node for the manager that publishes it."""
+    if _calling_node(request):
+        raise DeniedError("only a manager may ask this, on a relayed connection")
+    exported = await backend_of(request).cluster_images.export(request.query.get("name", ""))
+    return web.Response(body=msgspec.msgpack.encode(exported), content_type=_BINARY)
+
+
+_IMAGE_QUERY = {"image": "The digest of the image that has the blob."}
+
+ROUTES = (
+    Route(
+        "GET",
+        f"{STORE_PATH}/images",
+        list_all,
+        "image.list",
+        listed("image"),
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            "List the images in the cluster's store, with their copies and users.",
+            response=list[WireStoredImage],
+        ),
+    ),
+    Route(
+        "POST",
+        f"{STORE_PATH}/publish",
+        publish,
+        "image.publish",
+        created("image", lambda request, _: store_name(request.query.get("name", ""))),
+        audited_query=("node",),
+        doc=Doc(
+            "Put an image into the cluster's store; respond when a majority of managers has it.",
+            query={
+                "name": "The name of the image.",
+                "node": "The node that has it; by default this one.",
+            },
+            response=Publication,
+        ),
+    ),
+    Route(
+        "DELETE",
+        f"{STORE_PATH}/names/{{name:.+}}",
+        remove_name,
+        "image.unpublish",
+        in_path("image", "name", _lookup, pins=False, is_exact=True),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        doc=Doc("Remove a name from the cluster's store.", status=HTTPStatus.NO_CONTENT.value),
+    ),
+    Route(
+        "GET",
+        f"{STORE_PATH}/blobs/{{digest}}",
+        send_blob,
+        "image.transfer",
+        whole("image"),
+        consistency=Consistency.LOCAL,
+        audience=Audience.NODES,
+        doc=Doc(
+            "Send a blob to a manager, or to a node with a task that needs it.",
+            query=_IMAGE_QUERY,
+            response=_BINARY,
+        ),
+    ),
+    Route(
+        "POST",
+        f"{STORE_PATH}/blobs/{{digest}}/verify",
+        verify_blob,
+        "image.transfer",
+        whole("image"),
+        audience=Audience.NODES,
+        is_audited=False,
+        doc=Doc(
+            "Have a blob that arrived damaged verified and replaced.",
+            query=_IMAGE_QUERY,
+            status=HTTPStatus.ACCEPTED.value,
+        ),
+    ),
+    Route(
+        "POST",
+        f"{STORE_PATH}/changes",
+        change,
+        "image.transfer",
+        whole("image"),
+        audience=Audience.NODES,
+        is_audited=False,
+        doc=Doc(
+            "Have the leader record a manager's upload, name or copies.",
+            request=_BINARY,
+            response=int,
+        ),
+    ),
+    Route(
+        "GET",
+        f"{STORE_PATH}/export",
+        export,
+        "image.transfer",
+        whole("image"),
+        audience=Audience.NODES,
+        doc=Doc(
+            "Describe an image of this node for the manager that publishes it.",
+            query={"name": "The name of the image."},
+            response=_BINARY,
+        ),
+    ),
+)

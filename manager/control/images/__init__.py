@@ -1,0 +1,1 @@
+"""The replicated part of the cluster's image store."""

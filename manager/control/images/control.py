@@ -1,0 +1,177 @@
+"""The operations on the names and images of the cluster's store. Only the leader writes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import assert_never
+
+import msgspec
+
+from manager.control.images.usage import garbage, is_used, unused_since
+from manager.store import Store, Transaction
+from manager.store.imagecopies import REPORTED_MAX, copies_of, is_durable, managers_of
+from proto.errors import (
+    DeniedError,
+    InvalidError,
+    NotFoundError,
+    PreconditionError,
+    ResourceExhaustedError,
+)
+from proto.ids import NodeID
+from proto.imagestore import CopyReport, SetName, StoreChange, Upload
+from proto.objects import ClusterImage, ImageTag
+from proto.references import is_digest
+from proto.storenames import store_name
+from proto.text import printable
+
+IMAGES_MAX = 5_000
+NAMES_MAX = 10_000
+
+LEASE_SECONDS = 30.0
+"""How long an upload keeps an image that has no name yet, unless it renews the lease."""
+
+replace = msgspec.structs.replace
+
+
+class ImageControl:
+    """The operations on the cluster's image store."""
+
+    def __init__(self, store: Store) -> None:
+        """Change names and images in `store`."""
+        self._store = store
+        self._unused_since: dict[str, float] = {}
+
+    async def apply(self, manager_id: NodeID, change: StoreChange) -> int:
+        """Store what a manager asks for; for `SetName`, return the number of copies.
+
+        Each change may be repeated.
+
+        Raises:
+            NotFoundError: the image to be named is not in the store.
+            PreconditionError: too few managers have it.
+            ResourceExhaustedError: the store has too many images or names.
+        """
+
+        def write(tx: Transaction) -> int:
+            managers = managers_of(tx)
+            if manager_id not in managers:
+                raise DeniedError(f"node {manager_id} is not a manager of this cluster")
+            match change:
+                case Upload(image=image):
+                    _upload(tx, manager_id, image)
+                case SetName(name=name, digest=digest):
+                    return _set_name(tx, name, digest, managers)
+                case CopyReport():
+                    _record_copies(tx, manager_id, change)
+                case _:
+                    assert_never(change)
+            return 0
+
+        return await self._store.update(write)
+
+    async def remove_name(self, text: str) -> ImageTag:
+        """Remove a name. The image stays as long as services or kept revisions use it.
+
+        Raises:
+            NotFoundError: the store has no such name.
+        """
+
+        def write(tx: Transaction) -> ImageTag:
+            tag = tx.image_tags.get(store_name(text))
+            if tag is None:
+                shown = printable(text, 300)
+                raise NotFoundError("image", text, f"No such image in the cluster's store: {shown}")
+            tx.delete(ImageTag, tag.id)
+            return tag
+
+        return await self._store.update(write)
+
+    async def collect(self, now: float) -> list[str]:
+        """Delete unused images, and forget the copies of former managers; return what is deleted.
+
+        The leader calls this every few seconds. Managers then delete the blobs.
+        """
+        view = self._store.view()
+        self._unused_since = unused_since(view, self._unused_since, now)
+        deleted: list[str] = []
+
+        def delete(tx: Transaction, digest: str) -> None:
+            image = tx.images.get(digest)
+            if image is not None and not is_used(tx, image, tx.now):
+                tx.delete(ClusterImage, digest)
+                deleted.append(digest)
+
+        if unused := garbage(self._unused_since, now):
+            await self._store.batch(unused, delete)
+        managers = managers_of(view)
+        stale = [row.id for row in view.images if not managers >= {*row.holders, *row.problems}]
+        if stale:
+            await self._store.batch(stale, _forget_former_managers)
+        return deleted
+
+
+def _upload(tx: Transaction, manager_id: NodeID, new: ClusterImage) -> None:
+    digests = [blob.digest for blob in new.blobs]
+    if digests[:1] != [new.id] or not all(map(is_digest, digests)):
+        raise InvalidError("an image needs SHA-256 digests, and its manifest as the first blob")
+    image = tx.images.get(new.id)
+    until = tx.now + LEASE_SECONDS
+    if image is not None:
+        holders = tuple(sorted({*image.holders, manager_id}))
+        tx.update(replace(image, holders=holders, problems={}, leased_until=until))
+    elif len(tx.images) >= IMAGES_MAX:
+        raise _full(IMAGES_MAX, "images")
+    else:
+        tx.create(replace(new, holders=(manager_id,), problems={}, leased_until=until))
+
+
+def _full(limit: int, noun: str) -> ResourceExhaustedError:
+    return ResourceExhaustedError(
+        f"the cluster's image store has {limit} {noun}, which is the limit: remove some with "
+        "swarm image rm --cluster"
+    )
+
+
+def _set_name(tx: Transaction, name: str, digest: str, managers: Collection[NodeID]) -> int:
+    if not name or store_name(name) != name:
+        raise InvalidError(f"{printable(name, 300)} is not a name for the cluster's image store")
+    image, tag = tx.images.get(digest), tx.image_tags.get(name)
+    if image is None:
+        raise NotFoundError("image", digest)
+    copies = copies_of(image, managers)
+    if not is_durable(image, managers):
+        raise PreconditionError(f"only {copies} of {len(managers)} managers have the image")
+    if tag is not None and tag.digest == digest:
+        return copies
+    if tag is not None:
+        tx.update(replace(tag, digest=digest))
+    elif len(tx.image_tags) >= NAMES_MAX:
+        raise _full(NAMES_MAX, "names")
+    else:
+        tx.create(ImageTag(id=name, digest=digest))
+    tx.update(replace(image, name=name, leased_until=0.0))
+    return copies
+
+
+def _record_copies(tx: Transaction, manager_id: NodeID, report: CopyReport) -> None:
+    if len(report.held) + len(report.lacking) > REPORTED_MAX:
+        raise InvalidError(f"a report may name at most {REPORTED_MAX} images")
+    for digest in (*report.held, *report.lacking):
+        image = tx.images.get(digest)
+        if image is None:
+            continue
+        holders, problems = set(image.holders) - {manager_id}, dict(image.problems)
+        problems.pop(manager_id, None)
+        if digest not in report.lacking:
+            holders.add(manager_id)
+        elif report.lacking[digest]:
+            problems[manager_id] = report.lacking[digest]
+        tx.update(replace(image, holders=tuple(sorted(holders)), problems=problems))
+
+
+def _forget_former_managers(tx: Transaction, digest: str) -> None:
+    image, managers = tx.images.get(digest), managers_of(tx)
+    if image is not None:
+        holders = tuple(node_id for node_id in image.holders if node_id in managers)
+        problems = {key: text for key, text in image.problems.items() if key in managers}
+        tx.update(replace(image, holders=holders, problems=problems))

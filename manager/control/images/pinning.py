@@ -1,0 +1,97 @@
+"""Pins the image of a service to its digest in the cluster's store. Pure.
+
+Clients that resolve images get the digest from `/distribution`. For all others the leader adds it.
+The container label `STORE_LABEL` tells the scheduler and the nodes where the image comes from.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from manager.store.tables import View
+from proto.errors import InvalidError
+from proto.imagestore import STORE_LABEL, stored_digest
+from proto.levels import IMAGE_STORE_LEVEL
+from proto.objects import ClusterImage, Node, NodeState, Platform, ServiceSpec
+from proto.references import has_host, parse_reference
+from proto.storenames import store_name
+
+replace = msgspec.structs.replace
+
+
+def find_image(view: View, text: str) -> ClusterImage | None:
+    """Return the image that a reference names in the store; one with a registry host names none."""
+    if not len(view.images):
+        return None
+    try:
+        digest = parse_reference(text).digest
+    except InvalidError:
+        return None
+    if digest:
+        return None if has_host(text) else view.images.get(digest)
+    tag = view.image_tags.get(store_name(text))
+    return None if tag is None else view.images.get(tag.digest)
+
+
+def pinned(
+    view: View, spec: ServiceSpec, former: ServiceSpec | None = None, *, is_deployment: bool = False
+) -> ServiceSpec:
+    """Return a spec with the digest, the platform and the label of its image in the store.
+
+    Args:
+        view: the state of the cluster.
+        spec: the spec as a client has sent it.
+        former: the service's spec until now. If the image is the same text, so is its source:
+            scaling a service that uses each node's own image does not move it to the store.
+        is_deployment: whether the user deploys the image, so that an unchanged name is looked up.
+    """
+    text, task = spec.task.container.image, spec.task
+    is_same = former is not None and former.task.container.image == text
+    if former is not None and is_same and ("@" in text or not is_deployment):
+        return _labelled(spec, is_stored=STORE_LABEL in former.task.container.labels)
+    image = find_image(view, text)
+    if image is None:
+        return _labelled(spec, is_stored=False)
+    if "@" not in text:
+        container = replace(task.container, image=f"{store_name(text)}@{image.id}")
+        task = replace(task, container=container)
+    inherited = () if former is None else former.task.placement.platforms
+    if task.placement.platforms in {(), inherited}:
+        platforms = (Platform(os=image.os, architecture=image.architecture),)
+        task = replace(task, placement=replace(task.placement, platforms=platforms))
+    return _labelled(replace(spec, task=task), is_stored=True)
+
+
+def _labelled(spec: ServiceSpec, *, is_stored: bool) -> ServiceSpec:
+    container = spec.task.container
+    labels = {key: value for key, value in container.labels.items() if key != STORE_LABEL}
+    if is_stored:
+        labels[STORE_LABEL] = "cluster"
+    if labels == container.labels:
+        return spec
+    return replace(spec, task=replace(spec.task, container=replace(container, labels=labels)))
+
+
+def source_notes(
+    nodes: Callable[[], Iterable[Node]], spec: ServiceSpec, former: ServiceSpec | None = None
+) -> list[str]:
+    """Tell the user that a service's new image comes from the store."""
+    container = spec.task.container
+    digest = stored_digest(container)
+    if not digest or (former is not None and former.task.container.image == container.image):
+        return []
+    name = container.image.partition("@")[0]
+    notes = [f"image {name}: using the cluster's image store ({digest})"]
+    old = sum(
+        node.status.state is NodeState.READY
+        and node.description.engine.feature_level < IMAGE_STORE_LEVEL
+        for node in nodes()
+    )
+    if old:
+        notes.append(
+            f"image {name}: {old} of the nodes cannot use the image store and get no tasks of it: "
+            "upgrade swarmd on them"
+        )
+    return notes

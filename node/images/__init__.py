@@ -1,0 +1,1 @@
+"""The cluster's image store on one node: publishing, fetching, and a manager's copies."""

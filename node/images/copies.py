@@ -1,0 +1,231 @@
+"""Creates and verifies the blobs on a manager's disk."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+
+from manager.control.images.usage import nodes_with_tasks
+from manager.store.imagecopies import managers_of
+from node.images.peers import Peers
+from proto.errors import CorruptError, RuntimeFailedError, UnavailableError
+from proto.levels import IMAGE_STORE_LEVEL
+from proto.objects import ClusterImage, ImageBlob, NodeState
+from worker.diskspace import check_reserve
+from worker.images.blobs.directory import BlobDirectory, link_or_copy
+from worker.images.blobs.exchange import all_of
+from worker.images.blobs.transfer import Downloader, Peer
+from worker.images.blobs.verify import Consume, ignore, in_blob_thread, read_file
+from worker.images.content import Content
+
+if TYPE_CHECKING:
+    from node.manager import Manager
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+DOWNLOADS_MAX = 3
+"""How many large blobs a node downloads at once."""
+
+SMALL_BLOB_BYTES_MAX = 1 << 20
+SMALL_DOWNLOADS_MAX = 4
+"""Small blobs have places of their own, so that an edit does not wait for a large image."""
+
+NODES_ASKED_MAX = 10
+"""How many workers are asked in one attempt for a blob that no manager has."""
+
+
+class Downloads:
+    """Limits the downloads of this node."""
+
+    def __init__(self) -> None:
+        """Begin without downloads."""
+        self._downloader = Downloader()
+        self._large = asyncio.Semaphore(DOWNLOADS_MAX)
+        self._small = asyncio.Semaphore(SMALL_DOWNLOADS_MAX)
+
+    async def download(
+        self, peers: Sequence[Peer], image: str, blob: ImageBlob, target: Path, consume: Consume
+    ) -> None:
+        """Download a blob as `Downloader.download` does, when there is a free place."""
+        async with self._small if blob.size <= SMALL_BLOB_BYTES_MAX else self._large:
+            await self._downloader.download(peers, image, blob, target, consume)
+
+
+class Copies:
+    """The blobs of this manager.
+
+    Attributes:
+        directory: the files.
+        verified: for each blob, its modification time when it was last verified, and when that was.
+        changed: is set when a blob was added or dropped.
+    """
+
+    def __init__(
+        self, root: Path, content: Content, peers: Peers, downloads: Downloads, rng: random.Random
+    ) -> None:
+        """Keep blobs in `root`; `content` is the node's own image store."""
+        self.directory = BlobDirectory(root)
+        self.verified: dict[str, tuple[int, float]] = {}
+        self.changed = asyncio.Event()
+        self._content = content
+        self._peers = peers
+        self._downloads = downloads
+        self._rng = rng
+        self._expected_bytes = 0
+
+    def has_all(self, image: ClusterImage) -> bool:
+        """Tell whether this manager has all blobs of an image."""
+        return all(map(self.directory.has, image.blobs))
+
+    async def ensure_all(
+        self, manager: Manager, image: ClusterImage, sources: Sequence[Peer] | None = None
+    ) -> None:
+        """Bring all blobs of an image to this manager's disk; see `ensure`."""
+        await self.directory.open()
+        missing = [blob for blob in image.blobs if not self.directory.has(blob)]
+        await all_of(self.ensure(manager, image, blob, sources) for blob in missing)
+
+    async def ensure(
+        self,
+        manager: Manager,
+        image: ClusterImage,
+        blob: ImageBlob,
+        sources: Sequence[Peer] | None = None,
+    ) -> None:
+        """Bring a blob to this manager's disk, from its own images, from `sources`, or from anyone.
+
+        Raises:
+            UnavailableError: no node has sent it.
+            ResourceExhaustedError: it would take the disk's reserve.
+        """
+        await self.directory.open()
+        async with self.directory.lock(blob.digest):
+            if self.directory.has(blob):
+                return
+            async with self.directory.temporary() as file:
+                own = self._content.disk.blob(blob.digest)
+                is_here = own.exists()
+                if not is_here or not await self._linked(own, file, blob):
+                    peers = self._sources(manager, image) if sources is None else sources
+                    await self._download(peers, image, blob, file)
+                    if is_here:
+                        await self._replace_own(own, file, blob)
+                await self.add(blob.digest, file)
+
+    async def _linked(self, own: Path, file: Path, blob: ImageBlob) -> bool:
+        """Take a blob from this node's images; return False if it is damaged or gone there."""
+        try:
+            await in_blob_thread(lambda _: link_or_copy(own, file), file.parent)
+            await read_file(file, blob)
+        except (CorruptError, RuntimeFailedError) as error:
+            log.warning("own_blob_not_used", digest=blob.digest, error=error.message)
+            await in_blob_thread(lambda _: file.unlink(missing_ok=True), file.parent)
+            return False
+        return True
+
+    async def _download(
+        self, peers: Sequence[Peer], image: ClusterImage, blob: ImageBlob, file: Path
+    ) -> None:
+        check_reserve(self.directory.root, self._expected_bytes + blob.size)
+        self._expected_bytes += blob.size
+        try:
+            await self._downloads.download(peers, image.id, blob, file, ignore)
+        finally:
+            self._expected_bytes -= blob.size
+
+    async def _replace_own(self, own: Path, file: Path, blob: ImageBlob) -> None:
+        """Repair the node's own image, whose blob was the same damaged file."""
+        async with self._content.scratch() as scratch, self._content.pinned([blob.digest]):
+
+            def replace(_: object) -> None:
+                if own.exists():
+                    link_or_copy(file, scratch / "blob")
+                    self._content.disk.take_blob(blob.digest, scratch / "blob")
+
+            await self._content.in_thread(replace)
+
+    def _sources(self, manager: Manager, image: ClusterImage) -> list[Peer]:
+        """Return the other managers, those that have an image first, and then some workers."""
+        view, me = manager.store.view(), self._peers.me.node_id
+        found = self._peers.managers(lambda node_id: node_id in image.holders)
+        managers, likely = managers_of(view), nodes_with_tasks(view, image.id)
+        workers = [
+            node.id
+            for node in view.nodes
+            if node.id != me
+            and node.id not in managers
+            and node.status.state is NodeState.READY
+            and node.description.engine.feature_level >= IMAGE_STORE_LEVEL
+        ]
+        self._rng.shuffle(workers)
+        # Half of the places stay for a random choice, so that each node is asked sooner or later.
+        first = [node_id for node_id in workers if node_id in likely][: NODES_ASKED_MAX // 2]
+        asked = list(dict.fromkeys([*first, *workers]))[:NODES_ASKED_MAX]
+        return found + [self._peers.node(manager, node_id) for node_id in asked]
+
+    async def add(self, digest: str, file: Path) -> None:
+        """Store a temporary file that was verified."""
+        await self.directory.add(digest, file)
+        self._note_verified(digest)
+        self.changed.set()
+
+    async def add_bytes(self, blob: ImageBlob, data: bytes) -> None:
+        """Store a small blob, unless it is here."""
+        await self.directory.open()
+        async with self.directory.lock(blob.digest):
+            if not self.directory.has(blob):
+                async with self.directory.temporary() as file:
+                    await in_blob_thread(lambda _: file.write_bytes(data), file.parent)
+                    await read_file(file, blob)
+                    await self.add(blob.digest, file)
+
+    def _note_verified(self, digest: str) -> None:
+        now = asyncio.get_running_loop().time()
+        self.verified[digest] = (self.directory.modified.get(digest, 0), now)
+
+    async def verify(self, digest: str) -> bool:
+        """Read a blob, and drop it if it is damaged or unreadable; return whether it is intact."""
+        async with self.directory.lock(digest):
+            size = self.directory.sizes.get(digest)
+            if size is None:
+                return False
+            try:
+                await read_file(self.directory.path(digest), ImageBlob(digest=digest, size=size))
+            except (CorruptError, RuntimeFailedError) as error:
+                log.warning("damaged_blob_dropped", digest=digest, error=error.message)
+                await self.directory.remove(digest)
+                self.changed.set()
+                return False
+            self._note_verified(digest)
+            return True
+
+    async def obtain(
+        self, manager: Manager, image: ClusterImage, blob: ImageBlob, target: Path, consume: Consume
+    ) -> None:
+        """Give a blob to this node's image store, as a hard link; a damaged one is replaced first.
+
+        Raises:
+            UnavailableError: this manager has no intact copy, and no node has sent one.
+        """
+        source = self.directory.path(blob.digest)
+
+        def link(_: object) -> None:
+            target.unlink(missing_ok=True)
+            link_or_copy(source, target)
+
+        for _ in range(2):
+            await self.ensure(manager, image, blob)
+            try:
+                await in_blob_thread(link, target.parent)
+                await read_file(target, blob, consume)
+            except (CorruptError, RuntimeFailedError):
+                if await self.verify(blob.digest):
+                    raise
+            else:
+                return
+        raise UnavailableError(f"this manager's disk keeps damaging the blob {blob.digest}")

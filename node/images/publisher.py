@@ -1,0 +1,157 @@
+"""Puts an image into the cluster's store, from a manager.
+
+1. This manager stores the blobs, and has the leader create the image with a lease.
+2. The other managers see the image, fetch it as they do any missing copy, and report that.
+3. When a majority has it, the leader sets the name.
+
+If a step fails, the lease ends and the image is collected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+import msgspec
+
+from manager.control.images.control import LEASE_SECONDS
+from manager.store import View
+from manager.store.imagecopies import copies_of, is_durable, is_hopeless, managers_of
+from node.images.copies import Copies
+from node.images.peers import NO_QUORUM, Peers
+from proto.errors import (
+    InvalidError,
+    NotFoundError,
+    PreconditionError,
+    ResourceExhaustedError,
+    UnavailableError,
+)
+from proto.ids import NodeID
+from proto.imagestore import Export, Publication, SetName, Upload
+from proto.objects import ClusterImage
+from proto.references import is_digest
+from worker.images.blobs.exchange import export
+from worker.images.blobs.transfer import Peer, read_all, request
+from worker.images.store import ImageStore
+
+if TYPE_CHECKING:
+    from node.manager import Manager
+
+COPY_SECONDS_MIN = 30.0
+COPY_BYTES_PER_SECOND_MIN = 1 << 20
+"""Publishing waits for other managers for `COPY_SECONDS_MIN` plus the time at this rate."""
+
+_LOOK_SECONDS = 0.1
+
+
+class Publisher:
+    """Publishes images through this manager."""
+
+    def __init__(self, manager: Manager, images: ImageStore, copies: Copies, peers: Peers) -> None:
+        """Keep the parts."""
+        self._manager = manager
+        self._images = images
+        self._copies = copies
+        self._peers = peers
+
+    async def publish(self, name: str, node_id: NodeID | None) -> Publication:
+        """Publish the image that has this name on another node, or with None on this one.
+
+        Raises:
+            SwarmError: the image has stayed local, for the reason in the message.
+        """
+        if node_id is None:
+            content, sources = self._images.content, None
+            exported = await export(content, self._images.resolve(name))
+        else:
+            sources = [self._peers.node(self._manager, node_id)]
+            exported = await _export_of(sources[0], name)
+        view = self._manager.store.view()
+        image = _known_version(view, exported.image) or exported.image
+        if is_durable(image, managers_of(view)):
+            # If that has changed meanwhile, the image is uploaded again.
+            with contextlib.suppress(NotFoundError, PreconditionError):
+                return await self._named(name, image)
+        with self._copies.directory.lease(blob.digest for blob in image.blobs):
+            if image.id == exported.image.id:
+                await self._copies.add_bytes(image.blobs[0], exported.manifest)
+            await self._store_here(image, sources)
+            await self._upload(msgspec.structs.replace(image, name=name))
+            return await self._named(name, image)
+
+    async def _store_here(self, image: ClusterImage, sources: list[Peer] | None) -> None:
+        # A blob that was recorded here may have been lost since the last look.
+        await self._copies.directory.scan()
+        managers = self._peers.managers(lambda node_id: node_id in image.holders)
+        try:
+            await self._copies.ensure_all(self._manager, image, [*(sources or ()), *managers])
+        except UnavailableError as error:
+            if sources:
+                raise
+            raise UnavailableError(
+                f"this node's copy of it is damaged or was removed, and {error.message}"
+            ) from error
+
+    async def _named(self, name: str, image: ClusterImage) -> Publication:
+        copies = await self._peers.tell_leader(self._manager, SetName(name, image.id))
+        return Publication(name=name, digest=image.id, copies=copies)
+
+    async def _upload(self, image: ClusterImage) -> None:
+        """Renew the lease of an image until a majority of the managers has it."""
+        now, store = asyncio.get_running_loop().time, self._manager.store
+        deadline = now() + COPY_SECONDS_MIN + image.size_bytes / COPY_BYTES_PER_SECOND_MIN
+        renew_at, former = now(), store.view().images.get(image.id)
+        while True:
+            if now() >= renew_at:
+                await self._peers.tell_leader(self._manager, Upload(image))
+                renew_at = now() + LEASE_SECONDS / 3
+            view = store.view()
+            row, managers = view.images.get(image.id), managers_of(view)
+            if row is not None and row is not former:  # This manager has applied the upload.
+                if is_durable(row, managers):
+                    return
+                if is_hopeless(row, managers):
+                    raise ResourceExhaustedError(_problems_of(view, row))
+            if self._manager.is_majority_lost:
+                raise UnavailableError(NO_QUORUM)
+            if now() >= deadline:
+                raise UnavailableError(
+                    f"only {copies_of(row or image, managers)} of {len(managers)} managers have "
+                    "fetched it in time: see swarm doctor and the managers' logs"
+                )
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_LOOK_SECONDS):
+                    await store.row_changed(image.id)
+
+
+def _known_version(view: View, new: ClusterImage) -> ClusterImage | None:
+    """Return the same image if the store has it, perhaps with layers that are compressed otherwise.
+
+    A push compresses the layers of a node's image. That must not give it a new digest here.
+    """
+    rows = [row for row in view.images.find("image_id", new.image_id) if row.holders]
+    return min(rows, key=lambda row: (row.created_at, row.id), default=None)
+
+
+def _problems_of(view: View, image: ClusterImage) -> str:
+    problems = (
+        f"{node.name if (node := view.nodes.get(node_id)) else node_id}: {problem}"
+        for node_id, problem in sorted(image.problems.items())
+    )
+    return f"too few managers can store it ({'; '.join(problems)})"
+
+
+async def _export_of(peer: Peer, name: str) -> Export:
+    body = await request(peer, "GET", f"/export?name={quote(name, safe='')}", read_all)
+    try:
+        exported = msgspec.msgpack.decode(body, type=Export)
+    except msgspec.MsgspecError as error:
+        raise InvalidError(f"{peer.name} has sent an invalid description: {error}") from error
+    image = exported.image
+    is_valid = all(is_digest(blob.digest) and blob.size >= 0 for blob in image.blobs)
+    digests = [blob.digest for blob in image.blobs]
+    if not is_valid or digests[:2] != [image.id, image.image_id]:
+        raise InvalidError(f"{peer.name} has sent an invalid description of {name}")
+    return Export(msgspec.structs.replace(image, holders=(), problems={}), exported.manifest)

@@ -1,0 +1,301 @@
+"""The cluster's image store, as the API, the builder and the tasks of this node use it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
+
+import structlog
+
+from manager.control.images.pinning import find_image
+from manager.store import View
+from node.images.copies import Copies, Downloads
+from node.images.peers import NO_QUORUM, NodeParts, Peers
+from node.supervisor import Supervisor
+from proto.clock import Clock
+from proto.errors import (
+    InvalidError,
+    NotFoundError,
+    PreconditionError,
+    SwarmError,
+    UnavailableError,
+    reason_of,
+    with_message,
+)
+from proto.ids import ImageID, NodeID
+from proto.imagestore import Export, Publication
+from proto.levels import IMAGE_STORE_LEVEL
+from proto.objects import ImageBlob
+from proto.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
+from worker.images.api import Image
+from worker.images.blobs.exchange import export, install
+from worker.images.blobs.fetched import FetchedImages
+from worker.images.blobs.verify import Consume
+from worker.images.store import ImageStore
+
+if TYPE_CHECKING:
+    from node.images.backup import BackupReader
+    from node.manager import Manager
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+FETCH_SECONDS_MAX = 30.0
+"""How long a task waits for a blob that no manager sends, before it is rejected."""
+
+FORMER_BLOBS_SECONDS = 3600.0
+"""How long a node keeps its blobs when it is no longer a manager: a recovery may need them."""
+
+COLLECT_SECONDS = 15.0
+_FRESH_SECONDS_MAX = 2.0
+_RETRY_SECONDS_MIN, _RETRY_SECONDS_MAX = 0.1, 2.0
+
+
+class ClusterImages:
+    """The cluster's image store on this node, whatever its role.
+
+    Attributes:
+        copies: the blobs that this node keeps as a manager.
+    """
+
+    def __init__(
+        self, parts: NodeParts, images: ImageStore, clock: Clock, rng: random.Random
+    ) -> None:
+        """Start to clean up after the store; nothing else runs until it is used."""
+        config = parts.config
+        self._parts = parts
+        self._images = images
+        self._clock = clock
+        self._rng = rng
+        self._peers = Peers(parts, rng)
+        self._downloads = Downloads()
+        self.copies = Copies(config.blobs_dir, images.content, self._peers, self._downloads, rng)
+        self._fetched = FetchedImages(config.fetched_dir, images, parts.resources.images_in_use)
+        self._publishing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._verifying: dict[str, asyncio.Task[bool]] = {}
+        self._supervisor = Supervisor()
+        self._supervisor.start("unused images", self._clean_up)
+
+    async def close(self) -> None:
+        """Stop all work in the background."""
+        await self._supervisor.stop()
+        verifying = list(self._verifying.values())
+        for task in verifying:
+            task.cancel()
+        await asyncio.gather(*verifying, return_exceptions=True)
+
+    async def replicate(self, manager: Manager) -> None:
+        """Keep a copy of every image, until cancelled."""
+        from node.images.replica import Replica  # noqa: PLC0415 -- a worker never loads it
+
+        await Replica(manager, self.copies, self._peers, self._clock).run()
+
+    async def _clean_up(self) -> None:
+        was_manager_at = self._clock.monotonic()
+        while True:
+            await asyncio.sleep(COLLECT_SECONDS)
+            now, life = self._clock.monotonic(), self._parts.life
+            if life.error or (life.identity is not None and life.identity.role == "manager"):
+                was_manager_at = now
+            try:
+                await self._fetched.collect(now)
+                directory = self.copies.directory
+                if now - was_manager_at > FORMER_BLOBS_SECONDS and directory.root.exists():
+                    await directory.destroy()
+            except SwarmError as error:
+                log.warning("unused_images_not_removed", error=error.message)
+
+    # --- publishing ---
+
+    async def publish(
+        self, names: Sequence[str], node_id: NodeID | None = None
+    ) -> list[Publication]:
+        """Publish built images; those that stay local have the reason in their outcome."""
+        if self._parts.life.identity is None:
+            return [Publication(name=name) for name in names]
+        outcomes = []
+        for name in names:
+            try:
+                outcomes.append(await self.publish_one(name, node_id))
+            except SwarmError as error:
+                log.info("image_stays_local", image=name, reason=error.message)
+                outcomes.append(Publication(name=_familiar(name), reason=error.message))
+        return outcomes
+
+    async def publish_one(self, text: str, node_id: NodeID | None = None) -> Publication:
+        """Put the image with this name on a node, by default this one, into the store.
+
+        Raises:
+            SwarmError: it has stayed local, for the reason in the message.
+        """
+        manager = self._working_manager()
+        from node.images.publisher import Publisher  # noqa: PLC0415 -- a worker never loads it
+
+        reference = parse_tagged(text)
+        if reference.digest or reference.familiar_name == "sha256":
+            raise InvalidError("only a name can be published: give the image one with swarm tag")
+        if reference.domain != DEFAULT_DOMAIN:
+            raise InvalidError(
+                f"its name belongs to the registry {reference.domain}: push it there, or give it a "
+                "name without a registry"
+            )
+        name, other = reference.familiar, None if node_id == self._peers.me.node_id else node_id
+        publisher = Publisher(manager, self._images, self.copies, self._peers)
+        # Of two builds of one name, the later one must win.
+        async with self._publishing.setdefault(name, asyncio.Lock()):
+            outcome = await publisher.publish(name, other)
+        log.info("image_published", image=name, digest=outcome.digest, copies=outcome.copies)
+        return outcome
+
+    def _working_manager(self) -> Manager:
+        identity, manager = self._parts.life.identity, self._parts.managing.manager
+        if identity is None:
+            raise PreconditionError("this node is not in a swarm")
+        if manager is None and identity.role == "manager":
+            raise UnavailableError("this manager is locked or not running: see swarm info")
+        if manager is None:
+            raise PreconditionError(
+                "this node is a worker; on a manager, run swarm image publish --node with this "
+                "node's name"
+            )
+        level = manager.store.view().feature_level
+        if level < IMAGE_STORE_LEVEL:
+            raise PreconditionError(
+                f"the image store requires feature level {IMAGE_STORE_LEVEL}, but the cluster has "
+                f"level {level}: finish the upgrade first"
+            )
+        if manager.is_majority_lost:
+            raise UnavailableError(f"{NO_QUORUM}; run swarm image publish when they have one")
+        return manager
+
+    async def export(self, name: str) -> Export:
+        """Describe an image of this node for a manager that publishes it."""
+        return await export(self._images.content, self._images.resolve(name))
+
+    # --- fetching ---
+
+    async def fetch(self, name: str) -> ImageID | None:
+        """Bring an image of the store to this manager; None if it has none of this name.
+
+        On a worker the result is always None: it may read only the images of its tasks.
+        """
+        manager = self._parts.managing.manager
+        if manager is None:
+            return None
+        image = find_image(await _fresh_view(manager), name)
+        if image is None:
+            return None
+        return (await self.fetch_pinned(parse_reference(name).with_digest(image.id).familiar)).id
+
+    async def fetch_pinned(self, text: str) -> Image:
+        """Bring the image with the digest of a reference to this node.
+
+        Raises:
+            SwarmError: the message names the image.
+        """
+        reference = parse_reference(text)
+        name = reference.with_digest(reference.digest)
+        try:
+            await self._fetched.add(name.digest, self._clock.monotonic())
+            with contextlib.suppress(NotFoundError):
+                return self._images.resolve(text)
+            image = await install(self._images.content, name, partial(self._obtain, name))
+            await self._fetched.add(name.digest, self._clock.monotonic())
+        except SwarmError as error:
+            shown = text.partition("@")[0]
+            message = f"cannot fetch {shown} from the cluster's image store: {error.message}"
+            raise with_message(error, message) from error
+        return image
+
+    async def _obtain(
+        self, name: Reference, blob: ImageBlob, target: Path, consume: Consume
+    ) -> None:
+        """Get a blob, and wait a little for managers that restart or repair their copies."""
+        deadline, pause = None, _RETRY_SECONDS_MIN
+        while True:
+            try:
+                await self._obtain_once(name.digest, blob, target, consume)
+            except UnavailableError:
+                deadline = deadline or self._clock.monotonic() + FETCH_SECONDS_MAX
+                if self._clock.monotonic() >= deadline:
+                    raise
+            else:
+                return
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, _RETRY_SECONDS_MAX)
+
+    async def _obtain_once(
+        self, digest: str, blob: ImageBlob, target: Path, consume: Consume
+    ) -> None:
+        manager = self._parts.managing.manager
+        image = None if manager is None else manager.store.view().images.get(digest)
+        if manager is not None and image is None:
+            image = (await _fresh_view(manager)).images.get(digest)
+        known = {row.digest: row for row in image.blobs} if image is not None else {}
+        if manager is not None and image is not None and blob.digest in known:
+            await self.copies.obtain(manager, image, known[blob.digest], target, consume)
+        else:
+            await self._downloads.download(self._peers.managers(), digest, blob, target, consume)
+
+    # --- backups ---
+
+    @contextlib.asynccontextmanager
+    async def backup(
+        self, view: View, state: bytes, key: bytes
+    ) -> AsyncIterator[AsyncGenerator[bytes]]:
+        """Provide the pieces of a backup: the encrypted `state` of a view, and its images."""
+        from node.images.backup import frames, held_blobs  # noqa: PLC0415 -- only for backups
+
+        manager = self._parts.managing.manager
+        if manager is None:
+            raise UnavailableError("this node is no longer a manager")
+        async with held_blobs(manager, self.copies, view) as blobs:
+            yield frames(self.copies, state, blobs, key, self._rng)
+
+    def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> BackupReader:
+        """Begin to read a backup with images."""
+        from node.images.backup import BackupReader  # noqa: PLC0415 -- only for backups
+
+        return BackupReader(self.copies, stream, key)
+
+    # --- serving other nodes ---
+
+    async def blob_path(self, digest: str) -> str:
+        """Return the path of this node's file with a blob.
+
+        Raises:
+            NotFoundError: it has none.
+        """
+        for path in (self.copies.directory.path(digest), self._images.content.disk.blob(digest)):
+            if path.is_file():
+                return str(path)
+        raise NotFoundError("blob", digest, "it does not have the blob")
+
+    def verify_soon(self, digest: str) -> None:
+        """Verify a blob that another node has found damaged; it is replaced if that is so."""
+        if digest not in self._verifying:
+            task = self._verifying[digest] = asyncio.create_task(self.copies.verify(digest))
+            task.add_done_callback(lambda _: self._verifying.pop(digest))
+
+
+async def _fresh_view(manager: Manager) -> View:
+    """Return a state with all committed changes; without a quorum, the manager's own."""
+    if not manager.is_majority_lost:
+        try:
+            async with asyncio.timeout(_FRESH_SECONDS_MAX):
+                return await manager.store.read_barrier()
+        except (UnavailableError, TimeoutError) as error:
+            log.info("image_names_may_be_stale", error=reason_of(error))
+    return manager.store.view()
+
+
+def _familiar(name: str) -> str:
+    try:
+        return parse_tagged(name).familiar
+    except InvalidError:
+        return name

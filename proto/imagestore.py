@@ -1,0 +1,72 @@
+"""What the nodes agree on about the cluster's image store: its label and their messages. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+
+from proto.objects import ClusterImage, ContainerSpec
+from proto.storenames import publication_line
+
+STORE_LABEL = "swarm.image.store"
+"""The container label of services whose image is in the store. Only managers set it."""
+
+
+def stored_digest(container: ContainerSpec) -> str:
+    """Return the digest of a container's image if that comes from the store; otherwise ""."""
+    return container.image.partition("@")[2] if STORE_LABEL in container.labels else ""
+
+
+class Publication(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """The outcome of publishing one name.
+
+    Attributes:
+        digest: the digest of the image in the store; "" if it has stayed local.
+        copies: how many managers had it when the name was set.
+        reason: why it has stayed local; "" outside a swarm, where nobody expects otherwise.
+    """
+
+    name: str
+    digest: str = ""
+    copies: int = 0
+    reason: str = ""
+
+    @property
+    def message(self) -> str:
+        """One line for the user; "" if there is nothing to say."""
+        if self.digest:
+            return publication_line(self.name, self.digest, self.copies)
+        return f"{self.name} stays local: {self.reason}" if self.reason else ""
+
+
+class Export(msgspec.Struct, frozen=True):
+    """An image of a node, as it would enter the store."""
+
+    image: ClusterImage
+    manifest: bytes
+
+
+class Upload(msgspec.Struct, frozen=True, tag=True):
+    """A manager has all blobs of an image, and begins or renews its lease."""
+
+    image: ClusterImage
+
+
+class SetName(msgspec.Struct, frozen=True, tag=True):
+    """A manager names an image, which a majority of the managers must have."""
+
+    name: str
+    digest: str
+
+
+class CopyReport(msgspec.Struct, frozen=True, tag=True):
+    """A manager's changed copies: the images that it has, and those that it lacks.
+
+    The values of `lacking` say why it cannot store an image; "" if it is fetching it.
+    """
+
+    held: tuple[str, ...] = ()
+    lacking: dict[str, str] = {}
+
+
+StoreChange = Upload | SetName | CopyReport
+"""What a manager asks the leader to store."""

@@ -1,0 +1,58 @@
+"""The cluster's image store. As in `spec.py`, fields are only ever added at the end."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from proto.ids import NodeID
+from proto.objects.spec import Stored
+
+
+class ImageBlob(Stored, frozen=True):
+    """A manifest, configuration or layer; `size` is in bytes."""
+
+    digest: str
+    size: int = 0
+
+
+class ClusterImage(Stored, frozen=True):
+    """An image in the cluster's store. Its ID is the digest of its manifest.
+
+    Attributes:
+        blobs: all its files, the manifest first. They are on disks, not in the replicated state.
+        image_id: the digest of its configuration, which is its ID on each node.
+        name: the name under which it was last published, for messages.
+        holders: the managers that have all its blobs on their disks, sorted.
+        problems: why other managers cannot store it, by node ID.
+        leased_until: an upload keeps it until this time, in seconds since the epoch.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    blobs: tuple[ImageBlob, ...] = ()
+    media_type: str = ""
+    image_id: str = ""
+    os: str = ""
+    architecture: str = ""
+    variant: str = ""
+    name: str = ""
+    holders: tuple[NodeID, ...] = ()
+    problems: Mapping[NodeID, str] = {}
+    leased_until: float = 0.0
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of its distinct blobs."""
+        return sum(blob.size for blob in set(self.blobs))
+
+
+class ImageTag(Stored, frozen=True):
+    """A name in the cluster's store. Its ID is the name in the familiar form: `shop:1`."""
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    digest: str = ""

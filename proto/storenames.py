@@ -1,0 +1,29 @@
+"""Names and paths of the cluster's image store. Pure.
+
+The command line imports this module, so it must not import anything that is slow to load.
+"""
+
+from __future__ import annotations
+
+from proto.errors import InvalidError
+from proto.references import has_host, parse_reference
+
+STORE_PATH = "/imagestore/v1"
+
+
+def store_name(text: str) -> str:
+    """Return the name under which the store would have an image: `shop:latest` for `shop`.
+
+    The result is "" for a reference with a registry host or a digest, and for invalid text.
+    """
+    try:
+        reference = parse_reference(text)
+    except InvalidError:
+        return ""
+    return "" if reference.digest or has_host(text) else reference.tagged().familiar
+
+
+def publication_line(name: str, digest: str, copies: int) -> str:
+    """Tell the user that an image has entered the store."""
+    managers = f"{copies} manager{'' if copies == 1 else 's'}"
+    return f"{name} is in the cluster's image store, on {managers}: {digest}"

@@ -1,0 +1,158 @@
+"""Describes an image of this node for the cluster's store, and installs one from there."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from pathlib import Path
+from typing import Any
+
+from proto.errors import InvalidError
+from proto.ids import ImageID
+from proto.imagestore import Export
+from proto.objects import ClusterImage, ImageBlob
+from proto.references import Reference, hex_of
+from worker.images import manifests
+from worker.images.api import Image
+from worker.images.blobs.verify import UNKNOWN_SIZE, Consume, ignore
+from worker.images.compression import Hashing, decompressed
+from worker.images.config import digest_of, parse_config
+from worker.images.content import Content, check_digests
+from worker.images.manifests import Descriptor
+from worker.images.state import LayerRecord
+from worker.images.unpack import LayerUnpacker, Unpacked
+from worker.images.work import Reader
+
+Obtain = Callable[[ImageBlob, Path, Consume], Awaitable[None]]
+"""Creates a file with a verified blob, and lets a function read the blob meanwhile."""
+
+_ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
+
+
+def _layer_type(content: Content, diff_id: str, layer: LayerRecord) -> str:
+    if layer.is_gzip:
+        return f"{manifests.OCI_LAYER}+gzip"
+    if layer.blob != diff_id:
+        with content.disk.blob(layer.blob).open("rb") as file:
+            if file.read(len(_ZSTD_MAGIC)) == _ZSTD_MAGIC:
+                return f"{manifests.OCI_LAYER}+zstd"
+    return manifests.OCI_LAYER
+
+
+async def export(content: Content, image: Image) -> Export:
+    """Describe an image by an OCI manifest of the blobs that this node has, as they are."""
+    state = content.state
+    config = Descriptor(manifests.OCI_CONFIG, image.id, state.images[image.id].config_bytes)
+    records = [(diff_id, state.layers[diff_id]) for diff_id in image.diff_ids]
+    layers = await content.in_thread(
+        lambda _: [
+            Descriptor(_layer_type(content, diff_id, layer), layer.blob, layer.blob_bytes)
+            for diff_id, layer in records
+        ]
+    )
+    manifest = manifests.oci_manifest(config, layers)
+    blobs = [ImageBlob(digest=digest_of(manifest), size=len(manifest))]
+    blobs += [ImageBlob(digest=part.digest, size=part.size) for part in (config, *layers)]
+    row = ClusterImage(
+        id=blobs[0].digest,
+        blobs=tuple(dict.fromkeys(blobs)),
+        media_type=manifests.OCI_MANIFEST,
+        image_id=image.id,
+        os=image.os,
+        architecture=image.architecture,
+        variant=image.variant,
+    )
+    return Export(row, manifest)
+
+
+async def all_of(works: Iterable[Coroutine[Any, Any, None]]) -> None:
+    """Run several things at once; the first error cancels the others, and is raised as it is."""
+    tasks = [asyncio.ensure_future(work) for work in works]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def install(content: Content, name: Reference, obtain: Obtain) -> Image:
+    """Add the image whose manifest has the digest of `name`, without layers that are here already.
+
+    Raises:
+        InvalidError: the manifest, the configuration or a layer is not valid.
+        SwarmError: `obtain` has failed.
+    """
+    what = name.familiar
+    async with content.scratch() as scratch:
+
+        async def document(blob: ImageBlob) -> bytes:
+            path = scratch / hex_of(blob.digest)
+            await obtain(blob, path, ignore)
+            return await content.in_thread(lambda _: path.read_bytes())
+
+        manifest = await document(ImageBlob(digest=name.digest, size=UNKNOWN_SIZE))
+        parts = manifests.image_manifest(manifests.parse_manifest(manifest, what), what)
+        config = await document(_blob_of(parts.config))
+        parsed = parse_config(config, what)
+        if len(parsed.diff_ids) != len(parts.layers):
+            raise InvalidError(
+                f"the manifest and the configuration of {what} have different layers"
+            )
+        layers = dict(zip(parsed.diff_ids, map(_blob_of, parts.layers), strict=True))
+        pins = [parsed.id, name.digest, *layers, *(blob.digest for blob in layers.values())]
+        try:
+            async with content.pinned(pins):
+                await all_of(
+                    _install_layer(content, diff_id, blob, scratch, obtain)
+                    for diff_id, blob in layers.items()
+                )
+                present = content.state.images.get(parsed.id)
+                await content.add_image(
+                    parsed,
+                    config,
+                    [name],
+                    parent=ImageID("") if present is None else present.parent,
+                    pulled_by={name.digest: manifest},
+                )
+        except BaseException:
+            await content.collect()
+            raise
+    return content.image(parsed.id)
+
+
+def _blob_of(descriptor: Descriptor) -> ImageBlob:
+    return ImageBlob(digest=descriptor.digest, size=descriptor.size)
+
+
+async def _install_layer(
+    content: Content, diff_id: str, blob: ImageBlob, scratch: Path, obtain: Obtain
+) -> None:
+    """Unpack a layer while its blob arrives."""
+    what, results = f"the layer {diff_id}", []
+    file, directory = scratch / f"blob-{hex_of(diff_id)}", scratch / f"layer-{hex_of(diff_id)}"
+
+    def unpack(source: Reader) -> None:
+        if directory.exists():
+            content.disk.clear([directory])  # An earlier source has failed.
+        directory.mkdir()
+        if blob.digest == diff_id:  # It is not compressed, and its digest is being checked.
+            with LayerUnpacker(directory, what) as unpacker:
+                results.append((diff_id, blob.size, unpacker.unpack(source)))
+            return
+        with decompressed(source, what) as plain, LayerUnpacker(directory, what) as unpacker:
+            tar = Hashing(plain)
+            size_bytes = unpacker.unpack(tar)
+            tar.drain()
+        results.append((tar.digest, tar.count, size_bytes))
+
+    async with content.locked([f"layer {diff_id}"]):
+        if diff_id in content.state.layers:
+            return
+        await obtain(blob, file, unpack)
+        found, tar_bytes, size_bytes = results[-1]
+        unpacked = Unpacked(
+            blob_digest=blob.digest, diff_id=found, tar_bytes=tar_bytes, size_bytes=size_bytes
+        )
+        check_digests(unpacked, diff_id, blob.digest)
+        await content.install_layer(unpacked, directory, file)
