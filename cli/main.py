@@ -23,6 +23,7 @@ INTERRUPTED_EXIT_CODE = 130
 PIPE_EXIT_CODE = 141
 
 _BACKUP = "commands.backup"
+_BUILD = Entry("commands.build", "BUILD", "Build an image from a Dockerfile")
 _CLIENT = "commands.client"
 _CLUSTER = "commands.cluster"
 _CONTEXT = "commands.context"
@@ -58,6 +59,8 @@ TABLES: dict[str, dict[str, Entry]] = {
         "backup-key": Entry(_BACKUP, "BACKUP_KEY", "Create a key pair for encrypting backups"),
         "restore": Entry(_BACKUP, "RESTORE", "Restore a swarm from a backup"),
         "rejoin": Entry(_BACKUP, "REJOIN", "Reconnect this node to a restored swarm"),
+        "build": _BUILD,
+        "builder": Entry("", "builder", "Manage the build cache"),
         "node": Entry("", "node", "Manage Swarm nodes"),
         "service": Entry("", "service", "Manage Swarm services"),
         "stack": Entry("", "stack", "Manage Swarm stacks"),
@@ -219,7 +222,13 @@ TABLES: dict[str, dict[str, Entry]] = {
         "rollback": Entry(_FILE, "CONFIG_ROLLBACK", "Roll back to the previous version"),
         "update": Entry(_FILE, "CONFIG_UPDATE", "Update the content of a config and its services"),
     },
+    "builder": {
+        "build": _BUILD,
+        "du": Entry("commands.builder", "USAGE", "Show the disk usage of the build cache"),
+        "prune": Entry("commands.builder", "PRUNE", "Remove build cache"),
+    },
     "image": {
+        "build": _BUILD,
         "history": Entry(_IMAGE, "HISTORY", "Show the history of an image"),
         "import": Entry(_IMAGE, "IMPORT", "Import a tarball to create a filesystem image"),
         "inspect": Entry(_IMAGE, "INSPECT", "Display detailed information on one or more images"),

@@ -38,10 +38,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # The first parts of paths of Docker's Engine that this version does not serve, or not completely,
 # and what they are for.
 _UNSERVED = {
-    "build": "building images",
     "containers": "this command on containers",
     "plugins": "plugins",
-    "session": "building images",
     "volumes": "this command on volumes",
 }
 

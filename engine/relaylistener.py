@@ -19,6 +19,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_protocol import RequestHandler
 
+from engine.build.handover import RELAY_PATH
 from engine.gate.call import CALL
 from engine.gate.entrances import ENTRANCE
 from engine.gate.principal import PRINCIPAL_HEADER, Principal
@@ -99,7 +100,8 @@ class RelayListener:
             if PRINCIPAL_HEADER in request.headers:
                 call.accept_voucher(request.headers[PRINCIPAL_HEADER])
             is_for_nodes = call.route is not None and call.route.audience is Audience.NODES
-            if not is_for_nodes and not is_relayed(request):
+            is_build = call.route is not None and call.route.path == RELAY_PATH
+            if not (is_for_nodes or is_build or is_relayed(request)):
                 raise DeniedError("other nodes may only access task containers on this port")
             name = request.match_info.get("name")
             if name is not None and not found_container(backend_of(request), name).task_id:

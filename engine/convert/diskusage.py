@@ -75,6 +75,17 @@ def volumes_usage(volumes: Sequence[Json]) -> DiskUse:
     )
 
 
+def build_cache_usage(records: Sequence[Json]) -> DiskUse:
+    """Add up entries of the build cache. Layers that images share are not reclaimable."""
+    unused = [record for record in records if not record["InUse"]]
+    return DiskUse(
+        items=records,
+        active=len(records) - len(unused),
+        total_bytes=sum(record["Size"] for record in records),
+        reclaimable_bytes=sum(record["Size"] for record in unused if not record["Shared"]),
+    )
+
+
 def disk_usage_to_json(
     found: Mapping[Kind, DiskUse], version: Version, *, is_verbose: bool
 ) -> Json:

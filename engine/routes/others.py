@@ -2,8 +2,7 @@
 
 `docker inspect NAME` tries one kind of object after the other, and goes on only if the answer is
 404. So objects that cannot exist are "not found" (404) when a client looks for them. Requests to
-create or change them are "not served" (501, in `middleware.py`). Commands that clean up succeed,
-and say that nothing was deleted, because `docker system prune` ends at the first refusal.
+create or change them are "not served" (501, in `middleware.py`).
 """
 
 from __future__ import annotations
@@ -15,7 +14,11 @@ from engine.gate.targets import (
     whole,
 )
 from engine.requests import json_response
+from engine.routes import build
 from proto.errors import NotFoundError
+
+prune_build_cache = build.prune
+"""The released name of this handler."""
 
 
 async def no_plugins(_request: web.Request) -> web.StreamResponse:
@@ -30,13 +33,7 @@ async def no_object(request: web.Request) -> web.StreamResponse:
     raise NotFoundError(kind.removesuffix("s"), name)
 
 
-async def prune_build_cache(_request: web.Request) -> web.StreamResponse:
-    """Delete nothing, as there is no build cache."""
-    return json_response({"CachesDeleted": [], "SpaceReclaimed": 0})
-
-
 ROUTES = (
     Route("GET", "/plugins", no_plugins, "plugin.list", whole("plugin")),
-    Route("POST", "/build/prune", prune_build_cache, "build.prune", whole("build")),
     Route("GET", "/{kind:plugins}/{name:.+}/json", no_object, "plugin.inspect", whole("plugin")),
 )

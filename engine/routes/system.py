@@ -15,6 +15,7 @@ from engine.convert.common import Json
 from engine.convert.diskusage import (
     DiskUse,
     Kind,
+    build_cache_usage,
     containers_usage,
     disk_usage_to_json,
     images_usage,
@@ -37,6 +38,7 @@ from engine.requests import (
     flag,
     json_response,
 )
+from engine.routes.build import own_cache_records
 from engine.routes.containers import described, users_of_images, visible_containers
 from engine.routes.images import image_resource
 from engine.routes.volumes import volume_resource
@@ -57,7 +59,7 @@ async def ping(request: web.Request) -> web.StreamResponse:
         content_type="text/plain",
         headers={
             "Swarm": ping_swarm_header(facts.swarm),
-            "Builder-Version": "1",
+            "Builder-Version": "2",
             "Cache-Control": "no-cache, no-store, must-revalidate",
             "Pragma": "no-cache",
         },
@@ -79,7 +81,7 @@ async def info(request: web.Request) -> web.StreamResponse:
 
 
 async def disk_usage(request: web.Request) -> web.StreamResponse:
-    """Return how much disk space images, containers and volumes take, or only those of `type`."""
+    """Return how much disk space each kind of object takes, or only those of `type`."""
     backend, version = backend_of(request), api_version_of(request)
     kinds = _kinds_of(request, version)
     found: dict[Kind, DiskUse] = {}
@@ -104,7 +106,7 @@ async def disk_usage(request: web.Request) -> web.StreamResponse:
         volumes = visibility.rows(await asyncio.to_thread(backend.volumes.all), volume_resource)
         found["volume"] = volumes_usage(await asyncio.to_thread(_volumes_of, volumes, in_use))
     if "build-cache" in kinds:
-        found["build-cache"] = DiskUse()
+        found["build-cache"] = build_cache_usage(await own_cache_records(request))
     is_verbose = flag(request, "verbose")
     return json_response(disk_usage_to_json(found, version, is_verbose=is_verbose))
 

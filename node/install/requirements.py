@@ -36,7 +36,7 @@ _LINK_KINDS = {
 }
 # Optional parts of Python, and dependencies that are loaded only when they are used.
 _PYTHON_PARTS = ("_bz2", "_ctypes", "_lzma", "_ssl", "zlib")
-_DEPENDENCIES = ("cronsim", "cryptography", "google.protobuf", "grpc", "immutables", "re2")
+_DEPENDENCIES = ("cronsim", "cryptography", "google.protobuf", "grpc", "h2", "immutables", "re2")
 _EGRESS_TRIAL = (
     "add table netdev swarm-trial; add chain netdev swarm-trial egress "
     '{ type filter hook egress device "lo" priority 0; }'

@@ -20,7 +20,6 @@ def service(container=(), **task):
 @pytest.mark.parametrize(
     ("url", "body", "sentence"),
     [
-        ("/build", {}, "not supported"),
         ("/plugins/pull", {}, "not supported"),
         ("/images/search?term=web", None, "not supported"),
         ("/services/create", service({"Mounts": [{"Type": "cluster", "Target": "/x"}]}), "CSI"),

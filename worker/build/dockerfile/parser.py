@@ -8,13 +8,13 @@ from contextlib import contextmanager
 
 import msgspec
 
+from proto.buildwire import DOCKERFILE_BYTES_MAX
 from proto.errors import DockerfileError, InvalidError
 from proto.text import WHITE_SPACE, decoded_text, lines_of, quoted
 from worker.build.dockerfile.instructions import Heredoc, Instruction, read_instruction
 from worker.build.dockerfile.words import Marker
 from worker.build.plan import Location
 
-DOCKERFILE_BYTES_MAX = 2 << 20
 INSTRUCTIONS_MAX = 10_000
 
 _DIRECTIVE = re.compile(r"#\s*(syntax|escape|check)\s*=(.+)", re.IGNORECASE)

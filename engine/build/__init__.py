@@ -1,0 +1,1 @@
+"""The transports between build clients and the builder."""

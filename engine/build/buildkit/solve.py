@@ -1,0 +1,146 @@
+"""Runs one build whose inputs come from a BuildKit session."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Mapping
+from functools import partial
+
+from engine.build.buildkit.filesync import DirectoryReceiver
+from engine.build.buildkit.frontend import FILE_EXPORTERS
+from engine.build.buildkit.rpc import Code, RpcError
+from engine.build.buildkit.session import Session
+from engine.build.buildkit.status import source_details
+from engine.build.events import Events
+from engine.build.job import Job, Request
+from engine.build.options import Options
+from proto.dockerignore import DockerIgnore
+from proto.errors import DockerfileError, InvalidError
+from proto.objects import RegistryAuth
+from proto.text import printable
+from worker.build.api import BuildResult
+
+_UPLOAD_URL = "http://buildkit-session"
+_IGNORE_FILE = ".dockerignore"
+
+
+class SessionClient:
+    """A BuildKit client, as a `job.Client`."""
+
+    def __init__(self, request: Request, session: Session, attributes: Mapping[str, str]) -> None:
+        """Begin with the build's session and the frontend's options."""
+        self.session = session
+        self._request = request
+        self._attributes = attributes
+        self._own_ignore_file: tuple[str, bytes] | None = None
+
+    async def _session_of(self, directory: str) -> Session:
+        """Return the session with a directory: the targets of `buildx bake` share some."""
+        other = self._attributes.get(f"local-sessionid:{directory}")
+        if other is None:
+            return self.session
+        return await self._request.shared.sessions.find(self._request.head.caller, other, Session)
+
+    async def read_dockerfile(self, name: str) -> tuple[str, bytes]:
+        """Return the name and content of the Dockerfile, and keep its own ignore file."""
+        names = [name, "dockerfile"] if name == "Dockerfile" else [name]
+        session = await self._session_of("dockerfile")
+        files = await session.read_files("dockerfile", [*names, name + _IGNORE_FILE])
+        if name + _IGNORE_FILE in files:
+            self._own_ignore_file = (name + _IGNORE_FILE, files[name + _IGNORE_FILE])
+        for candidate in names:
+            if candidate in files:
+                return candidate, files[candidate]
+        raise InvalidError(
+            f"failed to read dockerfile: open {printable(name)}: no such file or directory"
+        )
+
+    async def directory_key(self, name: str) -> str:
+        """Return what identifies a directory."""
+        return self._attributes.get(f"sharedkey:localdir:{name}", self.session.key)
+
+    @contextlib.asynccontextmanager
+    async def directory(
+        self, name: str, paths: list[str] | None
+    ) -> AsyncIterator[DirectoryReceiver]:
+        """Have a directory sent, without what its ignore file excludes."""
+        offered = name or "context"
+        session = await self._session_of(offered)
+        if name or self._own_ignore_file is None:
+            files = await session.read_files(offered, [_IGNORE_FILE])
+            ignored = DockerIgnore.parse(files.get(_IGNORE_FILE, b""))
+        else:
+            ignored = DockerIgnore.parse(self._own_ignore_file[1], self._own_ignore_file[0])
+        async with session.directory(offered, paths, ignored.patterns) as receiver:
+            yield receiver
+
+    async def secret(self, secret_id: str) -> bytes | None:
+        """Return a secret."""
+        return await self.session.secret(secret_id)
+
+    async def credentials(self, registry: str) -> RegistryAuth | None:
+        """Return the credentials for a registry."""
+        return await self.session.credentials(registry)
+
+    async def has_agent(self, agent_id: str) -> bool:
+        """Tell whether the client forwards an agent."""
+        return await self.session.has_agent(agent_id)
+
+    async def forward_agent(
+        self, agent_id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Connect a stream with an agent."""
+        await self.session.forward_agent(agent_id, reader, writer)
+
+
+async def solve(
+    request: Request,
+    client: SessionClient,
+    options: Options,
+    events: Events,
+    *,
+    exporter: str,
+    has_own_dockerfile: bool = False,
+    upload: AsyncIterator[bytes] | None = None,
+) -> BuildResult:
+    """Build.
+
+    Args:
+        request: the request that runs it.
+        client: provides the inputs.
+        options: what to build.
+        events: gets the progress.
+        exporter: the type of the output.
+        has_own_dockerfile: whether the session has the Dockerfile although the context is remote.
+        upload: the context's archive, if it comes on a connection of its own.
+
+    Raises:
+        SwarmError: the build has failed; an `RpcError` has the lines of the instruction.
+    """
+    if options.remote.startswith(_UPLOAD_URL):
+        upload = client.session.upload(options.remote.removeprefix(_UPLOAD_URL))
+    has_own_dockerfile = has_own_dockerfile or not options.remote
+    if has_own_dockerfile:
+        name = options.request.dockerfile_name
+        with events.step(f"[internal] load build definition from {name}"):
+            name, content = await client.read_dockerfile(name)
+        options = options.with_request(dockerfile=content, dockerfile_name=name)
+    async with Job(request, options, client, events) as job:
+        if upload is not None:
+            with events.step("[internal] load remote build context"):
+                await job.receive_archive(upload)
+        elif options.remote:
+            await job.fetch_context()
+        if not has_own_dockerfile:
+            job.read_dockerfile()
+        export = partial(client.session.export, as_archive=exporter == "tar")
+        try:
+            result = await job.build(export if exporter in FILE_EXPORTERS else None)
+        except DockerfileError as error:
+            details = source_details(error, job.options.request.dockerfile, Code.UNKNOWN)
+            raise RpcError(Code.UNKNOWN, error.message, details) from error
+    for line in result.note.splitlines():
+        with events.step(line):
+            pass  # Only the names of steps stay on a terminal.
+    return result

@@ -1,0 +1,42 @@
+"""Lists and prunes the build cache for the Engine API."""
+
+from __future__ import annotations
+
+from engine.build.link import Head
+from engine.build.options import flag_of, number_of
+from engine.convert.common import Json
+from engine.filters import parse_filters
+from engine.timestamps import rfc3339
+from worker.build.api import Builder, CacheRecord
+
+FILTERS = ("until", "unused-for", "id", "type", "description", "inuse", "shared", "private")
+_KEEP_PARAMETERS = ("keep-storage", "reserved-space", "max-used-space")
+
+
+async def usage(builder: Builder) -> tuple[Json, ...]:
+    """Return all entries."""
+    return tuple(map(_record_to_json, await builder.cache_records()))
+
+
+async def prune(builder: Builder, head: Head) -> tuple[Json, ...]:
+    """Remove the entries that a query selects, and return them."""
+    removed = await builder.prune(
+        everything=flag_of(head.parameter("all")),
+        keep_bytes=max(number_of(name, head.parameter(name)) for name in _KEEP_PARAMETERS),
+        filters=parse_filters(head.parameter("filters"), FILTERS),
+    )
+    return tuple(map(_record_to_json, removed))
+
+
+def _record_to_json(record: CacheRecord) -> Json:
+    return {
+        "ID": record.id,
+        "Type": record.type,
+        "Description": record.description.encode(errors="replace").decode(),
+        "InUse": record.in_use,
+        "Shared": record.shared,
+        "Size": record.size_bytes,
+        "CreatedAt": rfc3339(record.created),
+        "LastUsedAt": rfc3339(record.last_used),
+        "UsageCount": record.usage_count,
+    }

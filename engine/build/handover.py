@@ -1,0 +1,179 @@
+"""The daemon's side of a build: hands a request to this node's builder process or to another's.
+
+The daemon reads nothing of a build. For another node's builder it carries the client's data over
+the relay, and publishes the images, since a worker cannot do that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import socket
+from collections.abc import AsyncIterator, Collection
+from http import HTTPStatus
+
+import msgspec
+from aiohttp import web
+
+from engine.backend import Backend
+from engine.build.link import (
+    Head,
+    Link,
+    Outcome,
+    Published,
+    Tasks,
+    decode,
+    deliver,
+    linked,
+    socket_pair,
+)
+from engine.gate.call import CALL
+from engine.relayupload import ANSWER_BYTES_MAX, status_in
+from engine.requests import backend_of
+from proto.buildwire import Frame, Kind
+from proto.errors import SwarmError, UnavailableError
+from proto.objects import Node
+
+RELAY_PATH = "/build/v1/relay"
+PUBLICATIONS_MAX = 64
+"""How many requests to publish another node's builder may have open on one link."""
+
+
+class LocalBuilder:
+    """This node's builder process."""
+
+    def __init__(self, connected: socket.socket) -> None:
+        self._socket = connected
+
+    async def run(self, head: Head, client: socket.socket | None = None) -> Outcome:
+        """Hand a request over, and wait for its end.
+
+        Raises:
+            UnavailableError: the process has ended.
+        """
+        frame = None
+        with contextlib.suppress(ConnectionError):  # It is reported below.
+            socket.send_fds(self._socket, [b"\0"], [] if client is None else [client.fileno()])
+            async with linked(self._socket) as link:
+                await link.send(Kind.CALL, 0, msgspec.json.encode(head))
+                frame = await link.receive()
+        if frame is None:
+            raise UnavailableError("the builder process has stopped: see the daemon's log")
+        return decode(frame.payload, Outcome)
+
+
+class RemoteBuilder:
+    """The builder process of another node."""
+
+    def __init__(
+        self, backend: Backend, node: Node, link: Link, tags: Collection[str] | None
+    ) -> None:
+        """Begin with an open link; the node may publish only `tags`, unless that is None."""
+        self._backend = backend
+        self._node = node
+        self._link = link
+        self._tags = tags
+        self._publishing = asyncio.Semaphore(PUBLICATIONS_MAX)
+
+    async def run(self, head: Head, client: socket.socket | None = None) -> Outcome:
+        """Hand a request over, and carry the client's data until it ends.
+
+        Raises:
+            UnavailableError: the connection with the node broke.
+        """
+        name = name_of(self._node)
+        head = msgspec.structs.replace(head, node=name)
+        await self._link.send(Kind.CALL, 0, msgspec.json.encode(head))
+        async with Tasks() as tasks:
+            if client is not None:
+                tasks.spawn(self._link.send_from(client))
+            while (frame := await self._link.receive()) is not None:
+                if frame.kind == Kind.RESULT:
+                    return decode(frame.payload, Outcome)
+                if frame.kind == Kind.CALL:
+                    await self._publishing.acquire()
+                    tasks.spawn(self._reply(frame, fetches=head.operation != "native"))
+                elif client is not None:
+                    await deliver(frame, client)
+        raise UnavailableError(f"lost the connection to the builder on node {name}")
+
+    async def _reply(self, call: Frame, *, fetches: bool) -> None:
+        try:
+            reply = await self._publish(decode(call.payload, list[str]), fetches=fetches)
+            await self._link.send(Kind.REPLY, call.channel, msgspec.json.encode(reply))
+        except SwarmError as error:
+            await self._link.send(Kind.ERROR, call.channel, msgspec.json.encode(error.message))
+        finally:
+            self._publishing.release()
+
+    async def _publish(self, names: list[str], *, fetches: bool) -> Published:
+        """Publish the node's images. Docker's clients also expect them on the node they asked."""
+        if self._tags is not None and not set(names) <= set(self._tags):
+            raise UnavailableError(f"node {name_of(self._node)} has built other tags than asked")
+        publications = await self._backend.cluster_images.publish(names, self._node.id)
+        for publication in publications:
+            if fetches and publication.digest and self._backend.builds.fetch is not None:
+                await self._backend.builds.fetch(publication.name)
+        note = "\n".join(publication.message for publication in publications)
+        return Published(all(publication.digest for publication in publications), note)
+
+
+def name_of(node: Node) -> str:
+    """Return what messages call a node."""
+    return node.description.hostname or node.id
+
+
+@contextlib.asynccontextmanager
+async def opened_builder(
+    request: web.Request, node: Node | None, tags: Collection[str] | None = None
+) -> AsyncIterator[LocalBuilder | RemoteBuilder]:
+    """Connect with the builder of another node or, for None, of this one, for one request.
+
+    Raises:
+        UnavailableError: it cannot be started or reached.
+    """
+    backend = backend_of(request)
+    if node is not None:
+        async with _relayed(request, node) as link:
+            yield RemoteBuilder(backend, node, link, tags)
+        return
+    async with backend.builds.use() as path:
+        with socket.socket(socket.AF_UNIX) as connected:
+            connected.setblocking(False)
+            try:
+                await asyncio.get_running_loop().sock_connect(connected, str(path))
+            except OSError as error:
+                raise UnavailableError(f"cannot reach the builder process: {error}") from error
+            yield LocalBuilder(connected)
+
+
+@contextlib.asynccontextmanager
+async def _relayed(request: web.Request, node: Node) -> AsyncIterator[Link]:
+    backend = backend_of(request)
+    connection = await backend.connect_node_by_id(node.id)
+    headers = {"Host": "swarm", "Content-Length": "0", **request[CALL].voucher(backend.node_id)}
+    lines = [f"POST {RELAY_PATH} HTTP/1.1", *(f"{key}: {value}" for key, value in headers.items())]
+    own, other = socket_pair()
+
+    async def relay() -> None:
+        try:
+            await connection.relay(other, "\r\n".join([*lines, "", ""]).encode())
+        finally:
+            other.close()
+
+    with own, other:
+        async with Tasks() as tasks, linked(own) as link:
+            tasks.spawn(relay())
+            await _check_response(link.reader, name_of(node))
+            yield link
+
+
+async def _check_response(reader: asyncio.StreamReader, name: str) -> None:
+    try:
+        if status_in(await reader.readuntil(b"\r\n\r\n")) == HTTPStatus.OK:
+            return
+        reason = json.loads(await reader.read(ANSWER_BYTES_MAX))["message"]
+    except (EOFError, asyncio.LimitOverrunError, ConnectionError, ValueError, KeyError, TypeError):
+        reason = "the connection was lost"
+    raise UnavailableError(f"cannot build on node {name}: {reason}")

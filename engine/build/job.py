@@ -1,0 +1,306 @@
+"""One build, whatever its client: gathers the inputs, runs the builder, and cleans up."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import shutil
+import socket
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any, Protocol, Self, TypeVar
+
+import msgspec
+
+from engine.build.archives import read_in_context, unpack_context
+from engine.build.contexts import ContextStore, Sender
+from engine.build.events import Events
+from engine.build.link import Head, Published, Tasks, until_closed
+from engine.build.listing import followed_paths
+from engine.build.options import Options
+from engine.build.rendezvous import Rendezvous
+from gotext.units import human_size
+from proto.buildwire import is_archive
+from proto.errors import InvalidError, SwarmError
+from proto.objects import RegistryAuth
+from proto.text import printable, quoted
+from worker.build import remote
+from worker.build.api import Builder, BuildResult, BuildWarning, Places, RootExport
+from worker.build.dockerfile.sources import git_source
+from worker.build.plan import UrlSource
+from worker.files import tree
+from worker.images.work import StreamReader, Watched, in_thread, sentence_of
+
+T = TypeVar("T")
+
+AGENT_CONNECTIONS_MAX = 64
+"""How many connections a step may have with the client's SSH agent."""
+CANCELED = "the build was cancelled"
+_TAR_HEADER_BYTES = 512
+
+
+class Client(Protocol):
+    """What a build may ask of its client."""
+
+    def directory_key(self, name: str) -> Awaitable[str]:
+        """Return what identifies a directory from one build to the next; "" is the context."""
+
+    def directory(self, name: str, paths: list[str] | None) -> AbstractAsyncContextManager[Sender]:
+        """Have a directory sent, or the part that `listing.followed_paths` describes."""
+
+    async def secret(self, secret_id: str) -> bytes | None:
+        """Return a secret; None if the client has none with this ID."""
+
+    async def credentials(self, registry: str) -> RegistryAuth | None:
+        """Return the credentials for a registry's domain."""
+
+    async def has_agent(self, agent_id: str) -> bool:
+        """Tell whether the client forwards an SSH agent with this ID."""
+
+    async def forward_agent(
+        self, agent_id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Connect a stream with the agent until either side ends it."""
+
+
+class Shared:
+    """What all requests to the process share.
+
+    Attributes:
+        sessions, uploads: what arrives on one connection for a build on another.
+        cancels: for each caller and `buildid`, the event that cancels the build.
+    """
+
+    def __init__(self, builder: Builder, places: Places) -> None:
+        self.builder = builder
+        self.places = places
+        self.contexts = ContextStore(places.contexts_dir, builder.check_disk)
+        builder.add_cache_source(self.contexts)
+        self.sessions = Rendezvous("session")
+        self.uploads = Rendezvous("context upload")
+        self.cancels: dict[tuple[str, str], asyncio.Event] = {}
+        self.numbers = itertools.count()
+
+
+class Request:
+    """A request of a client, which may run several builds.
+
+    Attributes:
+        publish: asks the manager that has relayed the request to publish some names.
+        built_tags, failure: what the audit log learns.
+    """
+
+    def __init__(
+        self,
+        shared: Shared,
+        head: Head,
+        client: socket.socket,
+        publish: Callable[[Sequence[str]], Awaitable[Published]],
+    ) -> None:
+        self.shared = shared
+        self.head = head
+        self.client = client
+        self.publish = publish
+        self.built_tags: list[str] = []
+        self.failure = ""
+
+    async def cancelable(self, build_id: str, work: Coroutine[Any, Any, T]) -> T:
+        """Run a build that `POST /build/cancel` can end, if it has an ID."""
+        if not build_id:
+            return await work
+        key, canceled = (self.head.caller, build_id), asyncio.Event()
+
+        async def watch() -> None:
+            await canceled.wait()
+            raise SwarmError(CANCELED)
+
+        self.shared.cancels[key] = canceled
+        try:
+            return await until_closed(work, watch())
+        finally:
+            self.shared.cancels.pop(key, None)
+
+    def cancel(self, build_id: str) -> None:
+        """Cancel a build of the same caller, if it still runs."""
+        if not build_id:
+            raise InvalidError("the ID of the build to cancel is missing")
+        if (canceled := self.shared.cancels.get((self.head.caller, build_id))) is not None:
+            canceled.set()
+
+
+class Job:
+    """The inputs of one build, which exist until its `async with` block ends."""
+
+    def __init__(self, request: Request, options: Options, client: Client, events: Events) -> None:
+        self.options = options
+        self._request = request
+        self._shared = request.shared
+        self._client = client
+        self._events = events
+        self._context: Path | None = None
+        self._stack = contextlib.AsyncExitStack()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        await self._stack.aclose()
+        if isinstance(error, OSError) and not isinstance(error, ConnectionError):
+            raise sentence_of(error, self._shared.places.scratch_dir) from error
+
+    def _scratch(self) -> Path:
+        directory = self._shared.places.scratch_dir / f"context-{next(self._shared.numbers)}"
+        directory.mkdir()
+        self._stack.push_async_callback(in_thread, lambda _: tree.remove(directory), directory)
+        directory.chmod(0o755)
+        return directory
+
+    async def receive_archive(self, stream: AsyncIterator[bytes]) -> Path:
+        """Take the build context from a tar archive, and return its directory."""
+        directory, loop = self._scratch(), asyncio.get_running_loop()
+
+        def unpack(stop: threading.Event) -> None:
+            source = Watched(StreamReader(stream, loop, stop), stop)
+            unpack_context(source, directory, self._shared.builder.check_disk)
+
+        await in_thread(unpack, directory)
+        async for _ in stream:
+            pass  # Padding follows the end of an archive, and the client waits until it is read.
+        self._context = directory
+        return directory
+
+    async def fetch_context(self) -> None:
+        """Take the build context from its URL."""
+        with self._events.step("[internal] load remote build context"):
+            self._context = await self._fetch(self.options.remote, is_main=True)
+
+    async def _fetch(self, url: str, *, is_main: bool) -> Path:
+        directory = self._scratch()
+        if (repository := git_source(url)) is not None:
+            token = await self._client.secret("GIT_AUTH_TOKEN") or b""
+            async with self.ssh_agent("default") as agent:
+                text = token.decode(errors="replace").strip()
+                await remote.checkout(repository, directory, ssh_socket=agent, token=text)
+            return directory
+        if not url.startswith(("http://", "https://")):
+            raise InvalidError("a remote context must be a git repository or an HTTP(S) URL")
+        file = directory / "context"
+        free_bytes = shutil.disk_usage(directory).free
+        await remote.download(
+            UrlSource(url=url, filename=file.name), directory, bytes_max=free_bytes // 2
+        )
+        with file.open("rb") as opened:
+            if not is_archive(opened.read(_TAR_HEADER_BYTES)):
+                if is_main and not self.options.request.dockerfile:
+                    file.rename(directory / "Dockerfile")
+                    self.options = self.options.with_request(dockerfile_name="Dockerfile")
+                return directory
+            opened.seek(0)
+            unpacked, check_disk = self._scratch(), self._shared.builder.check_disk
+            await in_thread(
+                lambda stop: unpack_context(Watched(opened, stop), unpacked, check_disk), unpacked
+            )
+        file.unlink()
+        return unpacked
+
+    def read_dockerfile(self) -> None:
+        """Take the Dockerfile from the archive or the remote context."""
+        assert self._context is not None
+        wanted = self.options.request.dockerfile_name
+        for name in (wanted, "dockerfile") if wanted == "Dockerfile" else (wanted,):
+            if (content := read_in_context(self._context, name)) is not None:
+                self.options = self.options.with_request(dockerfile=content, dockerfile_name=name)
+                return
+        raise InvalidError(f"Cannot locate specified Dockerfile: {printable(wanted)}")
+
+    async def build(self, export: RootExport | None = None) -> BuildResult:
+        """Run the build; another node's builder has its manager publish the image."""
+        head, wanted = self._request.head, self.options.request
+        for warning in filter(None, (head.warning, *self.options.warnings)):
+            self._events.add(BuildWarning(text=warning))
+        request = msgspec.structs.replace(
+            wanted,
+            local=wanted.local or bool(head.node),
+            scope=head.caller if head.is_restricted else "",
+        )
+        result = await self._shared.builder.build(request, self, self._events.add, export=export)
+        self._request.built_tags += result.tags
+        if not head.node or export is not None:
+            return result
+        if wanted.local or not wanted.tags:
+            return msgspec.structs.replace(result, note=f"The image is only on node {head.node}")
+        with self._events.step(f"publishing from node {head.node}"):
+            reply = await self._request.publish(wanted.tags)
+        return msgspec.structs.replace(result, published=reply.is_published, note=reply.note)
+
+    async def context(self, name: str, paths: Sequence[str] | None) -> Path:
+        """Return the directory of a context; see `BuildInputs`."""
+        if not name and self._context is not None:
+            return self._context
+        what = f"context {name}" if name else "build context"
+        with self._events.step(f"[internal] load {what}") as report:
+            if name in self.options.archives:
+                return await self._fetch(self.options.archives[name], is_main=False)
+            if name and name not in self.options.directories:
+                raise InvalidError(f"the client offers no context {quoted(name)}")
+            offered, request = self.options.directories.get(name, ""), self.options.request
+            # Other Dockerfiles and targets read other files, and would remove each other's.
+            key = [self._request.head.caller, await self._client.directory_key(offered), name]
+            key += [request.dockerfile_name, request.target]
+            copy = await self._stack.enter_async_context(
+                self._shared.contexts.copy_of(key, f"local source for {name or 'context'}")
+            )
+            try:
+                async with self._client.directory(offered, followed_paths(paths)) as sender:
+                    sent = await copy.update(sender)
+            except ConnectionError as error:
+                raise SwarmError(f"the client has disconnected while it sent the {what}") from error
+            except OSError as error:
+                raise sentence_of(error, copy.files) from error
+            report(
+                f"transferred {sent.files} of {sent.entries} files, {human_size(sent.size_bytes)}"
+            )
+            return copy.files
+
+    async def secret(self, secret_id: str) -> bytes | None:
+        """Return one of the client's secrets."""
+        return await self._client.secret(secret_id)
+
+    async def credentials(self, registry: str) -> RegistryAuth | None:
+        """Return the client's credentials for a registry."""
+        return await self._client.credentials(registry)
+
+    @contextlib.asynccontextmanager
+    async def ssh_agent(self, agent_id: str) -> AsyncIterator[Path | None]:
+        """Provide a socket that leads to the client's agent; None if it offers none."""
+        if not await self._client.has_agent(agent_id):
+            yield None
+            return
+        path = self._shared.places.run_dir / f"agent-{next(self._shared.numbers)}"
+        with socket.socket(socket.AF_UNIX) as listener:
+            listener.setblocking(False)
+            listener.bind(str(path))
+            try:
+                listener.listen(AGENT_CONNECTIONS_MAX)
+                async with Tasks() as tasks:
+                    tasks.spawn(self._accept(agent_id, listener, tasks))
+                    yield path
+            finally:
+                path.unlink(missing_ok=True)
+
+    async def _accept(self, agent_id: str, listener: socket.socket, tasks: Tasks) -> None:
+        free = asyncio.Semaphore(AGENT_CONNECTIONS_MAX)
+        while True:
+            await free.acquire()
+            connected, _ = await asyncio.get_running_loop().sock_accept(listener)
+            reader, writer = await asyncio.open_unix_connection(sock=connected)
+
+            def close(_: object, writer: asyncio.StreamWriter = writer) -> None:
+                writer.close()
+                free.release()
+
+            forwarding = tasks.start(self._client.forward_agent(agent_id, reader, writer))
+            forwarding.add_done_callback(close)

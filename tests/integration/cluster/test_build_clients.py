@@ -1,0 +1,344 @@
+"""Every build client against one manager and one worker, with no variable set."""
+
+import contextlib
+import io
+import json
+import os
+import signal
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import docker
+import pytest
+
+from tests import needs
+from tests.machines.environments import conda_program
+
+SWARM = str(Path(sys.executable).with_name("swarm"))
+ALL = pytest.mark.parametrize("client", ["swarm", "buildx", "classic"])
+WITH_SESSION = pytest.mark.parametrize("client", ["swarm", "buildx"])
+
+
+class Clients:
+    """The clients of one manager. Only `buildx` and `compose` have plugins."""
+
+    def __init__(self, cluster, directory):
+        self.cluster = cluster
+        self.socket = f"unix://{cluster.host('m1').socket}"
+        self.configs = {name: directory / name for name in ("plain", "buildx", "compose")}
+        plugins = {"buildx": "0.34", "compose": "2.40"}
+        for name, version in plugins.items():
+            folder = self.configs[name] / "cli-plugins"
+            folder.mkdir(parents=True)
+            (folder / f"docker-{name}").symlink_to(conda_program(f"docker-{name}", version))
+
+    def command(self, client, *arguments):
+        """Return a command line and its environment."""
+        program = SWARM if client == "swarm" else needs.program("docker")
+        config = self.configs.get(client, self.configs["plain"])
+        environment = {**os.environ, "DOCKER_HOST": self.socket, "DOCKER_CONFIG": str(config)}
+        return [program, *map(str, arguments)], environment
+
+    def run(self, client, *arguments, data=b"", fails=False, variables=()):
+        """Run a client; return both outputs."""
+        command, environment = self.command(client, *arguments)
+        done = subprocess.run(
+            command,
+            env=environment | dict(variables),
+            input=data,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=120,
+            check=False,
+        )
+        output = done.stdout.decode(errors="replace")
+        assert (done.returncode != 0) == fails, output
+        return output
+
+    def build(self, client, *arguments, **more):
+        """Run `build`."""
+        return self.run(client, "build", *arguments, **more)
+
+    def shell(self, image, script, host="m1"):
+        """Return the output of a script in an image."""
+        run = ("run", "--rm", "--network", "none", image, "sh", "-c", script)
+        return self.cluster.docker(host, *run).stdout
+
+    def inspect(self, image, host="m1"):
+        """Return an image's description."""
+        return self.cluster.api(host, "GET", f"/images/{image}/json")
+
+
+@pytest.fixture(scope="module")
+def clients(make_cluster, rootfs, tmp_path_factory):
+    """A manager and a worker with the image `bb:1`."""
+    cluster = make_cluster("bc", 1, 1, is_formed=True)
+    cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
+    for host in ("m1", "w1"):
+        cluster.docker(host, "import", str(rootfs), "bb:1")
+    return Clients(cluster, tmp_path_factory.mktemp("clients"))
+
+
+def write(directory, files):
+    """Create files by their relative paths, and return the directory."""
+    for name, content in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(content)
+    return directory
+
+
+def archive_of(files, mode="w:gz"):
+    """Return a tar archive with some texts."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode=mode) as archive:
+        for name, content in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(content)
+            archive.addfile(member, io.BytesIO(content.encode()))
+    return buffer.getvalue()
+
+
+def check_build(clients, client, tmp_path):
+    """Build with the usual flags, change the context, and build again."""
+    dockerfile = (
+        "FROM bb:1 AS app\nARG WORD\nCOPY . /app\nRUN echo said $WORD | tee /said\n"
+        "FROM bb:1\nRUN false\n"
+    )
+    files = {"Dockerfile": dockerfile, "a": "1", "gone/b": "", "logs/x": "", "logs/keep": ""}
+    context = write(tmp_path / "app", files | {".dockerignore": "logs\n!logs/keep\n.d*\nD*\n"})
+    (context / "link").symlink_to("/etc/passwd")
+    (context / "a").chmod(0o4751)
+    tag, iidfile = f"{client}:1", tmp_path / "id"
+    flags = ("-t", tag, "--target", "app", "--build-arg", f"WORD={client}", "--label", "k=v")
+    assert f"said {client}" in clients.build(client, *flags, "--iidfile", iidfile, context)
+    image = clients.inspect(tag)
+    assert (image["Id"], image["Config"]["Labels"]) == (iidfile.read_text(), {"k": "v"})
+    listing = "cd /app; echo $(find . | sort) $(readlink link) $(stat -c %a:%u a) $(cat a)"
+    expected = ". ./a ./gone ./gone/b ./link ./logs ./logs/keep /etc/passwd 4751:0 1\n"
+    assert clients.shell(tag, listing) == expected
+    assert clients.build(client, "-q", *flags, context).splitlines()[-1] == image["Id"]
+    (context / "gone/b").unlink()
+    (context / "gone").rmdir()
+    write(context, {"a": "2", "gone": ""})
+    output = clients.build(client, *flags, context)
+    assert clients.shell(tag, "cat /app/a; test -f /app/gone") == "2"
+    return output
+
+
+@pytest.mark.capability("swarm build")
+def test_swarm_build_sends_only_changed_files(clients, tmp_path):
+    """The output also says that the image has entered the cluster's store."""
+    output = check_build(clients, "swarm", tmp_path)
+    assert "transferred 2 of 5 files" in output
+    assert "cluster" in output.splitlines()[-1]
+
+
+@pytest.mark.capability("docker buildx build")
+def test_buildx_sends_only_changed_files(clients, tmp_path):
+    """`docker build` with the plugin."""
+    assert "transferred 2 of 5 files" in check_build(clients, "buildx", tmp_path)
+
+
+def test_docker_build_without_buildx_has_the_classic_output(clients, tmp_path):
+    """Scripts match on these lines."""
+    lines = check_build(clients, "classic", tmp_path).splitlines()
+    assert any(line.startswith("Step ") and line.endswith(" : COPY . /app") for line in lines)
+    short_id = clients.inspect("classic:1")["Id"][7:19]
+    assert lines[-2:] == [f"Successfully built {short_id}", "Successfully tagged classic:1"]
+
+
+@ALL
+def test_a_failure_names_its_line_and_output(clients, client, tmp_path):
+    """Clients with a session also print the lines of the file."""
+    write(tmp_path, {"Dockerfile": "FROM bb:1\n\nRUN echo $((6 * 7))nd; exit 3\n"})
+    output = clients.build(client, tmp_path, fails=True)
+    assert "Dockerfile:3" in output
+    assert "42nd" in output
+    assert client == "classic" or "3 | >>> RUN echo" in output
+
+
+@ALL
+def test_context_and_dockerfile_from_standard_input(clients, client, tmp_path):
+    """An archive, a Dockerfile alone, and a Dockerfile for a directory."""
+    dockerfile = "FROM bb:1\nCOPY f /\nRUN echo from $(cat /f)\n"
+    archive = archive_of({"sub/Other": dockerfile, "f": f"{client}-archive"})
+    assert f"from {client}-archive" in clients.build(client, "-f", "sub/Other", "-", data=archive)
+    write(tmp_path, {"f": f"{client}-folder"})
+    output = clients.build(client, "-f", "-", tmp_path, data=dockerfile.encode())
+    assert f"from {client}-folder" in output
+    alone = f"FROM bb:1\nRUN echo {client}$((1 + 1))\n".encode()
+    assert f"{client}2" in clients.build(client, "-", data=alone)
+
+
+@WITH_SESSION
+def test_secrets_agents_and_named_contexts(clients, client, tmp_path):
+    """The step asks the agent for its keys by hand, since the image has no ssh-add."""
+    key = tmp_path / "key"
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", key], check=True)
+    dockerfile = (
+        "FROM base\nCOPY --from=other link/x /x\nCOPY . /app\n"
+        "RUN --mount=type=secret,id=a --mount=type=secret,id=b --mount=type=secret,id=none "
+        "--mount=type=ssh,required test -S $SSH_AUTH_SOCK && "
+        "echo got $(cat /run/secrets/a /run/secrets/b /x) $(ls /app) $(grep -c given /etc/hosts)\n"
+    )
+    files = {"app/Dev": dockerfile, "app/Dev.dockerignore": "Dev*\n.*", "app/.dockerignore": "*"}
+    write(tmp_path, files | {"app/kept": "", "other/real/x": "3", "secret": "1"})
+    (tmp_path / "other/link").symlink_to("real")
+    output = clients.build(
+        *(client, "--no-cache", "-f", tmp_path / "app/Dev", "--ssh", f"default={key}"),
+        *("--secret", f"id=a,src={tmp_path}/secret", "--secret", "id=b,env=SECOND"),
+        *("--build-context", f"other={tmp_path}/other", "--add-host", "given:host-gateway"),
+        *("--build-context", "base=docker-image://bb:1", tmp_path / "app"),
+        variables={"SECOND": "2"},
+    )
+    assert "got 123 kept 1" in output
+
+
+@WITH_SESSION
+def test_files_are_exported(clients, client, tmp_path):
+    """As a directory and as an archive."""
+    dockerfile = (
+        "FROM bb:1 AS b\nRUN mkdir -p /o/d && seq 200000 > /o/d/f && ln -s /d/f /o/l\n"
+        "FROM scratch\nCOPY --from=b /o /\n"
+    )
+    context, out = write(tmp_path / "app", {"Dockerfile": dockerfile}), tmp_path / "out"
+    clients.build(client, "-o", out, context)
+    assert (out / "d/f").read_text().split() == [str(n) for n in range(1, 200001)]
+    assert (out / "l").readlink() == Path("/d/f")
+    clients.build(client, "-o", f"type=tar,dest={out}.tar", context)
+    with tarfile.open(f"{out}.tar") as archive:
+        assert archive.getnames() == ["d", "d/f", "l"]
+        assert archive.extractfile("d/f").read() == (out / "d/f").read_bytes()
+
+
+@ALL
+def test_an_interrupt_stops_the_step(clients, client, tmp_path, eventually):
+    """Its process ends on the node."""
+    write(tmp_path, {"Dockerfile": "FROM bb:1\nRUN sleep 98765\n"})
+
+    def is_running():
+        return "sleep 98765" in clients.cluster.host("m1").exec("ps", "-eo", "args").stdout
+
+    command, environment = clients.command(client, "build", tmp_path)
+    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    with subprocess.Popen(command, env=environment, start_new_session=True, **quiet) as process:
+        try:
+            eventually(is_running)
+        finally:
+            os.killpg(process.pid, signal.SIGINT)
+    assert process.returncode != 0
+    eventually(lambda: not is_running())
+
+
+def test_docker_py_builds(clients, tmp_path):
+    """From a directory, and with an error for an archive that leaves the context."""
+    write(tmp_path, {"Dockerfile": "FROM bb:1\nARG A\nRUN echo $A > /a\n"})
+    with contextlib.closing(docker.DockerClient(clients.socket, version="auto")) as api:
+        image, _ = api.images.build(path=str(tmp_path), tag="py:1", buildargs={"A": "b"}, gzip=True)
+        assert image.tags == ["py:1"]
+        assert clients.shell("py:1", "cat /a") == "b\n"
+        hostile = io.BytesIO(archive_of({"Dockerfile": "FROM bb:1", "../x": ""}))
+        with pytest.raises(docker.errors.APIError, match="leads out of the context"):
+            api.images.build(fileobj=hostile, custom_context=True)
+
+
+def test_compose_builds_and_starts_without_buildx(clients, tmp_path):
+    """Two services share their context."""
+    services = {
+        name: {
+            "build": {"context": ".", "args": {"NAME": name}},
+            "command": "cat /name /f",
+            "network_mode": "none",
+        }
+        for name in ("one", "two")
+    }
+    dockerfile = "FROM bb:1\nARG NAME\nCOPY f /\nRUN echo -n $NAME > /name\n"
+    files = {"compose.yml": json.dumps({"services": services}), "f": "!\n"}
+    write(tmp_path, files | {"Dockerfile": dockerfile})
+    project = ("compose", "compose", "-p", "shop", "-f", tmp_path / "compose.yml")
+    output = clients.run(*project, "up", "--build")
+    assert "one!" in output
+    assert "two!" in output
+    clients.run(*project, "down")
+
+
+def test_bake_builds_one_target_on_another(clients, tmp_path):
+    """The targets also share a session for their context."""
+    targets = {
+        "base": {"context": str(tmp_path), "dockerfile-inline": "FROM bb:1\nCOPY f /one\n"},
+        "top": {
+            "context": str(tmp_path),
+            "dockerfile-inline": "FROM below\nCOPY f /two\n",
+            "contexts": {"below": "target:base"},
+            "tags": ["baked:1"],
+        },
+    }
+    write(tmp_path, {"bake.json": json.dumps({"target": targets}), "f": "x"})
+    bake = ("buildx", "bake", f"--allow=fs.read={tmp_path}", "-f", tmp_path / "bake.json", "top")
+    clients.run("buildx", *bake)
+    assert clients.shell("baked:1", "cat /one /two") == "xx"
+
+
+def test_unsupported_features_are_named(clients, tmp_path):
+    """Nothing is ignored silently."""
+    write(tmp_path, {"Dockerfile": "FROM bb:1\n"})
+    assert "--check or --call is not supported" in clients.build(
+        "buildx", "--check", tmp_path, fails=True
+    )
+    assert "ignored memory" in clients.build("classic", "--memory", "1g", tmp_path)
+
+
+def test_the_cache_is_listed_and_pruned_with_its_contexts(clients, tmp_path):
+    """By each client's own commands."""
+    write(tmp_path, {"Dockerfile": "FROM bb:1\nCOPY f /\n", "f": "pruned"})
+    contexts = clients.cluster.host("m1").state / "build/contexts"
+    for client, prefix in (("swarm", "builder"), ("buildx", "buildx"), ("classic", "builder")):
+        clients.build("swarm", tmp_path)
+        records = clients.cluster.api("m1", "GET", "/system/df")["BuildCache"]
+        local = [record["ID"] for record in records if record["Type"] == "source.local"]
+        assert sorted(local) == sorted(path.name for path in contexts.iterdir()) != []
+        assert client == "classic" or local[0] in clients.run(client, prefix, "du")
+        assert local[0] in clients.run(client, prefix, "prune", "--all", "--force")
+        assert not clients.cluster.api("m1", "GET", "/system/df")["BuildCache"]
+        assert list(contexts.iterdir()) == []
+
+
+def test_a_build_moves_to_a_worker_and_is_published(clients, tmp_path):
+    """By `--builder`, and by the label for Docker's clients, which then find the image."""
+    write(tmp_path, {"Dockerfile": "FROM bb:1\nARG A\nCOPY f /\nRUN echo $A >> /f\n", "f": "by "})
+    moved = ("--builder", "w1", "--build-arg", "A=flag", "-t", "moved:1", tmp_path)
+    clients.build("swarm", *moved)
+    assert clients.shell("moved:1", "cat /f", "w1") == "by flag\n"
+    assert "moved" in clients.run("swarm", "image", "ls", "--cluster")
+    assert "source.local" in clients.run("swarm", "builder", "du", "--builder", "w1")
+    assert "nowhere" in clients.build("swarm", "--builder", "nowhere", tmp_path, fails=True)
+    clients.run("swarm", "node", "update", "--label-add", "swarm.builder=true", "w1")
+    try:
+        for client in ("buildx", "classic"):
+            tag = f"labelled:{client}"
+            clients.build(client, "--build-arg", f"A={client}", "-t", tag, tmp_path)
+            assert clients.inspect(tag, "w1")["Id"] == clients.inspect(tag)["Id"]
+    finally:
+        clients.run("swarm", "node", "update", "--label-rm", "swarm.builder", "w1")
+
+
+@ALL
+def test_a_laptop_builds_over_tls(clients, client, tmp_path):
+    """With a client certificate, from another host."""
+    cluster, certificates = clients.cluster, tmp_path / "certificates"
+    cluster.swarm("m1", "client", "create", client, "-o", str(certificates))
+    context = write(tmp_path / "app", {"Dockerfile": "FROM bb:1\nCOPY f /\n", "f": client * 500000})
+    command, environment = clients.command(client, "build", "-t", f"tls:{client}", context)
+    environment |= {
+        "DOCKER_HOST": f"tcp://{cluster.host('m1').address}:2377",
+        "DOCKER_CERT_PATH": str(certificates),
+        "DOCKER_TLS_VERIFY": "1",
+    }
+    network = ("nsenter", "-t", str(cluster.host("w1").init_pid), "--net")
+    done = subprocess.run(
+        [*network, *command], env=environment, capture_output=True, timeout=120, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    assert clients.shell(f"tls:{client}", "wc -c < /f") == f"{len(client) * 500000}\n"
