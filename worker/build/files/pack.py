@@ -15,6 +15,7 @@ import stat
 import tarfile
 import threading
 from collections.abc import Callable
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO
 
@@ -63,28 +64,59 @@ def pack(
     """
     top = os.open(directory, tree.DIRECTORY_FLAGS)
     try:
-        with blob.open("wb") as file, tree.Cursor(top, crosses_mounts=False) as cursor:
-            return _Archive(file, stop, check_room, time_of).write(cursor)
+        with (
+            blob.open("wb") as file,
+            ThreadPoolExecutor(1) as writer,
+            tree.Cursor(top, crosses_mounts=False) as cursor,
+        ):
+            return _Archive(_Output(file, writer), stop, check_room, time_of).write(cursor)
     finally:
         os.close(top)
+
+
+class _Output:
+    """Hashes and writes an archive. Each piece is written while the next is read and hashed."""
+
+    def __init__(self, file: BinaryIO, writer: Executor) -> None:
+        self.hash = hashlib.sha256()
+        self.size_bytes = 0
+        self._file = file
+        self._writer = writer
+        self._writing: Future[None] | None = None
+        self._written_back = 0
+
+    def add(self, data: bytes | bytearray, *, is_last: bool = False) -> None:
+        self.hash.update(data)
+        self.size_bytes += len(data)
+        if self._writing is not None:
+            self._writing.result()
+        if is_last:
+            self._write(data)
+        else:
+            self._writing = self._writer.submit(self._write, data)
+
+    def _write(self, data: bytes | bytearray) -> None:
+        self._file.write(data)
+        if (count := self._file.tell() - self._written_back) >= _WRITEBACK_BYTES:
+            os.posix_fadvise(self._file.fileno(), self._written_back, count, os.POSIX_FADV_DONTNEED)
+            self._written_back += count
 
 
 class _Archive:
     def __init__(
         self,
-        file: BinaryIO,
+        output: _Output,
         stop: threading.Event,
         check_room: Callable[[int], None],
         time_of: Callable[[int], int],
     ) -> None:
-        self._file = file
+        self._output = output
         self._stop = stop
         self._check_room = check_room
         self._time_of = time_of
-        self._hash = hashlib.sha256()
         self._buffer = bytearray()
         self._linked: dict[int, str] = {}
-        self._tar_bytes = self._size_bytes = self._written_back = 0
+        self._size_bytes = 0
 
     def write(self, cursor: tree.Cursor) -> Packed:
         levels = [("", iter(paths.names_in(cursor.fd)))]
@@ -98,8 +130,9 @@ class _Archive:
             elif self._entry(cursor.fd, above, name):
                 cursor.enter(name)
                 levels.append((f"{above}{name}/", iter(paths.names_in(cursor.fd))))
-        self._flush(bytes(2 * tarfile.BLOCKSIZE))
-        return Packed(f"sha256:{self._hash.hexdigest()}", self._tar_bytes, self._size_bytes)
+        output = self._output
+        output.add(self._buffer + bytes(2 * tarfile.BLOCKSIZE), is_last=True)
+        return Packed(f"sha256:{output.hash.hexdigest()}", output.size_bytes, self._size_bytes)
 
     def _entry(self, directory: int, above: str, name: str) -> bool:
         """Write an entry; return whether it is a directory."""
@@ -110,7 +143,7 @@ class _Archive:
             )
         if len(path) > packing.PATH_CHARACTERS_MAX:
             raise InvalidError(f"the directories in {quoted('/' + path)} are nested too deeply")
-        if len(self._buffer) >= _CHUNK_BYTES:
+        if len(self._buffer) >= _CHUNK_BYTES or self._stop.is_set():
             self._flush()
         status = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if stat.S_ISSOCK(status.st_mode):
@@ -170,13 +203,9 @@ class _Archive:
         if self._stop.is_set():
             raise StoppedError
         for data in (self._buffer, more):
-            self._hash.update(data)
-            self._file.write(data)
-            self._tar_bytes += len(data)
-        self._buffer.clear()
-        if (count := self._tar_bytes - self._written_back) >= _WRITEBACK_BYTES:
-            os.posix_fadvise(self._file.fileno(), self._written_back, count, os.POSIX_FADV_DONTNEED)
-            self._written_back = self._tar_bytes
+            if data:
+                self._output.add(data)
+        self._buffer = bytearray()
 
 
 def _add_attributes(info: tarfile.TarInfo, file: int | str) -> None:
