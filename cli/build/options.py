@@ -5,15 +5,23 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from proto.marks import override
+
 STDIN = "-"
 _REMOTE_PREFIXES = ("http://", "https://", "git://", "ssh://", "git@", "github.com/")
 
 
 class Secret(NamedTuple):
-    """Where a secret comes from: a file, or else an environment variable."""
+    """A secret: its value, or else the file or the environment variable that has it."""
 
     file: str = ""
     variable: str = ""
+    value: str | None = None
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the value."""
+        return f"Secret(file={self.file!r}, variable={self.variable!r})"
 
 
 class Output(NamedTuple):

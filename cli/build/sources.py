@@ -133,6 +133,8 @@ def _limited(data: bytes, what: str, bytes_max: int) -> bytes:
 
 
 def _secret(name: str, secret: Secret) -> bytes:
+    if secret.value is not None:
+        return _limited(os.fsencode(secret.value), f"the secret {name}", SECRET_BYTES_MAX)
     if secret.file:
         return _read(Path(secret.file), f"the secret {name} in", SECRET_BYTES_MAX)
     value = os.environb.get(os.fsencode(secret.variable))

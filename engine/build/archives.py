@@ -11,7 +11,7 @@ import errno
 import os
 import stat
 import tarfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from engine.build.contexts import BLOCK_BYTES, CREATE_FLAGS, create_special, write_all
@@ -45,12 +45,18 @@ def unpack_context(source: Reader, directory: Path, check_disk: Callable[[int], 
             decompressed(source, _WHAT) as plain,
             members_of(plain, _WHAT, is_end_optional=True) as (archive, members),
         ):
-            for count, member in enumerate(members, 1):
+            for count, member in enumerate(_until_end(members), 1):
                 check_count(count)
                 unpacker.add(archive, member)
         unpacker.finish()
     finally:
         os.close(root)
+
+
+def _until_end(members: Iterator[tarfile.TarInfo]) -> Iterator[tarfile.TarInfo]:
+    """Accept an archive that ends right after a file's content, as `docker build -f -` sends it."""
+    with contextlib.suppress(tarfile.ReadError):  # Damaged headers raise another error.
+        yield from members
 
 
 class _Unpacker:

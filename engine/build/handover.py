@@ -112,9 +112,10 @@ class RemoteBuilder:
         if self._tags is not None and not set(names) <= set(self._tags):
             raise UnavailableError(f"node {name_of(self._node)} has built other tags than asked")
         publications = await self._backend.cluster_images.publish(names, self._node.id)
-        for publication in publications:
-            if fetches and publication.digest and self._backend.builds.fetch is not None:
-                await self._backend.builds.fetch(publication.name)
+        fetch = self._backend.builds.fetch
+        for name in (each.name for each in publications if each.digest):
+            if fetches and fetch is not None and (image_id := await fetch(name)):
+                await self._backend.images.tag(image_id, name)
         note = "\n".join(publication.message for publication in publications)
         return Published(all(publication.digest for publication in publications), note)
 

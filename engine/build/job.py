@@ -172,10 +172,11 @@ class Job:
         self._context = directory
         return directory
 
-    async def fetch_context(self) -> None:
-        """Take the build context from its URL."""
+    async def fetch_context(self) -> Path:
+        """Take the build context from its URL, and return its directory."""
         with self._events.step("[internal] load remote build context"):
             self._context = await self._fetch(self.options.remote, is_main=True)
+        return self._context
 
     async def _fetch(self, url: str, *, is_main: bool) -> Path:
         directory = self._scratch()

@@ -12,7 +12,7 @@ import structlog
 from aiohttp import web
 
 from engine.build.handover import RELAY_PATH, opened_builder
-from engine.build.link import Head, Operation, Outcome, Tasks, socket_pair
+from engine.build.link import Head, Operation, Outcome, Tasks, socket_pair, until_closed
 from engine.build.placement import labelled_builder
 from engine.convert.common import Json
 from engine.frames import JSON_LINES_TYPE, error_line
@@ -154,22 +154,21 @@ async def _build_output(request: web.Request) -> AsyncGenerator[bytes]:
     async def run() -> Outcome:
         try:
             async with opened_builder(request, node, tags) as builder:
-                return await builder.run(_head_of(request, "classic", warning=warning), other)
+                head = _head_of(request, "classic", warning=warning)
+                return await until_closed(builder.run(head, other), _upload(request, own))
         finally:
             other.shutdown(socket.SHUT_RDWR)
 
     has_begun = False
     with own, other:
         async with Tasks() as tasks:
-            running, uploading = tasks.start(run()), tasks.start(_upload(request, own))
+            running = tasks.start(run())
             while data := await asyncio.get_running_loop().sock_recv(own, PIECE_BYTES):
                 has_begun = True
                 yield data
             try:
                 outcome = await running
                 _note_outcome(request, outcome)
-                if outcome.error and uploading.done():
-                    uploading.result()  # A stalled upload is the cause.
                 outcome.check()
             except SwarmError as error:
                 if not has_begun:
@@ -179,15 +178,14 @@ async def _build_output(request: web.Request) -> AsyncGenerator[bytes]:
 
 
 async def _upload(request: web.Request, sink: socket.socket) -> None:
+    """Pass the body on. This ends only by an error, so a broken upload never looks complete."""
     loop = asyncio.get_running_loop()
-    try:
+    with contextlib.suppress(BrokenPipeError):  # The builder has ended, and reports why.
         async for piece in upload_of(request):
             await loop.sock_sendall(sink, piece)
             await asyncio.sleep(0)  # Nothing else here waits while both sides keep up.
-    except BrokenPipeError:
-        log.debug("build_upload_unread")  # The builder has ended, and reports why.
-    finally:
         sink.shutdown(socket.SHUT_WR)
+    await loop.create_future()
 
 
 async def _ask(request: web.Request, operation: Operation, node: Node | None) -> Sequence[Json]:

@@ -520,6 +520,7 @@ class SolveRequest(_message.Message):
     FRONTEND_FIELD_NUMBER: _builtins.int
     FRONTEND_ATTRIBUTES_FIELD_NUMBER: _builtins.int
     CACHE_FIELD_NUMBER: _builtins.int
+    INTERNAL_FIELD_NUMBER: _builtins.int
     SOURCE_POLICY_FIELD_NUMBER: _builtins.int
     EXPORTERS_FIELD_NUMBER: _builtins.int
     SOURCE_POLICY_SESSION_FIELD_NUMBER: _builtins.int
@@ -527,6 +528,7 @@ class SolveRequest(_message.Message):
     exporter: _builtins.str
     session: _builtins.str
     frontend: _builtins.str
+    internal: _builtins.bool
     source_policy: _builtins.bytes
     source_policy_session: _builtins.str
     @_builtins.property
@@ -550,13 +552,14 @@ class SolveRequest(_message.Message):
         frontend: _builtins.str = ...,
         frontend_attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         cache: Global___CacheOptions | None = ...,
+        internal: _builtins.bool = ...,
         source_policy: _builtins.bytes = ...,
         exporters: _abc.Iterable[Global___Entry] | None = ...,
         source_policy_session: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["cache", b"cache", "definition", b"definition"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cache", b"cache", "definition", b"definition", "exporter", b"exporter", "exporter_attributes", b"exporter_attributes", "exporters", b"exporters", "frontend", b"frontend", "frontend_attributes", b"frontend_attributes", "ref", b"ref", "session", b"session", "source_policy", b"source_policy", "source_policy_session", b"source_policy_session"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cache", b"cache", "definition", b"definition", "exporter", b"exporter", "exporter_attributes", b"exporter_attributes", "exporters", b"exporters", "frontend", b"frontend", "frontend_attributes", b"frontend_attributes", "internal", b"internal", "ref", b"ref", "session", b"session", "source_policy", b"source_policy", "source_policy_session", b"source_policy_session"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -889,20 +892,24 @@ class Pong(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     CAPABILITIES_FIELD_NUMBER: _builtins.int
+    LLB_CAPABILITIES_FIELD_NUMBER: _builtins.int
     WORKERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def capabilities(self) -> _containers.RepeatedCompositeFieldContainer[Global___Capability]: ...
+    @_builtins.property
+    def llb_capabilities(self) -> _containers.RepeatedCompositeFieldContainer[Global___Capability]: ...
     @_builtins.property
     def workers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Worker]: ...
     def __init__(
         self,
         *,
         capabilities: _abc.Iterable[Global___Capability] | None = ...,
+        llb_capabilities: _abc.Iterable[Global___Capability] | None = ...,
         workers: _abc.Iterable[Global___Worker] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "llb_capabilities", b"llb_capabilities", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -957,7 +964,9 @@ class GatewaySolveRequest(_message.Message):
     FRONTEND_FIELD_NUMBER: _builtins.int
     FRONTEND_ATTRIBUTES_FIELD_NUMBER: _builtins.int
     INPUTS_FIELD_NUMBER: _builtins.int
+    EVALUATE_FIELD_NUMBER: _builtins.int
     frontend: _builtins.str
+    evaluate: _builtins.bool
     @_builtins.property
     def definition(self) -> Global___Definition: ...
     @_builtins.property
@@ -971,14 +980,34 @@ class GatewaySolveRequest(_message.Message):
         frontend: _builtins.str = ...,
         frontend_attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         inputs: _abc.Mapping[_builtins.str, Global___Definition] | None = ...,
+        evaluate: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "frontend", b"frontend", "frontend_attributes", b"frontend_attributes", "inputs", b"inputs"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "evaluate", b"evaluate", "frontend", b"frontend", "frontend_attributes", b"frontend_attributes", "inputs", b"inputs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GatewaySolveRequest: _TypeAlias = GatewaySolveRequest  # noqa: Y015
+
+@_typing.final
+class FileRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PATH_FIELD_NUMBER: _builtins.int
+    path: _builtins.str
+    def __init__(
+        self,
+        *,
+        path: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["path", b"path"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FileRequest: _TypeAlias = FileRequest  # noqa: Y015
 
 @_typing.final
 class GatewaySolveResponse(_message.Message):

@@ -24,7 +24,7 @@ from engine.build.buildkit.frontend import (
 )
 from engine.build.buildkit.rpc import Code, Connection, RpcError, Stream
 from engine.build.buildkit.session import ID_HEADER, KEY_HEADER, Session, receive_bytes, send_bytes
-from engine.build.buildkit.solve import SessionClient, solve
+from engine.build.buildkit.solve import POLICY_SUFFIX, SessionClient, solve
 from engine.build.buildkit.status import Vertexes, usage_of
 from engine.build.events import Events
 from engine.build.job import Request
@@ -45,7 +45,14 @@ _CONTROL, _GATEWAY = "/moby.buildkit.v1.Control/", "/moby.buildkit.v1.frontend.L
 _CAPABILITIES = (
     "solve.base", "solve.inlinereturn", "return", "returnmap", "importcaches", "proto.refarray",
     "reference.output", "frontend.inputs", "frontend.caps", "gateway.solve.metadata",
-    "gateway.solve.evaluate", "gateway.evaluate",
+    "gateway.solve.evaluate", "gateway.evaluate", "readfile", "statfile",
+)  # fmt: skip
+# Clients need these to describe a remote context, in which they look for a policy.
+_LLB_CAPABILITIES = (
+    "constraints", "platform", "meta.description", "file.base", "source.http", "source.git",
+    "source.git.fullurl", "source.git.keepgitdir", "source.git.httpauth", "source.git.subdir",
+    "source.git.knownsshhosts", "source.git.mountsshsock", "source.git.checksum",
+    "source.git.skipsubmodules",
 )  # fmt: skip
 _HOST_GATEWAY_LABEL = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
 
@@ -87,6 +94,8 @@ class Control:
             _GATEWAY + "Ping": self._ping,
             _GATEWAY + "Solve": self._gateway_solve,
             _GATEWAY + "Evaluate": self._evaluate,
+            _GATEWAY + "StatFile": self._stat_file,
+            _GATEWAY + "ReadFile": self._stat_file,
             _GATEWAY + "Return": self._return,
         }
 
@@ -128,8 +137,11 @@ class Control:
 
     async def _ping(self, stream: Stream) -> None:
         await stream.only_message()
-        capabilities = [pb.Capability(id=name, enabled=True) for name in _CAPABILITIES]
-        pong = pb.Pong(capabilities=capabilities, workers=[self._worker()])
+        pong = pb.Pong(
+            capabilities=[pb.Capability(id=name, enabled=True) for name in _CAPABILITIES],
+            llb_capabilities=[pb.Capability(id=name, enabled=True) for name in _LLB_CAPABILITIES],
+            workers=[self._worker()],
+        )
         await stream.send([pong.SerializeToString()])
 
     def _solve_of(self, ref: str) -> _Solve:
@@ -168,6 +180,12 @@ class Control:
         asked = pb.GatewaySolveRequest.FromString(await stream.only_message())
         state = self._gateway_of(stream)
         await state.opened.wait()
+        response = pb.GatewaySolveResponse()
+        if not asked.frontend and state.request.internal and not asked.evaluate:
+            # buildx is looking for files in a remote context. Nothing is built; see `_stat_file`.
+            response.result.reference.id = "unbuilt"
+            await stream.send([response.SerializeToString()])
+            return
 
         async def canceled() -> None:
             await state.ended.wait()
@@ -175,7 +193,6 @@ class Control:
 
         building = self._build(state, asked.frontend, asked.frontend_attributes, asked.inputs)
         image_id = (await until_closed(building, canceled())).image_id
-        response = pb.GatewaySolveResponse()
         response.result.reference.id = image_id or "files"
         if image_id:
             response.result.reference.definition.CopyFrom(definition_of(image_id))
@@ -196,6 +213,8 @@ class Control:
             options = options_of_frontend(frontend, attributes, inputs, exporter)
             sessions = request.shared.sessions
             session = await sessions.find(request.head.caller, state.request.session, Session)
+            if state.request.source_policy_session and await session.has_policy():
+                raise unsupported("a source policy")
             state.result = await solve(
                 request,
                 SessionClient(request, session, attributes),
@@ -212,6 +231,13 @@ class Control:
     async def _evaluate(self, stream: Stream) -> None:
         await stream.only_message()  # A result has been built when the client gets it.
         await stream.send([b""])
+
+    async def _stat_file(self, stream: Stream) -> None:
+        """Tell buildx that a remote context has no policy; `solve` rejects one that has."""
+        path = pb.FileRequest.FromString(await stream.only_message()).path
+        if path.endswith(POLICY_SUFFIX):
+            raise RpcError(Code.NOT_FOUND, f"{path}: no such file or directory")
+        raise unsupported("reading a file from a URL", "download it first")
 
     async def _return(self, stream: Stream) -> None:
         returned = pb.ReturnRequest.FromString(await stream.only_message())

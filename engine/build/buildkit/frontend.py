@@ -53,7 +53,7 @@ def exporter_of(solve: pb.SolveRequest) -> pb.Entry:
         raise unsupported(f"the output {quoted(exporters[0].type)}", "use docker image save")
     if any(entry.type != "inline" for entry in solve.cache.exports):
         raise unsupported("exporting the cache", "push the image, and use it with --cache-from")
-    if solve.source_policy or solve.source_policy_session:
+    if solve.source_policy:
         raise unsupported("a source policy")
     return exporters[0]
 

@@ -20,6 +20,7 @@ from proto.v1 import buildkit_pb2 as pb
 
 ID_HEADER = "x-docker-expose-session-uuid"
 KEY_HEADER = "x-docker-expose-session-sharedkey"
+_CHECK_POLICY = "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy"
 _ABSENT = frozenset({Code.NOT_FOUND, Code.UNIMPLEMENTED})
 
 
@@ -115,6 +116,19 @@ class Session:
             if error.code == Code.UNKNOWN:  # This is its answer if it forwards only other agents.
                 return False
             raise
+
+    async def has_policy(self) -> bool:
+        """Tell whether the client has loaded a source policy, given that it offers to check one.
+
+        buildx offers that for every remote context. Only a policy rejects a request without source.
+        """
+        try:
+            await self._ask(_CHECK_POLICY, "")
+        except RpcError as error:
+            if error.code == Code.UNKNOWN:
+                return True
+            raise
+        return False
 
     async def forward_agent(
         self, agent_id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

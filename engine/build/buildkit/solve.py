@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 
+from engine.build.archives import read_in_context
 from engine.build.buildkit.filesync import DirectoryReceiver
 from engine.build.buildkit.frontend import FILE_EXPORTERS
 from engine.build.buildkit.rpc import Code, RpcError
@@ -14,13 +15,14 @@ from engine.build.buildkit.session import Session
 from engine.build.buildkit.status import source_details
 from engine.build.events import Events
 from engine.build.job import Job, Request
-from engine.build.options import Options
+from engine.build.options import Options, unsupported
 from proto.dockerignore import DockerIgnore
 from proto.errors import DockerfileError, InvalidError
 from proto.objects import RegistryAuth
 from proto.text import printable
 from worker.build.api import BuildResult
 
+POLICY_SUFFIX = ".rego"
 _UPLOAD_URL = "http://buildkit-session"
 _IGNORE_FILE = ".dockerignore"
 
@@ -131,7 +133,10 @@ async def solve(
             with events.step("[internal] load remote build context"):
                 await job.receive_archive(upload)
         elif options.remote:
-            await job.fetch_context()
+            directory = await job.fetch_context()
+            policy = options.request.dockerfile_name + POLICY_SUFFIX
+            if read_in_context(directory, policy) is not None:
+                raise unsupported(f"the source policy {printable(policy)}")
         if not has_own_dockerfile:
             job.read_dockerfile()
         export = partial(client.session.export, as_archive=exporter == "tar")

@@ -172,6 +172,45 @@ def test_context_and_dockerfile_from_standard_input(clients, client, tmp_path):
     assert f"{client}2" in clients.build(client, "-", data=alone)
 
 
+@pytest.fixture(scope="module")
+def site(clients, tmp_path_factory, eventually):
+    """The URL of a server on the manager's host with an archive, a Dockerfile and a repository."""
+    files = {"Dockerfile": "FROM bb:1\nCOPY f /\nRUN echo from $(cat /f)\n", "f": "afar"}
+    root, source = tmp_path_factory.mktemp("site"), write(tmp_path_factory.mktemp("git"), files)
+    (root / "context.tar.gz").write_bytes(archive_of(files))
+    (root / "policy.tar.gz").write_bytes(archive_of(files | {"Dockerfile.rego": ""}))
+    write(root, {"Dockerfile": "FROM bb:1\nRUN echo from a$(echo far)\n"})
+    script = "git init -q && git add . && git -c user.name=a -c user.email=a@b commit -qm a"
+    subprocess.run(["sh", "-c", script], cwd=source, check=True)
+    subprocess.run(["git", "clone", "-q", "--bare", source, root / "app.git"], check=True)
+    network = ("nsenter", "-t", str(clients.cluster.host("m1").init_pid), "--net")
+    commands = {
+        8099: (sys.executable, "-m", "http.server", "-b", "127.0.0.1", "-d", root, "8099"),
+        9418: ("git", "daemon", "--listen=127.0.0.1", "--export-all", f"--base-path={root}"),
+    }
+    with contextlib.ExitStack() as stack:
+        for port, command in commands.items():
+            server = subprocess.Popen(
+                [*network, *command], stderr=subprocess.DEVNULL, start_new_session=True
+            )
+            stack.enter_context(server)
+            stack.callback(os.killpg, server.pid, signal.SIGTERM)
+            eventually(
+                lambda p=port: f":{p} " in clients.cluster.host("m1").exec("ss", "-ltn").stdout
+            )
+        yield "http://127.0.0.1:8099"
+
+
+@WITH_SESSION
+def test_remote_contexts(clients, client, site):
+    """The node fetches them."""
+    for url in (f"{site}/context.tar.gz", f"{site}/Dockerfile", "git://127.0.0.1/app.git"):
+        assert "from afar" in clients.build(client, "--no-cache", url)
+    assert "404" in clients.build(client, f"{site}/none", fails=True)
+    if client == "buildx":
+        assert "source policy" in clients.build(client, f"{site}/policy.tar.gz", fails=True)
+
+
 @WITH_SESSION
 def test_secrets_agents_and_named_contexts(clients, client, tmp_path):
     """The step asks the agent for its keys by hand, since the image has no ssh-add."""
@@ -232,13 +271,15 @@ def test_an_interrupt_stops_the_step(clients, client, tmp_path, eventually):
     eventually(lambda: not is_running())
 
 
-def test_docker_py_builds(clients, tmp_path):
-    """From a directory, and with an error for an archive that leaves the context."""
+def test_docker_py_builds(clients, site, tmp_path):
+    """From a directory and a URL, and with an error for an archive that leaves the context."""
     write(tmp_path, {"Dockerfile": "FROM bb:1\nARG A\nRUN echo $A > /a\n"})
     with contextlib.closing(docker.DockerClient(clients.socket, version="auto")) as api:
         image, _ = api.images.build(path=str(tmp_path), tag="py:1", buildargs={"A": "b"}, gzip=True)
         assert image.tags == ["py:1"]
         assert clients.shell("py:1", "cat /a") == "b\n"
+        api.images.build(path=f"{site}/context.tar.gz", tag="py:2", quiet=True)
+        assert clients.shell("py:2", "cat /f") == "afar"
         hostile = io.BytesIO(archive_of({"Dockerfile": "FROM bb:1", "../x": ""}))
         with pytest.raises(docker.errors.APIError, match="leads out of the context"):
             api.images.build(fileobj=hostile, custom_context=True)
@@ -288,6 +329,9 @@ def test_unsupported_features_are_named(clients, tmp_path):
         "buildx", "--check", tmp_path, fails=True
     )
     assert "ignored memory" in clients.build("classic", "--memory", "1g", tmp_path)
+    policy = 'package docker\ndecision := {"allow": true}\n'
+    write(tmp_path, {"Dockerfile.rego": policy})
+    assert "a source policy is not supported" in clients.build("buildx", tmp_path, fails=True)
 
 
 def test_the_cache_is_listed_and_pruned_with_its_contexts(clients, tmp_path):
