@@ -19,9 +19,9 @@ from engine.build.classic import received
 from engine.build.events import Events
 from engine.build.job import Request
 from engine.build.link import Tasks, linked
-from engine.build.options import json_of, options_of_query, unsupported
+from engine.build.options import flag_of, json_of, options_of_query, unsupported
 from engine.build.rendezvous import WAIT_SECONDS_MAX
-from engine.frames import json_line
+from engine.frames import json_line, stream_line
 from proto.errors import InvalidError
 from proto.text import quoted
 
@@ -87,9 +87,11 @@ async def _build(request: Request, build_id: str) -> None:
     options = msgspec.structs.replace(options, remote=remote)
     client, vertexes = SessionClient(request, session, {}), Vertexes(build_id)
 
+    loop = asyncio.get_running_loop()
+
     async def send(name: str, aux: object) -> None:
         line = json_line({"id": name, "aux": aux})
-        await asyncio.get_running_loop().sock_sendall(request.client, line)
+        await loop.sock_sendall(request.client, line)
 
     try:
         async with Tasks() as tasks:
@@ -102,6 +104,8 @@ async def _build(request: Request, build_id: str) -> None:
                     await send("moby.buildkit.trace", trace)
             if image_id := (await building).image_id:
                 await send("moby.image.id", {"ID": image_id})
+                if flag_of(head.parameter("q")):
+                    await loop.sock_sendall(request.client, stream_line(image_id))
     finally:
         if upload is not None:
             upload.ended.set()
