@@ -164,9 +164,7 @@ class Conversion:
         self, name: str, service: dict[str, Any], identifiers: Mapping[str, Mapping[str, str]]
     ) -> Body:
         if not service.get("image"):
-            raise InvalidError(
-                "the key image is missing: stacks do not build images, so specify one"
-            )
+            raise InvalidError("the key image is missing: specify an image, or build")
         service = service | duplicated(service)
         deploy = service.get("deploy", {})
         labels = {**self.labelled(deploy.get("labels")), IMAGE_LABEL: service["image"]}

@@ -14,6 +14,7 @@ from proto.errors import InvalidError
 from proto.signals import is_signal
 from proto.text import printable, quoted
 from proto.updatesteps import UPDATE_STEPS, check_update_steps
+from stack.buildkey import checked_build, long_form
 from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
 from stack.dependencies import CONDITIONS
 from stack.mounts import ignored_options, parse_volume
@@ -278,8 +279,9 @@ HEALTHCHECK = fields(
         "start_interval": duration,
     }
 )
+BUILD = checked_build(_hosts)
 SERVICE_KEYS: dict[str, Reader] = {
-    "build": anything,
+    "build": long_form,
     "cap_add": texts,
     "cap_drop": texts,
     "cgroup_parent": text,

@@ -15,6 +15,7 @@ import msgspec
 from proto.errors import InvalidError
 from proto.text import did_you_mean, quoted, system_reason
 from stack import keys, versions
+from stack.buildkey import is_built, with_absolute_paths
 from stack.containerkeys import refusals, with_equivalents
 from stack.dependencies import Mentions, checked_dependencies, mentions_of
 from stack.document import read_document, value_count
@@ -67,6 +68,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         expands: whether `$NAME` in the files stands for a variable.
         note_compose_file: is told the name and the text of each compose file that is read.
         warn: is told each warning.
+        builds_all: whether services with `build` are built even if they have an image.
     """
 
     directory: str
@@ -78,6 +80,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     has_dotenv: bool = True
     note_compose_file: Callable[[str, str], None] = lambda _name, _text: None
     warn: Callable[[str], None] = lambda _message: None
+    builds_all: bool = False
 
 
 class _Services(NamedTuple):
@@ -128,6 +131,9 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
         for remark in _profile_remarks(manifest["services"], disabled, settings):
             report.warn(remark)
         services = checked_dependencies(services, disabled, progress.mentions)
+        for name, service in services.items():
+            if is_built(service, everything=settings.builds_all):
+                _check_build(service["build"], progress.spots[name].at("build"))
         manifest["services"] = {
             name: _finished(name, service, progress) for name, service in services.items()
         }
@@ -144,6 +150,13 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
     if report.problems:
         raise LoadError(list(report.problems), manifest)
     return manifest
+
+
+def _check_build(build: Any, spot: Spot) -> None:
+    try:
+        keys.BUILD(build, spot)
+    except InvalidError as error:
+        spot.fail(error)
 
 
 def _finished(name: str, service: dict[str, Any], progress: _Progress) -> dict[str, Any]:
@@ -347,6 +360,8 @@ class _Loader:
         raw = {key: item for key, item in services.raw[name].items() if key != "extends"}
         own = self._with_paths(keys.SERVICE(raw, spot))
         base = services.raw[name].get("extends")
+        if self._parent and "build" in own:
+            own["build"] = with_absolute_paths(own["build"], self._absolute, is_whole=base is None)
         if base is None:
             return own
         here = spot.at("extends")

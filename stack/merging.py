@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from stack.buildkey import merged_builds
+
 Merge = Callable[[Any, Any], Any]
 
 
@@ -80,6 +82,7 @@ _SERVICE = _fields(
             _joined,
         ),
         **dict.fromkeys(("depends_on", "labels", "networks", "sysctls", "ulimits"), _by_name),
+        "build": merged_builds,
         "environment": _environment,
         "deploy": _DEPLOY,
         "healthcheck": _fields(),

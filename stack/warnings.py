@@ -69,6 +69,8 @@ def _is_restart_applied(key: str, service: Mapping[str, Any]) -> bool:
 
 def _remarks(service: Mapping[str, Any]) -> Iterator[str]:
     """Yield what to write instead of ignored keys whose absence changes much."""
+    if "build" in service:
+        yield "it has an image, so it is built only with --build or with pull_policy: build"
     if service.get("network_mode") in {"host", "none"}:
         mode = service["network_mode"]
         yield f"to use the network {mode}, declare it as external and list it under networks"

@@ -149,6 +149,8 @@ DEPLOY = Spec(
         _ENV_FILE,
         _PROFILE,
         *DEPLOYING,
+        Flag("build", "", "Also build the services that have both build and image"),
+        Flag("watch", "", "Build and deploy again whenever a source file changes"),
         Flag("prune", "", "Prune services that are no longer referenced"),
         Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
         WITH_REGISTRY_AUTH,

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from http import HTTPStatus
 
-from cli.commands.stack_files import LoadedStack, check, config, load_stack
+from cli.commands.stack_files import LoadedStack, check, config, load_stack, with_builds
+from cli.commands.stack_inputs import Inputs
 from cli.commands.stack_objects import checked_name
 from cli.commands.stack_plan import (
     CHANGES_EXIT_CODE,
     await_if_asked,
+    planned_services,
     report_dry_run,
     report_plan,
     send_plan,
@@ -23,6 +26,7 @@ from cli.commands.stack_request import (
     deployment_request,
     unresolved_warning,
 )
+from cli.contentfile import STDIN
 from cli.errors import CommandError, DaemonError
 from cli.flags import Flags
 from cli.program import Console
@@ -54,10 +58,35 @@ def deploy(console: Console, flags: Flags, stack: str) -> None:
         checked_name(stack)
     if flags.text("resolve-image") not in {"", ALWAYS, CHANGED, NEVER}:
         raise CommandError(f"Invalid option {flags.text('resolve-image')} for flag --resolve-image")
-    loaded = load_stack(console, flags)
+    if flags.is_on("watch"):
+        _watch(console, flags, stack)
+    else:
+        _deploy(console, flags, stack, Inputs())
+
+
+def _watch(console: Console, flags: Flags, stack: str) -> None:
+    from cli.commands.stack_wait import convergence_of  # noqa: PLC0415 -- only for watching
+    from cli.commands.stack_watch import watch  # noqa: PLC0415 -- the same
+
+    if flags.is_on("dry-run"):
+        raise CommandError("--watch cannot be combined with --dry-run")
+    if any(STDIN in given.split(",") for given in flags.many("compose-file")):
+        raise CommandError("--watch needs compose files that it can read again, not standard input")
+    detached = Flags({**flags, "wait": False, "detach": True})
+    watch(
+        console, lambda inputs: convergence_of(console, *_deploy(console, detached, stack, inputs))
+    )
+
+
+def _deploy(
+    console: Console, flags: Flags, stack: str, inputs: Inputs
+) -> tuple[str, Mapping[str, str]]:
+    """Deploy once; return the stack's name, and its services as `await_stack` takes them."""
+    loaded = load_stack(console, flags, inputs)
     if not stack and "name" not in loaded.manifest:
         raise CommandError("the stack has no name: give it as an argument, or set name in the file")
     stack = stack or checked_name(loaded.manifest["name"])
+    loaded, builds = with_builds(stack, loaded)
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
         cluster = console.engine.get("/swarm")["Spec"]
@@ -66,10 +95,21 @@ def deploy(console: Console, flags: Flags, stack: str) -> None:
     for warning in warnings_of(loaded.manifest, allowed):
         console.warn(warning)
     if not _has_atomic_deployments(console, stack):
+        if builds:
+            raise CommandError(
+                "this cluster cannot build images yet: upgrade swarmd on all managers"
+            )
         console.warn(STEPWISE_WARNING)
-        _deploy_stepwise(console, flags, stack, loaded, conversion)
-        return
-    body, unresolved = deployment_request(console, flags, stack, loaded, conversion)
+        return stack, _deploy_stepwise(console, flags, stack, loaded, conversion)
+
+    def build() -> Mapping[str, str]:
+        if not builds:
+            return {}
+        from cli.commands.stack_build import build_images  # noqa: PLC0415 -- few stacks build
+
+        return build_images(console, flags, builds, inputs)
+
+    body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
     plan = send_plan(console, flags, stack_path(stack, "deploy"), body)
     warnings = [
         unresolved_warning(service["Name"], unresolved[service["Name"]], service["Image"])
@@ -79,6 +119,7 @@ def deploy(console: Console, flags: Flags, stack: str) -> None:
     for warning in dict.fromkeys(warnings):
         console.warn(warning)
     report_plan(console, flags, stack, plan)
+    return stack, planned_services(plan)
 
 
 def _has_atomic_deployments(console: Console, stack: str) -> bool:
@@ -94,13 +135,14 @@ def _has_atomic_deployments(console: Console, stack: str) -> bool:
 
 def _deploy_stepwise(
     console: Console, flags: Flags, stack: str, loaded: LoadedStack, conversion: Conversion
-) -> None:
+) -> Mapping[str, str]:
     from cli.commands.stack_stepwise import StepwiseDeployment  # noqa: PLC0415 -- rarely needed
 
     deployment = StepwiseDeployment(console, flags, stack, loaded, conversion)
     if flags.is_on("dry-run"):
         lines = list(deployment.differences())
         report_dry_run(console, lines, has_changes=bool(lines))
-        return
+        return {}
     deployment.run()
     await_if_asked(console, flags, stack, deployment.services)
+    return deployment.services

@@ -9,13 +9,15 @@ import sys
 from collections.abc import Callable, Mapping
 from functools import cache, partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from cli.commands.stack_inputs import Inputs
 from cli.commands.stack_objects import checked_name
 from cli.contentfile import STDIN, given_text, read_content, read_text
 from cli.errors import CommandError
 from cli.flags import Flags
 from cli.program import Console
+from proto.errors import InvalidError
 from proto.hostaccess import ALLOWABLE
 from proto.text import system_reason
 from stack.conversion import Conversion, Wanted
@@ -25,6 +27,9 @@ from stack.names import undefined_names
 from stack.report import LoadError
 from stack.variables import Variables
 from stack.warnings import warnings_of
+
+if TYPE_CHECKING:
+    from stack.builds import ServiceBuild
 
 DEFAULT_FILES = (
     *("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"),
@@ -39,13 +44,15 @@ class LoadedStack(NamedTuple):
     manifest: Manifest
     variables: Variables
     texts: Mapping[str, str]
+    settings: LoadSettings | None = None
 
 
-def _variables(console: Console, flags: Flags, directory: str) -> Variables:
+def _variables(console: Console, flags: Flags, directory: str, inputs: Inputs) -> Variables:
     """Return the environment with the file of --env-file, or with `.env` if there is one."""
     wanted = flags.text("env-file")
     if wanted == "none":
         return Variables(os.environ)
+    inputs.add_file(wanted or str(Path(directory) / DOT_ENV))
     if wanted:
         return Variables(os.environ, read_dotenv(given_text(wanted), os.environ, wanted))
     path = str(Path(directory) / DOT_ENV)
@@ -75,26 +82,35 @@ def _paths(console: Console, flags: Flags) -> list[str]:
     return paths
 
 
-def load_stack(console: Console, flags: Flags) -> LoadedStack:
-    """Read the files of a stack, and print the warnings about them.
+def load_stack(console: Console, flags: Flags, inputs: Inputs | None = None) -> LoadedStack:
+    """Read the files of a stack, and print the warnings about them; `inputs` is told of each file.
 
     Raises:
         SwarmError: the message has all errors.
     """
+    noted = inputs or Inputs()
+
+    def read(path: str) -> str:
+        noted.add_file(path)
+        return read_text(path)
+
     paths = _paths(console, flags)
+    for path in paths:
+        noted.add_file(path)
     directory = str(Path.cwd() if paths[0] == STDIN else Path(paths[0]).absolute().parent)
-    variables = _variables(console, flags, directory)
+    variables = _variables(console, flags, directory, noted)
     texts: dict[str, str] = {}
     settings = LoadSettings(
         directory=directory,
         home=str(Path.home()),
         variables=variables,
-        read=read_text,
+        read=read,
         profiles=frozenset(flags.many("profile")),
         expands=not flags.is_on("skip-interpolation"),
         has_dotenv=flags.text("env-file") != "none",
         note_compose_file=texts.__setitem__,
         warn=_warner(console),
+        builds_all=flags.is_on("build") or flags.is_on("watch"),
     )
     try:
         manifest = load([(path, given_text(path)) for path in paths], settings)
@@ -108,18 +124,39 @@ def load_stack(console: Console, flags: Flags) -> LoadedStack:
     if variables.used:
         source = flags.text("env-file") or DOT_ENV
         console.warn(f"Variables from {source}: {', '.join(sorted(variables.used))}\n")
-    return LoadedStack(manifest, variables, texts)
+    for section in ("secrets", "configs"):
+        for item in manifest.get(section, {}).values():
+            if "file" in item:
+                noted.add_file(item["file"])
+    return LoadedStack(manifest, variables, texts, settings)
+
+
+def with_builds(stack: str, loaded: LoadedStack) -> tuple[LoadedStack, Mapping[str, ServiceBuild]]:
+    """Return the stack with an image in place of each `build` that is built, and those builds."""
+    services = loaded.manifest["services"].values()
+    if loaded.settings is None or not any("build" in service for service in services):
+        return loaded, {}
+    from stack.builds import plan_builds  # noqa: PLC0415 -- most stacks build nothing
+
+    builds, manifest = plan_builds(stack, loaded.manifest, loaded.settings)
+    return loaded._replace(manifest=manifest), builds
 
 
 def config(console: Console, flags: Flags) -> None:
     """Write what the files amount to, and warn about what `deploy` would ignore or refuse."""
     from stack.printing import to_yaml  # noqa: PLC0415 -- a deployment does not need it
 
-    manifest = load_stack(console, flags).manifest
+    loaded = load_stack(console, flags)
+    manifest = loaded.manifest
     is_expanded = not flags.is_on("skip-interpolation")
     is_ascii = codecs.lookup(sys.stdout.encoding).name != "utf-8"
     console.write(to_yaml(manifest, is_expanded=is_expanded, is_ascii=is_ascii))
     if is_expanded:
+        try:
+            manifest = with_builds("stack", loaded)[0].manifest
+        except InvalidError as error:
+            console.warn(error.message)
+            return
         faults = list(Conversion("stack", manifest, ALLOWABLE).faults())
         for warning in faults or warnings_of(manifest, ALLOWABLE):
             console.warn(warning)
@@ -127,7 +164,7 @@ def config(console: Console, flags: Flags) -> None:
 
 def check(console: Console, flags: Flags, stack: str) -> None:
     """Refuse files that no cluster would take, without asking one."""
-    manifest = load_stack(console, flags).manifest
+    manifest = with_builds(stack, load_stack(console, flags))[0].manifest
     if faults := list(Conversion(checked_name(stack), manifest).faults()):
         raise CommandError("\n".join(faults))
 

@@ -48,8 +48,12 @@ def report_plan(console: Console, flags: Flags, stack: str, plan: Mapping[str, A
         return
     console.write("".join(f"{line}\n" for line in applied_lines(stack, plan)))
     console.flush()
-    services = {service["Name"]: service["EarlierUpdate"] for service in plan["Services"]}
-    await_if_asked(console, flags, stack, services)
+    await_if_asked(console, flags, stack, planned_services(plan))
+
+
+def planned_services(plan: Mapping[str, Any]) -> dict[str, str]:
+    """Return the services of a plan as `await_stack` takes them."""
+    return {service["Name"]: service["EarlierUpdate"] for service in plan["Services"]}
 
 
 def report_dry_run(console: Console, lines: Iterable[str], *, has_changes: bool) -> None:

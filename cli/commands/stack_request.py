@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from cli.commands.service_create import NO_DIGEST_WARNING, RegistryAnswers, pin, registry_headers
@@ -15,6 +15,7 @@ from cli.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
 from proto.stacks import DEPLOYMENT_BYTES_MAX, IMAGE_LABEL
+from proto.storenames import store_name
 from stack.conversion import NODE_NETWORKS, Body, Conversion
 
 SECTIONS = ("secrets", "configs")
@@ -39,9 +40,17 @@ def unresolved_warning(service: str, wanted: str, deployed: str) -> str:
 
 
 def deployment_request(
-    console: Console, flags: Flags, stack: str, loaded: LoadedStack, conversion: Conversion
+    console: Console,
+    flags: Flags,
+    stack: str,
+    loaded: LoadedStack,
+    conversion: Conversion,
+    *,
+    build: Callable[[], Mapping[str, str]] = dict,
 ) -> tuple[Body, dict[str, str]]:
     """Return the request, and by service the images for which a registry gave no digest.
+
+    `build` is called when the files have proved valid, and returns the digests of built images.
 
     Raises:
         SwarmError: a file cannot be read or converted, or the stack is too large.
@@ -63,7 +72,7 @@ def deployment_request(
         "ComposeFiles": loaded.texts,
         "Prune": flags.is_on("prune"),
     }
-    body["Services"], unresolved = _services(console, flags, stack, specs)
+    body["Services"], unresolved = _services(console, flags, stack, specs, build())
     size = len(json.dumps(body))
     if size > DEPLOYMENT_BYTES_MAX:
         raise CommandError(
@@ -88,7 +97,7 @@ def _files(section: str, loaded: LoadedStack, conversion: Conversion) -> list[Bo
 
 
 def _services(
-    console: Console, flags: Flags, stack: str, specs: Mapping[str, Body]
+    console: Console, flags: Flags, stack: str, specs: Mapping[str, Body], built: Mapping[str, str]
 ) -> tuple[list[Body], dict[str, str]]:
     """Pin images. A registry that is away must not replace the tasks of an unchanged service."""
     known: dict[str, Any] = {}
@@ -99,6 +108,11 @@ def _services(
     headers: dict[str, dict[str, str]] = {}
     for name, spec in specs.items():
         image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
+        if image in built:
+            # By digest, since another build may move the name before the leader reads it.
+            spec["TaskTemplate"]["ContainerSpec"]["Image"] = f"{store_name(image)}@{built[image]}"
+            services.append({"Spec": spec, "RegistryAuth": "", "KeepImage": False})
+            continue
         if image not in headers:
             headers[image] = registry_headers(flags, image)
         is_asked = is_resolved(flags, is_same_image=known.get(name) == spec["Labels"][IMAGE_LABEL])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from cli.commands import common
@@ -79,6 +79,17 @@ def await_stack(console: Console, stack: str, services: Mapping[str, str], *, qu
         if not quiet:
             console.line("Operation continuing in background.")
             console.line(f"Use `swarm stack ps {stack}` to check progress.")
+
+
+def convergence_of(console: Console, stack: str, services: Mapping[str, str]) -> Callable[[], bool]:
+    """Return a function that looks once whether `await_stack` would return, and raises like it."""
+    watches = {name: _Watch(name, earlier) for name, earlier in services.items()}
+
+    def has_converged() -> bool:
+        _observe(console, stack, watches)
+        return all(watch.step.is_done for watch in watches.values())
+
+    return has_converged
 
 
 def _observe(console: Console, stack: str, watches: dict[str, _Watch]) -> None:

@@ -18,6 +18,7 @@ from typing import Any
 import yaml
 
 from proto.errors import InvalidError
+from stack.builds import plan_builds
 from stack.conversion import Conversion
 from stack.loading import LoadSettings, load
 from stack.variables import Variables
@@ -57,6 +58,7 @@ DISCRETE = {"discrete_resource_spec": {"kind": "x"}}
 FILE_SOURCES = ("content", "environment", "driver", "external")
 AROUND: dict[str, tuple[str, object]] = {
     "include.#": ("include.#", {"path": "x"}),
+    "services.*.build.secrets.#": ("services.*.build.secrets.#", {"source": "f"}),
     "services.*.depends_on.*.required": ("services.other.profiles", ["x"]),
     "services.*.env_file.#": ("services.*.env_file.#", {"path": "env"}),
     "services.*.env_file.#.required": ("services.*.env_file.#", {"path": "gone"}),
@@ -88,6 +90,8 @@ EXAMPLES: dict[str, object] = {
     "include.#.path": "y",
     "include.#.env_file": "env",
     "include.#.project_directory": "/y",
+    "services.*.build.secrets": ["f"],
+    "services.*.build.secrets.#.source": "g",
     "services.*.configs": [],
     "services.*.configs.#.source": "g",
     "services.*.secrets": [],
@@ -176,11 +180,13 @@ def requests(document: object) -> tuple[str, str]:
     variables = Variables({"x": "1"})
     said = []
     settings = LoadSettings(
-        directory="/s", home="/h", variables=variables, read=read, warn=said.append
+        directory="/s", home="/h", variables=variables, read=read, warn=said.append, builds_all=True
     )
     manifest = load([("f", yaml.safe_dump(document))], settings)
+    builds, manifest = plan_builds("app", manifest, settings)
     conversion = Conversion("app", manifest)
     found = (
+        builds,
         manifest["version"],
         manifest.get("name"),
         conversion.networks(),
