@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from lab import example
 from lab.engine import HostEngine
 from lab.footprint import Footprint, read_host_footprint, read_machine_footprint
 from lab.host import Host
@@ -177,6 +178,11 @@ def form(demo: Demo) -> dict[str, Footprint]:
     demo.say("An image from the machine's busybox", "no registry or dockerd is needed")
     demo.swarm("m1", "image", "ls")
     hosts = [member.host for member in demo.lab.members()]
+    # A node that has just joined creates its rules a moment later.
+    demo.wait_for(
+        "all nodes have the cluster's network state",
+        lambda: all("table inet swarm_overlay" in footprint_of(host).tables for host in hosts),
+    )
     return {host.name: footprint_of(host) for host in hosts}
 
 
@@ -213,6 +219,21 @@ def serve(demo: Demo) -> None:
     hosts = Counter(line.partition("|")[0].strip().rpartition("@")[2] for line in logs)
     said_all = all(line.endswith("web 1 is up") for line in logs)
     demo.check(said_all and hosts == spread, "m2 shows the logs of all tasks on all nodes")
+
+
+def build(demo: Demo) -> None:
+    """Deploy an application from its source folder, change it, and deploy it again."""
+    demo.say("From a source folder to every node", "images are built and spread with no registry")
+    folder = demo.lab.host("m1").state / "shop"
+    example.write_example(folder)
+    deploy = ("stack", "deploy", "--wait", "--quiet", "-c", str(folder / "compose.yml"), "shop")
+    for page in (example.FILES[example.PAGE], "The shop has a sale\n"):
+        (folder / example.PAGE).write_text(page)
+        demo.swarm("m1", *deploy)
+        pages = {demo.fetch(f"{node.host.address}:{example.PORT}") for node in demo.lab.members()}
+        demo.check(pages == {page}, f"every node returns {page!r}")
+    demo.swarm("m1", "image", "ls", "--cluster")
+    demo.swarm("m1", "stack", "rm", "--wait", "shop")
 
 
 def update(demo: Demo) -> None:
@@ -398,6 +419,7 @@ def show(demo: Demo) -> None:
     """Run all steps of the demo."""
     clean = form(demo)
     serve(demo)
+    build(demo)
     ask(demo)
     update(demo)
     lose_the_leader(demo)

@@ -155,8 +155,8 @@ def test_credentials_of_urls_are_not_shown():
 def test_mounts():
     """With their defaults."""
     assert last(
-        "WORKDIR /w\nRUN --mount=target=src,rw --mount=type=cache,dst=$HOME/.c,uid=5,sharing=locked "
-        "--mount=type=secret,id=a --mount=type=secret,id=b,env=B,required --mount=type=ssh "
+        "WORKDIR /w\nRUN --mount=target=src,rw --mount=type=cache,dst=$HOME/.c,uid=5,sharing=locked"
+        " --mount=type=secret,id=a --mount=type=secret,id=b,env=B,required --mount=type=ssh "
         "--mount=type=tmpfs,target=/t,size=1m true"
     ).mounts == (
         p.BindMount(target="/w/src", source=p.ContextSource(), read_only=False),
