@@ -205,6 +205,8 @@ def test_escape_directive_and_latin_1_comments():
         ("FROM bb\nCOPY --chwon=a a b\nFROM bb", 2, "unknown flag: --chwon; did you mean chown"),
         ("FROM bb\nCOPY a", 2, "at least two arguments"),
         ("FROM bb\nRUN <<EOF\nx", 2, "unterminated heredoc"),
+        ("FROM bb\nRUN <<EOF\nx\nEOF ", 2, "remove the blanks"),
+        ("FROM\xa0bb", 1, "no-break space"),
         ("FROM bb\nENV A=1 B", 2, "can't find ="),
         ("FROM bb\nENV A='1", 2, "matching single-quote"),
         ("FROM bb\nUSER ${U:?name a user}", 2, "U: name a user"),

@@ -96,6 +96,8 @@ def read_instruction(
     keyword = word.upper()
     if keyword not in FLAGS:
         hint = did_you_mean(keyword[:50], FLAGS)
+        if "\xa0" in word:
+            hint = "; it has a no-break space (U+00A0), as text from a web page often does"
         raise InvalidError(f"unknown instruction: {printable(word, 50)}{hint}")
     flag_words, rest = words.split_flags(line, escape)
     flags = _flags(keyword, flag_words)

@@ -198,7 +198,9 @@ class _Reader:
             if (line.lstrip("\t") if marker.strips_tabs else line) == marker.name:
                 return Heredoc(marker, _checked("".join(lines)))
             lines.append(f"{line}\n")
-        raise InvalidError(f"unterminated heredoc: no line is {quoted(marker.name)}")
+        has_blanks = any(line.strip() == marker.name for line in lines)
+        hint = "; remove the blanks around it" if has_blanks else ""
+        raise InvalidError(f"unterminated heredoc: no line is {quoted(marker.name)}{hint}")
 
 
 def _is_blank_or_comment(line: str) -> bool:
