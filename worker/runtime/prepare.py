@@ -7,6 +7,7 @@ what was created; this module does not clean up itself.
 from __future__ import annotations
 
 import os
+import posixpath
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -90,6 +91,11 @@ class Preparation:
             rootfs.clear_mount_points(root_fd, self._config.mounts, has_hostname=step is None)
             if step is None:
                 rootfs.add_standard_files(root_fd)
+            else:
+                # These may stay in a step's layer, and crun would give them the sticky bit.
+                targets = [mount.target for mount in self._config.mounts]
+                for target in ("/etc/hosts", *targets, *(file.target for file in self._files)):
+                    rootfs.ensure_directory(root_fd, posixpath.dirname(target))
             rootfs.ensure_directory(root_fd, self._config.working_dir)
             rootfs.fill_volumes(root_fd, self._config, self._after_step)
         self._after_step("content")

@@ -139,6 +139,42 @@ CASES = {
         COPY --link --chmod=600 src/one.txt /d/z
         RUN ls /d >/seen
     """,
+    "link_over": """
+        FROM bb
+        RUN mkdir /real /plain && ln -s real /via && echo old >/file
+        COPY --link src/one.txt /via/
+        COPY --link src/one.txt /tmp/new/
+        COPY --link src/one.txt /plain
+        COPY --link --chown=5 src /plain
+        COPY --link src/two.md /file
+        COPY --link app /
+    """,
+    "special_files": """
+        FROM bb AS a
+        RUN mkdir -p /o/g /o/op && chown 0:9 /o/g && chmod 2775 /o/g && touch /o/g/f /o/op/old \\
+            && mknod /o/dev c 1 5 && mkfifo /o/p && ln /o/g/f /o/h && ln -s g /o/l && chown -h 4:4 /o/l
+        RUN rm -r /o/op && mkdir /o/op && touch /o/op/new && rm /o/p
+        FROM a
+        COPY --from=a /o /copy
+        COPY --from=a --chmod=700 /o/l* /followed/
+        COPY --from=a /o/l/f /o/g/sub/dir/
+        COPY src /o/g/context
+        WORKDIR /o/l/work
+        COPY --from=a /o/?? /two/
+        COPY app/a/same app/b/same /last
+    """,
+    "mount_points": """
+        FROM bb AS a
+        RUN mkdir /run /seed && echo seed >/seed/f && chmod 700 /seed && mkdir -p /var && ln -s /run /var/run
+        FROM a
+        RUN --mount=type=tmpfs,target=/var/run/t --mount=type=cache,target=/c,from=a,source=/seed cp /c/f /1
+        RUN --mount=type=tmpfs,target=/t,size=1m cp /bin/busybox /dev/null && stat -c %a /t >/2 && ls -a / >/3
+        USER web
+        RUN --mount=type=cache,target=/tmp/c,uid=1000 --mount=target=/tmp/s touch /tmp/c/f && ls /tmp/s >/tmp/4
+        RUN ln -s /proc/mounts /tmp/mtab && ulimit -n >/dev/null && grep CapEff /proc/self/status >/tmp/5
+        USER 0
+        RUN grep -e Cap -e NoNew /proc/self/status >/6 && echo name >/etc/hostname && ln -s /proc/mounts /etc/mtab
+    """,
     "add": """
         FROM bb
         ADD a.tar /

@@ -54,7 +54,7 @@ def copied(tmp_path, selection, destination, *, present=None, files=TREE):
     with overlay.opened(source) as origin, overlay.opened(target) as root:
         copier = Copier(root, destination, modes.mode_change(""), tmp_path, GO_ON)
         for match in scanned(source, selection).matches:
-            if not copier.extract(origin, match, OWN):
+            if not copier.extract(origin, match):
                 copier.copy(origin, match, OWN)
     return target
 

@@ -60,6 +60,7 @@ class Copier:
     """Writes the files of one instruction.
 
     Attributes:
+        directory_owner: the owner of the missing directories of the destination, if they have one.
         has_extracted: whether a source was an archive.
     """
 
@@ -75,6 +76,7 @@ class Copier:
         self._linked: dict[tuple[int, int], str] = {}
         # A directory with the set-group-ID bit gives new files its group.
         self._inherits_group = False
+        self.directory_owner: Owner | None = None
         self.has_extracted = False
 
     def copy(self, source: int, match: Match, owner: Owner | None) -> None:
@@ -87,12 +89,12 @@ class Copier:
         is_directory = stat.S_ISDIR(first.status.st_mode)
         target = paths.resolve(root, self._destination)
         if is_directory or self._destination.endswith(("/", "/.")):
-            make_directories(root, target, owner)
+            make_directories(root, target, self.directory_owner)
         present = paths.lstat(root, target)
         if not is_directory and present is not None and stat.S_ISDIR(present.st_mode):
             target = paths.join(target, match.name)
         parent = target if is_directory else posixpath.dirname(target) or ROOT
-        make_directories(root, parent, owner)
+        make_directories(root, parent, self.directory_owner)
         self._inherits_group = bool(os.stat(parent, dir_fd=root).st_mode & stat.S_ISGID)
         self._linked.clear()
         directories = [(target, first)] if is_directory and target != ROOT else []
@@ -196,7 +198,7 @@ class Copier:
         moment = file.status.st_mtime_ns
         os.utime(path, ns=(moment, moment), dir_fd=self._root, follow_symlinks=False)
 
-    def extract(self, source: int, match: Match, owner: Owner | None) -> bool:
+    def extract(self, source: int, match: Match) -> bool:
         """Extract a tar archive, whose entries keep their owners; False if it is something else.
 
         Raises:
@@ -210,7 +212,7 @@ class Copier:
                 return False
             file.seek(0)
             target = paths.resolve(self._root, self._destination)
-            make_directories(self._root, target, owner)
+            make_directories(self._root, target, self.directory_owner)
             place = os.open(target, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd=self._root)
             with contextlib.ExitStack() as stack:
                 stack.callback(os.close, place)

@@ -136,8 +136,12 @@ class Stages:
         """Return the held layer of a step, from the cache or new."""
         session, cache, operation = self._session, self._session.cache, step.operation
         assert operation is not None
-        below = Snapshot() if copying.is_independent(operation) else position.snapshot
         contents = [await self.sources.content(*selected) for selected in selections_of(operation)]
+        below = position.snapshot
+        if isinstance(operation, plan.Copy) and await copying.is_independent(
+            session, self.sources, operation, below, contents
+        ):
+            below = Snapshot()
         settings = settings_of(session, stage, operation)
         plain = keys.digest(keys.without_sources(operation))
         key = keys.digest(session.request.scope, below.id, plain, settings, contents)
@@ -174,12 +178,9 @@ class Stages:
                     )
                 else:
                     await copying.make_directory(session, operation, below, place)
-                entry.is_empty = _finish(place / overlay.UPPER)
-                cache.add(
-                    entry,
-                    place / overlay.UPPER,
-                    msgspec.msgpack.encode(listing) if listing else b"",
-                )
+                layer = place / overlay.UPPER
+                entry.is_empty = _finish(layer)
+                cache.add(entry, layer, msgspec.msgpack.encode(listing) if listing else b"")
                 session.hold(entry)
             return entry
 
