@@ -21,6 +21,8 @@ nav:
       - secrets.md
       - volumes.md
       - images.md
+      - dockerfile.md
+      - build-cache.md
       - cluster-images.md
       - placement.md
       - containers.md

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
+import re
 from collections.abc import Coroutine, Mapping, Sequence
 from typing import Any
 
@@ -44,6 +45,7 @@ from worker.images.work import to_the_end
 
 RUNNING_STEPS_MAX = 16
 """The commands that run at once on a node, in all builds together."""
+_NOT_TEXT = re.compile("[\0\ud800-\udfff]")
 _NETWORKS = ("default", "none", "host")
 
 
@@ -221,6 +223,10 @@ async def _push(session: Session, tag: str) -> str:
 
 def _check(request: BuildRequest) -> None:
     """Refuse invalid options before any work is done."""
+    for kind, values in (("build argument", request.build_args), ("label", request.labels)):
+        for name, value in values.items():
+            if _NOT_TEXT.search(name + value):
+                raise InvalidError(f"the {kind} {quoted(name)} is not UTF-8 text without NUL")
     for tag in request.tags:
         if references.parse_new_name(tag).digest:
             raise InvalidError(f"invalid tag {quoted(tag)}: a tag cannot contain a digest")

@@ -271,3 +271,8 @@ def test_foreign_platform_needs_an_emulator_only_for_run(node):
     node.build("FROM scratch\nCOPY Dockerfile /", *platform)
     assert node.image()["Architecture"] == "wasm"
     assert "no emulator" in node.build("FROM scratch\nRUN true", *platform, fails=True)
+
+
+def test_a_build_argument_must_be_text(node):
+    """The error names the argument."""
+    assert '"A" is not UTF-8' in node.build("FROM bb:1", "--build-arg", "A=\udcff", fails=True)
