@@ -8,9 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from typing_extensions import override
-
 from proto.errors import SwarmError
+from proto.marks import override
 
 if TYPE_CHECKING:
     from cli.build.directory import Directory
