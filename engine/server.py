@@ -43,6 +43,8 @@ BACKLOG = 128
 HEAD_SECONDS_MAX = 90.0
 KEEPALIVE_SECONDS_MAX = 75.0
 SHUTDOWN_SECONDS_MAX = 5.0
+LINE_BYTES_MAX = 128 * 1024
+"""The limit of a URL or a header. A build has all its arguments and credentials in them."""
 _FLUSH_SECONDS_MAX = 1.0
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -148,6 +150,8 @@ async def serve_unix(
         handler_cancellation=True,
         auto_decompress=False,  # As in the Engine: whoever takes archives unpacks them.
         keepalive_timeout=KEEPALIVE_SECONDS_MAX,
+        max_line_size=LINE_BYTES_MAX,
+        max_field_size=LINE_BYTES_MAX,
         shutdown_timeout=SHUTDOWN_SECONDS_MAX,
     )
     await runner.setup()

@@ -44,7 +44,8 @@ _LABELS_INTRO = """\
 Swarm stores the settings that Docker's API lacks in labels. `swarm` has flags for them; with the
 `docker` client use `--label`, and in a stack file `deploy.labels`. They are service labels, except:
 
-- `swarm.drain.order` is a node label, and `swarm.volume.*` are volume labels in a mount.
+- `swarm.drain.order` and [`swarm.builder`](build.md#building-on-another-node) are node labels, and
+  `swarm.volume.*` are volume labels in a mount.
 - `swarm.preemption` and `swarm.rebalance.joined` are cluster labels, which `swarm update` sets.
 - `swarm.placement.strategy` also applies to the cluster, and `swarm.versions.kept` to secrets and
   configs.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 
 from cli.build.options import STDIN, BuildOptions, Output, Secret
 from cli.build.reporter import MODES
@@ -77,6 +78,15 @@ def _output(text: str) -> Output | None:
     return Output(kind, destination)
 
 
+def _only(accepted: str) -> Callable[[str], str]:
+    def parse(text: str) -> str:
+        if text != accepted:
+            raise InvalidError(f"only {accepted} is supported")
+        return text
+
+    return parse
+
+
 def _mode(text: str) -> str:
     if text not in MODES:
         raise InvalidError(f"use {', '.join(MODES)}")
@@ -109,6 +119,14 @@ FLAGS = (
     Flag("build-context", "list", "Add a named context (name=path)", "", _named_context, many=True),
     BUILDER,
     Flag("cache-from", "list", "Images to use as cache sources", parse=_cache_sources, many=True),
+    Flag(
+        "cache-to",
+        "string",
+        'Record the cache in the image ("type=inline")',
+        "",
+        _only("type=inline"),
+    ),
+    Flag("compress", "", "Has no effect: only changed files are sent"),
     Flag("explain-cache", "", "Say why each step was not taken from the cache"),
     Flag("file", "string", 'Name of the Dockerfile (default "PATH/Dockerfile")', "f"),
     Flag("force-rm", "", "Has no effect: the containers of steps are always removed"),
@@ -129,10 +147,12 @@ FLAGS = (
     ),
     Flag("platform", "string", "Set the target platform"),
     Flag("progress", "string", 'Progress output: "auto", "plain", "tty" or "quiet"', parse=_mode),
+    Flag("provenance", "string", 'Only "false": there are no attestations', parse=_only("false")),
     Flag("pull", "", "Always attempt to pull all referenced images"),
     Flag("push", "", "Push the image to its registry"),
     Flag("quiet", "", "Suppress the build output and print the image ID on success", "q"),
     Flag("rm", "", "Has no effect: the containers of steps are always removed"),
+    Flag("sbom", "string", 'Only "false": there are no attestations', parse=_only("false")),
     Flag(
         "secret",
         "list",
@@ -157,7 +177,7 @@ def options_of(flags: Flags, context: str) -> BuildOptions:
         raise CommandError("--push needs a name for the image: add --tag")
     if flags.get("output") and (flags.many("tag") or flags.text("iidfile")):
         raise CommandError("--output exports files instead of an image: remove --tag and --iidfile")
-    arguments = {}
+    arguments = {"BUILDKIT_INLINE_CACHE": "1"} if flags.text("cache-to") else {}
     for name, separator, value in (text.partition("=") for text in flags.many("build-arg")):
         if separator or name in os.environ:
             arguments[name] = value if separator else os.environ[name]

@@ -21,8 +21,8 @@ from proto.errors import InvalidError
 from proto.text import quoted, system_reason
 from worker.files.beneath import open_regular
 from worker.images.compression import decompressed
-from worker.images.tarstream import members_of
-from worker.images.work import CHUNK_BYTES, Reader
+from worker.images.tarstream import data_of, lexical_parts, members_of
+from worker.images.work import Reader
 
 _WHAT = "the build context"
 _PATH_BYTES_MAX = 4095
@@ -137,13 +137,15 @@ class _Unpacker:
         attributes: tuple[int, float],
     ) -> None:
         mode, mtime = attributes
-        content = archive.extractfile(member)
-        assert content is not None
         descriptor = os.open(path, CREATE_FLAGS, 0o600, dir_fd=self._root)
         try:
             self._types[path] = stat.S_IFREG
-            while data := content.read(CHUNK_BYTES):
+            for offset, data in data_of(archive, member):
+                if member.sparse is not None:
+                    os.lseek(descriptor, offset, os.SEEK_SET)
                 write_all(descriptor, data)
+            if member.sparse is not None:
+                os.ftruncate(descriptor, member.size)
             os.fchmod(descriptor, mode)
             os.utime(descriptor, (mtime, mtime))
         finally:
@@ -156,12 +158,11 @@ class _Unpacker:
 
 
 def _path_of(name: str) -> str:
-    parts = [part for part in name.split("/") if part not in {"", "."}]
-    if ".." in parts:
-        raise _refused(name, "leads out of the context")
     if "\0" in name or len(name) > _PATH_BYTES_MAX:
         raise _refused(name, "has an invalid name")
-    return "/".join(parts)
+    if (parts := lexical_parts(name)) is None:
+        raise _refused(name, "leads out of the context")
+    return os.fsdecode(b"/".join(parts))
 
 
 def _refused(path: str, reason: str) -> InvalidError:

@@ -182,6 +182,7 @@ class Copy:
         finally:
             os.close(self._root)
             self._save()
+            self._index = {}
 
     def _save(self) -> None:
         try:
@@ -289,7 +290,7 @@ def create_special(root: int, path: str, mode: int, link: str) -> None:
         os.chmod(path, stat.S_IMODE(mode), dir_fd=root)
 
 
-def write_all(descriptor: int, data: bytes) -> None:
+def write_all(descriptor: int, data: bytes | memoryview) -> None:
     """Write all of the data to a file."""
     while (written := os.write(descriptor, data)) < len(data):
         data = data[written:]

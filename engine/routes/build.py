@@ -43,10 +43,11 @@ def _chosen_node(request: web.Request) -> tuple[Node | None, str]:
     backend, wanted = backend_of(request), request.query.get("builder", "")
     if wanted == "self" or not (wanted or backend.is_manager):
         return None, ""
-    nodes = backend.control().nodes
+    control = backend.control()
     if not wanted:
-        return labelled_builder(nodes.all(), backend.node_id)
-    node = nodes.get(wanted)
+        level = control.cluster.get().feature_level
+        return labelled_builder(control.nodes.all(), backend.node_id, level)
+    node = control.nodes.get(wanted)
     return (None if node.id == backend.node_id else node), ""
 
 
@@ -132,7 +133,8 @@ async def build(request: web.Request) -> web.StreamResponse:
     """Build from an uploaded or remote context, and send the output as lines of JSON."""
     lines = _build_output(request)
     async with contextlib.aclosing(lines):
-        first = await anext(lines, b"")  # An error before any output gets its own status.
+        with request.app[STREAMS].held():
+            first = await anext(lines, b"")  # An error before any output gets its own status.
 
         async def all_lines() -> AsyncGenerator[bytes]:
             yield first

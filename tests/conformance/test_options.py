@@ -16,7 +16,7 @@ from tests import needs
 GROUPS = ("config", "image", "network", "node", "secret", "service", "stack", "swarm", "volume")
 # Commands and options that are not here, and why.
 LEFT_OUT = {
-    "image build": "builds are not served",
+    "image build": "the stock client has other options with buildx than without",
     "image ls --tree": "an experiment, and images here have one platform",
     "volume update": "changes volumes of a cluster, which need CSI drivers",
     "volume ls --cluster": "the same",

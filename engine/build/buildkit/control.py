@@ -210,6 +210,8 @@ class Control:
             if not frontend:
                 raise unsupported("a build from LLB", "use a Dockerfile")
             exporter = exporter_of(state.request)
+            if state.request.cache.exports:  # `exporter_of` accepts only the inline cache.
+                attributes = {**attributes, "build-arg:BUILDKIT_INLINE_CACHE": "1"}
             options = options_of_frontend(frontend, attributes, inputs, exporter)
             sessions = request.shared.sessions
             session = await sessions.find(request.head.caller, state.request.session, Session)

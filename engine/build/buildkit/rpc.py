@@ -238,10 +238,12 @@ class Connection:
         """Read until the peer closes the connection; then end all calls."""
         async with Tasks() as tasks:
             try:
-                while not self._is_closed and (data := await self._reader.read(PIECE_BYTES)):
+                while data := await self._reader.read(PIECE_BYTES):
                     for event in self.h2.receive_data(data):
                         self._take(event, tasks)
-                    if self._unacknowledged >= WINDOW_BYTES and not self._is_closed:
+                    if self._is_closed:
+                        return
+                    if self._unacknowledged >= WINDOW_BYTES:
                         self.acknowledge(self._unacknowledged, None)
                         self._unacknowledged = 0
                     self.flush()

@@ -1,9 +1,12 @@
 """Every build client against one manager and one worker, with no variable set."""
 
+import base64
 import contextlib
 import io
 import json
 import os
+import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,6 +18,7 @@ import pytest
 
 from tests import needs
 from tests.machines.environments import conda_program
+from tests.registries import PASSWORD, USER, serving
 
 SWARM = str(Path(sys.executable).with_name("swarm"))
 ALL = pytest.mark.parametrize("client", ["swarm", "buildx", "classic"])
@@ -213,13 +217,19 @@ def test_remote_contexts(clients, client, site):
 
 @WITH_SESSION
 def test_secrets_agents_and_named_contexts(clients, client, tmp_path):
-    """The step asks the agent for its keys by hand, since the image has no ssh-add."""
+    """The step lists the agent's keys with this machine's ssh-add."""
+    program = needs.program("ssh-add")
+    libraries = subprocess.run(["ldd", program], capture_output=True, text=True, check=True).stdout
+    (tmp_path / "tools").mkdir()
+    for path in (program, *re.findall(r"(/\S+) \(", libraries)):
+        shutil.copy(path, tmp_path / "tools")
     key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", key], check=True)
     dockerfile = (
         "FROM base\nCOPY --from=other link/x /x\nCOPY . /app\n"
         "RUN --mount=type=secret,id=a --mount=type=secret,id=b --mount=type=secret,id=none "
-        "--mount=type=ssh,required test -S $SSH_AUTH_SOCK && "
+        "--mount=type=ssh,required --mount=from=tools,target=/t "
+        "/t/ld-* --library-path /t /t/ssh-add -l && "
         "echo got $(cat /run/secrets/a /run/secrets/b /x) $(ls /app) $(grep -c given /etc/hosts)\n"
     )
     files = {"app/Dev": dockerfile, "app/Dev.dockerignore": "Dev*\n.*", "app/.dockerignore": "*"}
@@ -229,10 +239,36 @@ def test_secrets_agents_and_named_contexts(clients, client, tmp_path):
         *(client, "--no-cache", "-f", tmp_path / "app/Dev", "--ssh", f"default={key}"),
         *("--secret", f"id=a,src={tmp_path}/secret", "--secret", "id=b,env=SECOND"),
         *("--build-context", f"other={tmp_path}/other", "--add-host", "given:host-gateway"),
+        *("--build-context", f"tools={tmp_path}/tools"),
         *("--build-context", "base=docker-image://bb:1", tmp_path / "app"),
         variables={"SECOND": "2"},
     )
+    listed = subprocess.run(["ssh-keygen", "-lf", key], capture_output=True, text=True, check=True)
+    assert listed.stdout.split()[1] in output
     assert "got 123 kept 1" in output
+
+
+def test_credentials_reach_a_registry(clients, tmp_path, eventually):
+    """Two clients push, and each pulls its base image."""
+    address, host = "127.0.0.1:5000", clients.cluster.host("m1")
+    command = serving(tmp_path / "registry", address, is_locked=True)
+    pair = base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
+    context = write(tmp_path / "app", {"Dockerfile": "ARG BASE=bb:1\nFROM $BASE\nCOPY . /\n"})
+    network = ("nsenter", "-t", str(host.init_pid), "--net")
+    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    with subprocess.Popen([*network, *command], **quiet) as registry:
+        try:
+            eventually(lambda: ":5000 " in host.exec("ss", "-ltn").stdout)
+            clients.build("swarm", "--push", "-t", f"{address}/none", context, fails=True)
+            for config in clients.configs.values():
+                write(config, {"config.json": json.dumps({"auths": {address: {"auth": pair}}})})
+            for client in ("swarm", "buildx"):
+                clients.build(client, "--push", "-t", f"{address}/{client}", context)
+                clients.run("swarm", "image", "rm", f"{address}/{client}")
+            for client, base in (("swarm", "buildx"), ("buildx", "swarm"), ("classic", "swarm")):
+                clients.build(client, "--pull", "--build-arg", f"BASE={address}/{base}", context)
+        finally:
+            registry.terminate()
 
 
 @WITH_SESSION
@@ -278,11 +314,25 @@ def test_docker_py_builds(clients, site, tmp_path):
         image, _ = api.images.build(path=str(tmp_path), tag="py:1", buildargs={"A": "b"}, gzip=True)
         assert image.tags == ["py:1"]
         assert clients.shell("py:1", "cat /a") == "b\n"
+        large = {"A": "x" * 50000}
+        api.images.build(path=str(tmp_path), buildargs=large)
         api.images.build(path=f"{site}/context.tar.gz", tag="py:2", quiet=True)
         assert clients.shell("py:2", "cat /f") == "afar"
         hostile = io.BytesIO(archive_of({"Dockerfile": "FROM bb:1", "../x": ""}))
         with pytest.raises(docker.errors.APIError, match="leads out of the context"):
             api.images.build(fileobj=hostile, custom_context=True)
+
+
+def test_a_build_is_cancelled_by_its_id(clients):
+    """Its output ends with the error."""
+    path = clients.cluster.host("m1").socket
+    with contextlib.closing(docker.APIClient(f"unix://{path}", version="auto")) as api:
+        body = archive_of({"Dockerfile": "FROM bb:1\nRUN echo begun; sleep 98765\n"})
+        lines = api.post(f"{api.base_url}/build?buildid=b", data=body, stream=True).iter_lines(1)
+        assert {"stream": "begun\n"} in map(json.loads, filter(None, lines))
+        assert api.post(f"{api.base_url}/build/cancel?id=b").status_code == 200
+        assert json.loads(next(filter(None, lines)))["error"] == "the build was cancelled"
+        assert list(filter(None, lines)) == []
 
 
 def test_compose_builds_and_starts_without_buildx(clients, tmp_path):

@@ -11,6 +11,7 @@ import threading
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+from proto.buildwire import SECRET_BYTES_MAX
 from proto.errors import InvalidError
 from proto.objects import Mount
 from proto.text import quoted
@@ -25,7 +26,6 @@ from worker.build.steps.session import Session
 from worker.build.steps.sources import Sources
 from worker.runtime.api import ContainerFile, ContainerMount
 
-SECRET_BYTES_MAX = 1 << 20
 """The size of a build secret."""
 AGENT_CONNECTIONS_MAX = 64
 """The connections of one step to an SSH agent that are served at once."""
