@@ -21,6 +21,7 @@ nav:
       - secrets.md
       - volumes.md
       - images.md
+      - build.md
       - dockerfile.md
       - build-cache.md
       - cluster-images.md
