@@ -1,14 +1,11 @@
-"""What the nodes agree on about the cluster's image store: its label and their messages. Pure."""
+"""What the nodes agree on about the cluster's image store: their messages. Pure."""
 
 from __future__ import annotations
 
 import msgspec
 
 from proto.objects import ClusterImage, ContainerSpec
-from proto.storenames import publication_line
-
-STORE_LABEL = "swarm.image.store"
-"""The container label of services whose image is in the store. Only managers set it."""
+from proto.storenames import STORE_LABEL, publication_line
 
 
 def stored_digest(container: ContainerSpec) -> str:

@@ -225,4 +225,7 @@ def with_tag(text: str) -> str:
         reference = parse_reference(text)
     except InvalidError:
         return text
+    # The host `docker.io` stays, since without it the name may be one of the cluster's store.
+    if reference.is_name_only and has_host(text):
+        return f"{text}:{DEFAULT_TAG}"
     return reference.tagged().familiar if reference.is_name_only else text

@@ -8,6 +8,9 @@ from __future__ import annotations
 from proto.errors import InvalidError
 from proto.references import has_host, parse_reference
 
+STORE_LABEL = "swarm.image.store"
+"""The container label of services whose image is in the store. Only managers set it."""
+
 STORE_PATH = "/imagestore/v1"
 
 

@@ -11,7 +11,6 @@ import msgspec
 
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.imagestore import STORE_LABEL
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import (
     GenericResource,
@@ -23,6 +22,7 @@ from proto.objects import (
     TaskSpec,
 )
 from proto.platform import architecture_of, os_of
+from proto.storenames import STORE_LABEL
 from scheduler.constraints import Constraint, parse_constraint
 from scheduler.packing import Left
 from scheduler.stock import Stock, with_gpus

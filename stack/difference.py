@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from proto.storenames import STORE_LABEL
 from proto.text import quoted
 
 HIDDEN = frozenset({"Data"})
@@ -23,7 +24,8 @@ _REPLICAS = ("Mode", "Replicated", "Replicas")
 _SET_WHEN_ZERO = frozenset({"Replicas", "Init", "StopGracePeriod", "Parallelism"})
 """Fields for which 0 or false is not the same as leaving them out."""
 
-_UNSAID = (("TaskTemplate", "Runtime"), _FORCED)
+_IN_STORE = ("TaskTemplate", "ContainerSpec", "Labels", STORE_LABEL)
+_UNSAID = (("TaskTemplate", "Runtime"), _FORCED, _IN_STORE)
 """Fields that managers add to a spec."""
 _DEFAULTS: Mapping[tuple[str, ...], str] = {
     ("TaskTemplate", "ContainerSpec", "Isolation"): "default",

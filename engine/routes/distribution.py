@@ -91,7 +91,11 @@ def _refuse_local(request: web.Request, reference: Reference) -> None:
         image = backend_of(request).images.resolve(reference.familiar)
     except NotFoundError:
         return
-    if not any(d.startswith(f"{reference.familiar_name}@") for d in image.repo_digests):
+    backend = backend_of(request)
+    stored = backend.control().cluster.state().images if backend.is_manager else ()
+    known = (name.partition("@") for name in image.repo_digests)
+    # A digest from the cluster's store does not mean that a registry has the image.
+    if not any(name == reference.familiar_name and d not in stored for name, _, d in known):
         raise NotFoundError(
             "image",
             reference.familiar,

@@ -191,6 +191,22 @@ def test_the_level_rises_with_the_last_manager(cluster, install, eventually):
     )
 
 
+def test_an_older_worker_gets_no_tasks_of_the_image_store(cluster, eventually):
+    """It could not fetch their image."""
+    cluster.swarm("m2", "tag", "bb:1", "stored:1")
+    cluster.swarm("m2", "image", "publish", "stored:1")
+    options = ("--name", "stored", "--mode", "global", "--init")
+    created = cluster.swarm("m1", "service", "create", *options, "stored:1", "sleep", "10000")
+    assert "1 of the nodes cannot use the image store" in created.stderr
+    nodes = cluster.swarm("m1", "service", "ps", "--format", "{{.Node}}", "stored").stdout
+    assert sorted(nodes.split()) == list(MANAGERS)
+    refused = cluster.swarm("m2", "image", "publish", "--node", "w1", "bb:1", check=False)
+    assert "upgrade swarmd" in refused.stderr
+    tasks = len(cluster.pids("m1"))
+    cluster.swarm("m1", "service", "rm", "stored")
+    eventually(lambda: len(cluster.pids("m1")) == tasks - len(MANAGERS))
+
+
 def test_an_older_machine_joins_as_a_worker_only(cluster, install):
     """A join as a manager is refused, and leaves no node behind."""
     cluster.swarm("w1", "leave")

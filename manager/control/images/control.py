@@ -101,12 +101,16 @@ class ImageControl:
                 tx.delete(ClusterImage, digest)
                 deleted.append(digest)
 
+        def tidy(tx: Transaction, digest: str) -> None:
+            if (image := tx.images.get(digest)) is not None:
+                tx.update(_tidied(image, managers_of(tx), now))
+
         if unused := garbage(self._unused_since, now):
             await self._store.batch(unused, delete)
         managers = managers_of(view)
-        stale = [row.id for row in view.images if not managers >= {*row.holders, *row.problems}]
+        stale = [row.id for row in view.images if _tidied(row, managers, now) != row]
         if stale:
-            await self._store.batch(stale, _forget_former_managers)
+            await self._store.batch(stale, tidy)
         return deleted
 
 
@@ -142,6 +146,7 @@ def _set_name(tx: Transaction, name: str, digest: str, managers: Collection[Node
     if not is_durable(image, managers):
         raise PreconditionError(f"only {copies} of {len(managers)} managers have the image")
     if tag is not None and tag.digest == digest:
+        tx.update(replace(image, leased_until=0.0))
         return copies
     if tag is not None:
         tx.update(replace(tag, digest=digest))
@@ -169,9 +174,11 @@ def _record_copies(tx: Transaction, manager_id: NodeID, report: CopyReport) -> N
         tx.update(replace(image, holders=tuple(sorted(holders)), problems=problems))
 
 
-def _forget_former_managers(tx: Transaction, digest: str) -> None:
-    image, managers = tx.images.get(digest), managers_of(tx)
-    if image is not None:
-        holders = tuple(node_id for node_id in image.holders if node_id in managers)
-        problems = {key: text for key, text in image.problems.items() if key in managers}
-        tx.update(replace(image, holders=holders, problems=problems))
+def _tidied(image: ClusterImage, managers: Collection[NodeID], now: float) -> ClusterImage:
+    """Return an image without the copies of former managers, and without an expired lease."""
+    return replace(
+        image,
+        holders=tuple(node_id for node_id in image.holders if node_id in managers),
+        problems={key: text for key, text in image.problems.items() if key in managers},
+        leased_until=image.leased_until if image.leased_until > now else 0.0,
+    )

@@ -12,11 +12,11 @@ import msgspec
 
 from manager.store.tables import View
 from proto.errors import InvalidError
-from proto.imagestore import STORE_LABEL, stored_digest
+from proto.imagestore import stored_digest
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import ClusterImage, Node, NodeState, Platform, ServiceSpec
 from proto.references import has_host, parse_reference
-from proto.storenames import store_name
+from proto.storenames import STORE_LABEL, store_name
 
 replace = msgspec.structs.replace
 
@@ -50,18 +50,25 @@ def pinned(
     text, task = spec.task.container.image, spec.task
     is_same = former is not None and former.task.container.image == text
     if former is not None and is_same and ("@" in text or not is_deployment):
-        return _labelled(spec, is_stored=STORE_LABEL in former.task.container.labels)
+        is_stored = STORE_LABEL in former.task.container.labels
+        if is_stored and not task.placement.platforms:
+            spec = _for_platforms(spec, former.task.placement.platforms)
+        return _labelled(spec, is_stored=is_stored)
     image = find_image(view, text)
     if image is None:
         return _labelled(spec, is_stored=False)
     if "@" not in text:
         container = replace(task.container, image=f"{store_name(text)}@{image.id}")
-        task = replace(task, container=container)
+        spec = replace(spec, task=replace(task, container=container))
     inherited = () if former is None else former.task.placement.platforms
     if task.placement.platforms in {(), inherited}:
-        platforms = (Platform(os=image.os, architecture=image.architecture),)
-        task = replace(task, placement=replace(task.placement, platforms=platforms))
-    return _labelled(replace(spec, task=task), is_stored=True)
+        spec = _for_platforms(spec, (Platform(os=image.os, architecture=image.architecture),))
+    return _labelled(spec, is_stored=True)
+
+
+def _for_platforms(spec: ServiceSpec, platforms: tuple[Platform, ...]) -> ServiceSpec:
+    placement = replace(spec.task.placement, platforms=platforms)
+    return replace(spec, task=replace(spec.task, placement=placement))
 
 
 def _labelled(spec: ServiceSpec, *, is_stored: bool) -> ServiceSpec:

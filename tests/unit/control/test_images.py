@@ -10,7 +10,7 @@ from manager.control.stacks.revisions import Origin
 from manager.doctor.images import image_checks
 from node.roles import Expel, needed_for_images, plan
 from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionError
-from proto.imagestore import STORE_LABEL, CopyReport, SetName, Upload
+from proto.imagestore import CopyReport, SetName, Upload
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
@@ -31,6 +31,7 @@ from proto.objects import (
     TaskSpec,
 )
 from proto.states import TaskState
+from proto.storenames import STORE_LABEL
 from raft.members import MemberStatus
 from scheduler import eligible
 
@@ -150,8 +151,8 @@ async def test_only_a_deployment_moves_a_service(control, publish, deploy):
 async def test_stacks_are_pinned_and_revisions_keep_images(control, store, publish):
     """The first image is in no kept version of the service, which was removed."""
 
-    async def run(name):
-        spec = replace(spec_of("shop:1", labels={NAMESPACE_LABEL: "s"}), name=name)
+    async def run(name, text="shop:1"):
+        spec = replace(spec_of(text, labels={NAMESPACE_LABEL: "s"}), name=name)
         deployment = Deployment(stack="s", services=(WantedService(spec),), prunes=True)
         return await control.stacks.deploy(deployment, Origin())
 
@@ -160,6 +161,9 @@ async def test_stacks_are_pinned_and_revisions_keep_images(control, store, publi
     second = await publish("shop:1", 2)
     await run("s_new")
     assert control.services.get("s_new").spec.task.container.image == f"shop:1@{second}"
+    version = store.view().version
+    await run("s_new", f"shop:1@{second}")
+    assert store.view().version == version
     assert [row.number for row in store.view().stack_revisions.find("image", first)] == [1]
     await control.stacks.roll_back("s", 1, {}, Origin())
     assert control.services.get("s_old").spec.task.container.image == f"shop:1@{first}"
@@ -228,3 +232,11 @@ async def test_a_demotion_waits_for_the_copies_of_a_reachable_manager(control, s
     await control.images.apply("c", CopyReport(held=(digest,)))
     assert actions() == [Expel("a")]
     assert [check.grade for check in image_checks(store.view())] == ["ok"]
+
+
+async def test_a_failed_upload_of_a_named_image_leaves_no_lease(control, store, publish):
+    """The doctor and backups leave images with a lease aside."""
+    digest = await publish("shop:1", 1)
+    await control.images.apply("c", Upload(image(1)))
+    await control.images.collect(store.view().images.get(digest).leased_until)
+    assert store.view().images.get(digest).leased_until == 0
