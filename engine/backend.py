@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Literal, Protocol
 
 import msgspec
@@ -276,6 +276,15 @@ class ImageStoreAccess(Protocol):
 
     def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> ImageBackup:
         """Begin to read a backup with images."""
+
+    async def digest_of(self, name: str) -> str:
+        """Return the digest of an image in the store; "" if it has none of this name."""
+
+    def granted(self, node_id: NodeID, digest: str) -> AbstractContextManager[None]:
+        """Let a node that builds for this manager read an image from it during a block."""
+
+    def is_granted(self, node_id: NodeID, digest: str) -> bool:
+        """Tell whether a node may read an image for a build."""
 
     async def blob_path(self, digest: str) -> str:
         """Return the path of this node's file with a blob, or raise `NotFoundError`."""

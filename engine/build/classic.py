@@ -88,8 +88,8 @@ async def serve(request: Request) -> None:
     async def show() -> None:
         output = _Output()
         while taken := await events.take():
-            text = "" if is_quiet else "".join(output.text_of(event) for _, event in taken)
-            lines = (json_line({"stream": line}) for line in text.splitlines(keepends=True))
+            texts = () if is_quiet else (output.text_of(event) for _, event in taken)
+            lines = (json_line({"stream": text}) for text in texts if text)
             await loop.sock_sendall(request.client, b"".join(lines))
 
     async with Job(request, options, client, events) as job, Tasks() as tasks:

@@ -1,7 +1,7 @@
 """The daemon's side of a build: hands a request to this node's builder process or to another's.
 
 The daemon reads nothing of a build. For another node's builder it carries the client's data over
-the relay, and publishes the images, since a worker cannot do that.
+the relay, lets it read base images from the cluster's store, and publishes its images.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import json
 import socket
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Sequence
 from http import HTTPStatus
 
 import msgspec
@@ -18,9 +18,11 @@ from aiohttp import web
 
 from engine.backend import Backend
 from engine.build.link import (
+    Grant,
     Head,
     Link,
     Outcome,
+    Publish,
     Published,
     Tasks,
     decode,
@@ -34,10 +36,11 @@ from engine.requests import backend_of
 from proto.buildwire import Frame, Kind
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import Node
+from proto.references import parse_reference
 
 RELAY_PATH = "/build/v1/relay"
-PUBLICATIONS_MAX = 64
-"""How many requests to publish another node's builder may have open on one link."""
+CALLS_MAX = 64
+"""How many calls another node's builder may have open on one link."""
 
 
 class LocalBuilder:
@@ -74,7 +77,9 @@ class RemoteBuilder:
         self._node = node
         self._link = link
         self._tags = tags
-        self._publishing = asyncio.Semaphore(PUBLICATIONS_MAX)
+        self._free_calls = asyncio.Semaphore(CALLS_MAX)
+        self._granted: set[str] = set()
+        self._grants = contextlib.ExitStack()
 
     async def run(self, head: Head, client: socket.socket | None = None) -> Outcome:
         """Hand a request over, and carry the client's data until it ends.
@@ -85,14 +90,16 @@ class RemoteBuilder:
         name = name_of(self._node)
         head = msgspec.structs.replace(head, node=name)
         await self._link.send(Kind.CALL, 0, msgspec.json.encode(head))
-        async with Tasks() as tasks:
+        async with contextlib.AsyncExitStack() as stack:
+            stack.enter_context(self._grants)
+            tasks = await stack.enter_async_context(Tasks())
             if client is not None:
                 tasks.spawn(self._link.send_from(client))
             while (frame := await self._link.receive()) is not None:
                 if frame.kind == Kind.RESULT:
                     return decode(frame.payload, Outcome)
                 if frame.kind == Kind.CALL:
-                    await self._publishing.acquire()
+                    await self._free_calls.acquire()
                     tasks.spawn(self._reply(frame, fetches=head.operation != "native"))
                 elif client is not None:
                     await deliver(frame, client)
@@ -100,14 +107,28 @@ class RemoteBuilder:
 
     async def _reply(self, call: Frame, *, fetches: bool) -> None:
         try:
-            reply = await self._publish(decode(call.payload, list[str]), fetches=fetches)
+            asked: Publish | Grant = decode(call.payload, Publish | Grant)  # type: ignore[arg-type]  # a union
+            reply = await (
+                self._grant(asked.reference)
+                if isinstance(asked, Grant)
+                else self._publish(asked.names, fetches=fetches)
+            )
             await self._link.send(Kind.REPLY, call.channel, msgspec.json.encode(reply))
         except SwarmError as error:
             await self._link.send(Kind.ERROR, call.channel, msgspec.json.encode(error.message))
         finally:
-            self._publishing.release()
+            self._free_calls.release()
 
-    async def _publish(self, names: list[str], *, fetches: bool) -> Published:
+    async def _grant(self, reference: str) -> str:
+        """Let the node read a base image until the request ends."""
+        store = self._backend.cluster_images
+        digest = await store.digest_of(reference)
+        if digest and digest not in self._granted:
+            self._granted.add(digest)
+            self._grants.enter_context(store.granted(self._node.id, digest))
+        return digest and parse_reference(reference).with_digest(digest).familiar
+
+    async def _publish(self, names: Sequence[str], *, fetches: bool) -> Published:
         """Publish the node's images. Docker's clients also expect them on the node they asked."""
         if self._tags is not None and not set(names) <= set(self._tags):
             raise UnavailableError(f"node {name_of(self._node)} has built other tags than asked")

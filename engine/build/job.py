@@ -18,7 +18,7 @@ import msgspec
 from engine.build.archives import read_in_context, unpack_context
 from engine.build.contexts import ContextStore, Sender
 from engine.build.events import Events
-from engine.build.link import Head, Published, Tasks, until_closed
+from engine.build.link import Grant, Head, Publish, Published, Tasks, decode, until_closed
 from engine.build.listing import followed_paths
 from engine.build.options import Options
 from engine.build.rendezvous import Rendezvous
@@ -89,7 +89,7 @@ class Request:
     """A request of a client, which may run several builds.
 
     Attributes:
-        publish: asks the manager that has relayed the request to publish some names.
+        ask_manager: calls the manager that has relayed the request, and returns its reply.
         built_tags, failure: what the audit log learns.
     """
 
@@ -98,12 +98,12 @@ class Request:
         shared: Shared,
         head: Head,
         client: socket.socket,
-        publish: Callable[[Sequence[str]], Awaitable[Published]],
+        ask_manager: Callable[[Publish | Grant], Awaitable[bytes]],
     ) -> None:
         self.shared = shared
         self.head = head
         self.client = client
-        self.publish = publish
+        self.ask_manager = ask_manager
         self.built_tags: list[str] = []
         self.failure = ""
 
@@ -234,7 +234,7 @@ class Job:
         if wanted.local or not wanted.tags:
             return msgspec.structs.replace(result, note=f"The image is only on node {head.node}")
         with self._events.step(f"publishing from node {head.node}"):
-            reply = await self._request.publish(wanted.tags)
+            reply = decode(await self._request.ask_manager(Publish(wanted.tags)), Published)
         return msgspec.structs.replace(result, published=reply.is_published, note=reply.note)
 
     async def context(self, name: str, paths: Sequence[str] | None) -> Path:
@@ -273,6 +273,12 @@ class Job:
     async def credentials(self, registry: str) -> RegistryAuth | None:
         """Return the client's credentials for a registry."""
         return await self._client.credentials(registry)
+
+    async def stored_image(self, reference: str) -> str:
+        """Ask the manager that has relayed the build for an image of the cluster's store."""
+        if not self._request.head.node:
+            return ""
+        return decode(await self._request.ask_manager(Grant(reference)), str)
 
     @contextlib.asynccontextmanager
     async def ssh_agent(self, agent_id: str) -> AsyncIterator[Path | None]:

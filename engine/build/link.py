@@ -70,8 +70,20 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
             raise make_error(SwarmError, self.error, {"http_status": self.status})
 
 
+class Publish(msgspec.Struct, frozen=True, tag=True):
+    """Another node's builder asks the manager to publish its images; the reply is `Published`."""
+
+    names: tuple[str, ...]
+
+
+class Grant(msgspec.Struct, frozen=True, tag=True):
+    """It asks to read an image of the cluster's store; the reply is `NAME@DIGEST`, or ""."""
+
+    reference: str
+
+
 class Published(msgspec.Struct, frozen=True):
-    """A manager's reply to the request of another node's builder to publish some names."""
+    """Whether all names have entered the cluster's store, and the lines that say so."""
 
     is_published: bool
     note: str

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import itertools
 import socket
-from collections.abc import Sequence
 from typing import assert_never
 
 import msgspec
@@ -16,10 +15,11 @@ from engine.build import cache, classic, native
 from engine.build.job import Request, Shared
 from engine.build.link import (
     UNEXPECTED,
+    Grant,
     Head,
     Link,
     Outcome,
-    Published,
+    Publish,
     Tasks,
     decode,
     deliver,
@@ -121,17 +121,18 @@ class _Handover:
             elif sink is not None and not frame.channel:
                 await deliver(frame, sink)
 
-    async def _publish(self, names: Sequence[str]) -> Published:
+    async def _ask_manager(self, call: Publish | Grant) -> bytes:
         channel = next(self._channels)
-        reply = self._replies[channel] = asyncio.get_running_loop().create_future()
-        await self._link.send(Kind.CALL, channel, msgspec.json.encode(names))
+        self._replies[channel] = asyncio.get_running_loop().create_future()
+        reply = self._replies[channel]
+        await self._link.send(Kind.CALL, channel, msgspec.json.encode(call))
         frame = await asyncio.shield(reply)
         if frame.kind == Kind.ERROR:
             raise UnavailableError(decode(frame.payload, str))
-        return decode(frame.payload, Published)
+        return frame.payload
 
     async def _outcome(self, head: Head, client: socket.socket) -> Outcome:
-        request = Request(self._shared, head, client, self._publish)
+        request = Request(self._shared, head, client, self._ask_manager)
         try:
             return await self._dispatch(request)
         except SwarmError as error:

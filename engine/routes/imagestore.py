@@ -105,14 +105,18 @@ def _calling_node(request: web.Request) -> NodeID:
 
 
 def _is_allowed(request: web.Request, node_id: NodeID, digest: str) -> bool:
-    """Tell whether a node is a manager, or has a task that needs a blob."""
+    """Tell whether a node is a manager, or has a task or a build that needs a blob."""
     from manager.control.images.usage import may_read
 
     view = backend_of(request).control().cluster.state()
     node = view.nodes.get(node_id)
     if node is None or node.role is NodeRole.MANAGER:
         return node is not None
-    return may_read(view, node_id, request.query.get("image", ""), digest)
+    image_digest = request.query.get("image", "")
+    if backend_of(request).cluster_images.is_granted(node_id, image_digest):
+        image = view.images.get(image_digest)
+        return image is not None and any(blob.digest == digest for blob in image.blobs)
+    return may_read(view, node_id, image_digest, digest)
 
 
 async def _readable_blob(request: web.Request) -> str:

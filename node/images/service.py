@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -78,6 +78,7 @@ class ClusterImages:
         self._fetched = FetchedImages(config.fetched_dir, images, parts.resources.images_in_use)
         self._publishing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._verifying: dict[str, asyncio.Task[bool]] = {}
+        self._grants: list[tuple[NodeID, str]] = []
         self._supervisor = Supervisor()
         self._supervisor.start("unused images", self._clean_up)
 
@@ -192,6 +193,10 @@ class ClusterImages:
             return None
         return (await self.fetch_pinned(parse_reference(name).with_digest(image.id).familiar)).id
 
+    async def fetch_granted(self, text: str) -> ImageID:
+        """Bring a base image to a node that builds for a manager; see `granted`."""
+        return (await self.fetch_pinned(text)).id
+
     async def fetch_pinned(self, text: str) -> Image:
         """Bring the image with the digest of a reference to this node.
 
@@ -264,6 +269,25 @@ class ClusterImages:
         return BackupReader(self.copies, stream, key)
 
     # --- serving other nodes ---
+
+    async def digest_of(self, name: str) -> str:
+        """Return the digest of an image in the store; "" if this manager knows none of the name."""
+        manager = self._parts.managing.manager
+        image = None if manager is None else find_image(await _fresh_view(manager), name)
+        return "" if image is None else image.id
+
+    @contextlib.contextmanager
+    def granted(self, node_id: NodeID, digest: str) -> Iterator[None]:
+        """Let a node that builds for this manager read an image from it during a block."""
+        self._grants.append((node_id, digest))
+        try:
+            yield
+        finally:
+            self._grants.remove((node_id, digest))
+
+    def is_granted(self, node_id: NodeID, digest: str) -> bool:
+        """Tell whether a node may read an image for a build."""
+        return (node_id, digest) in self._grants
 
     async def blob_path(self, digest: str) -> str:
         """Return the path of this node's file with a blob.

@@ -73,6 +73,12 @@ class BuildInputs(Protocol):
     async def credentials(self, registry: str) -> RegistryAuth | None:
         """Return the client's credentials for a registry."""
 
+    async def stored_image(self, reference: str) -> str:
+        """Return `NAME@DIGEST` if a manager lets this node read an image of the cluster's store.
+
+        The result is "" if there is no such image, or if no manager has relayed the build.
+        """
+
 
 class StepStarted(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """A step has begun. Steps of several stages may run at once.

@@ -34,3 +34,4 @@ class Daemon(Protocol):
     images: ImageStore
     publish: Publish | None
     fetch: Fetch | None
+    fetch_granted: Fetch | None

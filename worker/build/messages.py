@@ -21,12 +21,14 @@ class _Call(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 class FindImage(_Call, frozen=True, kw_only=True):
     """Lease an image of this node or of the cluster's store; the result is `BaseImage | None`.
 
-    With `skip_local`, only the cluster's store counts.
+    With `skip_local`, only the cluster's store counts. With `is_granted`, the reference comes from
+    `BuildInputs.stored_image`.
     """
 
     reference: str
     platform: str
     skip_local: bool = False
+    is_granted: bool = False
 
 
 class PullImage(_Call, frozen=True, kw_only=True):

@@ -31,6 +31,7 @@ class BuildSupervisor:
         publish: enters images into the cluster's store.
         fetch: brings an image of the cluster's store to this node; returns its ID, or None if the
             store has no such name.
+        fetch_granted: the same for an image that a manager has let this node read, by digest.
         idle_seconds: how long an unused process stays.
     """
 
@@ -47,6 +48,7 @@ class BuildSupervisor:
         self.images = images
         self.publish: Publish | None = None
         self.fetch: Fetch | None = None
+        self.fetch_granted: Fetch | None = None
         self.idle_seconds = IDLE_SECONDS
         self._standalone = standalone
         self._program = program

@@ -400,8 +400,10 @@ def test_the_cache_is_listed_and_pruned_with_its_contexts(clients, tmp_path):
 
 
 def test_a_build_moves_to_a_worker_and_is_published(clients, tmp_path):
-    """By `--builder`, and by the label for Docker's clients, which then find the image."""
-    write(tmp_path, {"Dockerfile": "FROM bb:1\nARG A\nCOPY f /\nRUN echo $A >> /f\n", "f": "by "})
+    """By `--builder`, and by the label for Docker's clients. The base image is the store's."""
+    write(tmp_path, {"Dockerfile": "FROM bb:1\nCOPY f /\n", "f": "by "})
+    clients.build("swarm", "-t", "stored-base:1", tmp_path)
+    write(tmp_path, {"Dockerfile": "FROM stored-base:1\nARG A\nCOPY f /g\nRUN echo $A >> /f\n"})
     moved = ("--builder", "w1", "--build-arg", "A=flag", "-t", "moved:1", tmp_path)
     clients.build("swarm", *moved)
     assert clients.shell("moved:1", "cat /f", "w1") == "by flag\n"

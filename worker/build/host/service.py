@@ -95,7 +95,7 @@ class HostService:
 
     async def _find(self, build: _Build, call: messages.FindImage) -> BaseImage | None:
         image = None if call.skip_local else build.images.find(call.reference, call.platform)
-        fetch = self._daemon.fetch
+        fetch = self._daemon.fetch_granted if call.is_granted else self._daemon.fetch
         if image is None and fetch is not None and (fetched := await fetch(call.reference)):
             image = build.images.find(fetched, call.platform)
         return None if image is None else await build.images.lease(image)

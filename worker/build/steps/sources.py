@@ -41,6 +41,11 @@ async def find_image(session: Session, source: plan.ImageSource) -> BaseImage:
             skip_local=session.request.pull,
         )
         image: BaseImage | None = await session.host.call(call, BaseImage | None)
+        if image is None and (granted := await session.inputs.stored_image(reference)):
+            call = messages.FindImage(
+                build=number, reference=granted, platform=source.platform, is_granted=True
+            )
+            image = await session.host.call(call, BaseImage | None)
         if image is not None:
             return image
         with session.reported(f"pull {reference}") as report:
