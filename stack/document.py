@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import yaml
-from typing_extensions import override
 
 from proto.errors import InvalidError
+from proto.marks import override
 from proto.text import printable, quoted
 from stack.report import CHARACTERS_PER_VALUE, TOO_MANY, LimitError, Report
 from stack.report import VALUES_MAX as VALUES_MAX  # noqa: PLC0414 -- exported

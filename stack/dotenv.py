@@ -10,9 +10,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
 
-from typing_extensions import override
-
 from proto.errors import InvalidError
+from proto.marks import override
 from proto.text import system_reason
 from stack.report import LimitError
 from stack.variables import ExpressionError, Variables, expand

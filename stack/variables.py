@@ -11,9 +11,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from typing_extensions import override
-
 from proto.errors import InvalidError
+from proto.marks import override
 from stack.report import LimitError
 
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")

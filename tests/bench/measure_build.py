@@ -81,6 +81,8 @@ class Side:
     def __init__(self, name, host):
         self.name = name
         self.host = host
+        # Where the client sees the host's state directory.
+        self.state = INSIDE if name == "docker" else host.state
 
     def run(self, *words):
         started = time.monotonic()
@@ -95,10 +97,10 @@ class Side:
 
     def build(self, context, *flags):
         os.sync()
-        return self.run("build", "-t", "bench:1", *flags, f"{INSIDE}/bench/{context}")
+        return self.run("build", "-t", "bench:1", *flags, f"{self.state}/bench/{context}")
 
     def forget(self):
-        self.run("rmi", "bench:1")
+        self.run("image", "rm", "bench:1")
         self.run("image", "prune", "-f")
         self.run("builder", "prune", "-af")
 
@@ -165,7 +167,7 @@ def measure_builds(cases, rounds, samples):
     with lab_of(1, 0) as lab, docker_engines(swarm=False) as (engine,):
         sides = Side("swarm", lab.host("m1")), Side("docker", engine.host)
         shutil.copy(engine.host.state / "rootfs.tar", sides[0].host.state)
-        sides[0].run("image", "import", f"{INSIDE}/rootfs.tar", IMAGE)
+        sides[0].run("image", "import", f"{sides[0].state}/rootfs.tar", IMAGE)
         pid = sides[0].host.daemon.pid
         sizes = [anonymous_mib(pid)]
         for side in sides:
@@ -229,7 +231,7 @@ def measure_spread(rounds, samples):
         first = engines[0].host
         engines[0].docker("save", "-o", f"{INSIDE}/base.tar", IMAGE)
         shutil.copy(first.state / "base.tar", sides[0].host.state)
-        sides[0].run("image", "load", "-i", f"{INSIDE}/base.tar")
+        sides[0].run("image", "load", "-i", f"{sides[0].state}/base.tar")
         registry = serving(first.state / "registry", REGISTRY, is_locked=False)
         quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         with subprocess.Popen(
@@ -254,7 +256,15 @@ def measure_edit(rounds):
             "      labels: {swarm.update.canary: 'false'}\n"
         )
         urls = [f"http://{member.host.address}:8080/" for member in lab.members()]
-        deploy = ["swarm", "stack", "deploy", "--watch", "-c", f"{INSIDE}/shop/compose.yml", "shop"]
+        deploy = [
+            "swarm",
+            "stack",
+            "deploy",
+            "--watch",
+            "-c",
+            f"{host.state}/shop/compose.yml",
+            "shop",
+        ]
         times = []
         quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         with subprocess.Popen(

@@ -180,6 +180,9 @@ def _access(remote: str, ssh_socket: Path | None, token: str) -> tuple[str, dict
         "LC_ALL": "C",
         "GIT_TERMINAL_PROMPT": "0",
         "GIT_CONFIG_NOSYSTEM": "1",
+        # Without an identity for its reflog, git looks up the node's name in DNS.
+        "GIT_COMMITTER_NAME": "builder",
+        "GIT_COMMITTER_EMAIL": "builder@localhost",
         # A submodule must not name a path of the node, or a helper program.
         "GIT_ALLOW_PROTOCOL": "http:https:git:ssh",
         "GIT_HTTP_LOW_SPEED_LIMIT": "1",
