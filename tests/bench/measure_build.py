@@ -36,6 +36,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from lab.example import write_example
+from lab.image import make_web_archive
 from lab.lab import Lab
 from lab.processes import wait_for
 from tests.bench.measure_pull import write_rootfs
@@ -248,6 +249,8 @@ def measure_spread(rounds, samples):
 def measure_edit(rounds):
     with lab_of(3, 2) as lab:
         host = lab.host("m1")
+        make_web_archive(host.state / "web.tar")
+        host.exec("swarm", "image", "load", "-i", str(host.state / "web.tar"))
         write_example(host.state / "shop")
         (host.state / "shop/compose.yml").write_text(
             "services:\n  web:\n    build: .\n"
