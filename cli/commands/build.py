@@ -47,4 +47,4 @@ def _build(console: Console, flags: Flags, arguments: list[str]) -> None:
         console.warn(image.note)
 
 
-BUILD = Spec(_build, FLAGS, "[OPTIONS] PATH | URL | -", 1, 1)
+BUILD = Spec(_build, FLAGS, "[OPTIONS] PATH|URL|-", 1, 1)

@@ -17,7 +17,7 @@ from engine.build.placement import labelled_builder
 from engine.convert.common import Json
 from engine.frames import JSON_LINES_TYPE, error_line
 from engine.gate.call import CALL, note_failure
-from engine.gate.route import UPLOAD, Consistency, Doc, Route
+from engine.gate.route import UPLOAD, Doc, Route
 from engine.gate.targets import whole
 from engine.requests import STREAMS, backend_of, json_response
 from engine.takeover import Answered, detached
@@ -192,7 +192,8 @@ async def _upload(request: web.Request, sink: socket.socket) -> None:
 
 async def _ask(request: web.Request, operation: Operation, node: Node | None) -> Sequence[Json]:
     """Make a request without a client connection; a node that has never built is not asked."""
-    if node is None and not backend_of(request).builds.has_cache:
+    builds = getattr(backend_of(request), "builds", None)  # A backend need not have a builder.
+    if node is None and (builds is None or not builds.has_cache):
         return ()
     async with opened_builder(request, node, ()) as builder:
         outcome = await builder.run(_head_of(request, operation))
@@ -265,7 +266,6 @@ ROUTES = (
         cache_usage,
         "build.list",
         _BUILD,
-        consistency=Consistency.LOCAL,
         doc=Doc(
             "List the build cache, in the form of `BuildCache` in `/system/df`.",
             query={"builder": _BUILDER},

@@ -32,6 +32,8 @@ class Clients:
         self.cluster = cluster
         self.socket = f"unix://{cluster.host('m1').socket}"
         self.configs = {name: directory / name for name in ("plain", "buildx", "compose")}
+        # Before version 23, Docker's client speaks to BuildKit by itself.
+        self.is_old = "version 20." in cluster.docker("m1", "--version").stdout
         plugins = {"buildx": "0.34", "compose": "2.40"}
         for name, version in plugins.items():
             folder = self.configs[name] / "cli-plugins"
@@ -43,6 +45,10 @@ class Clients:
         program = SWARM if client == "swarm" else needs.program("docker")
         config = self.configs.get(client, self.configs["plain"])
         environment = {**os.environ, "DOCKER_HOST": self.socket, "DOCKER_CONFIG": str(config)}
+        if self.is_old and client == "classic":
+            environment["DOCKER_BUILDKIT"] = "0"
+        if self.is_old and client == "buildx" and arguments[0] == "build":
+            arguments = ("buildx", *arguments)
         return [program, *map(str, arguments)], environment
 
     def run(self, client, *arguments, data=b"", fails=False, variables=()):

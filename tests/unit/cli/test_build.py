@@ -2,6 +2,8 @@
 
 import base64
 import io
+import subprocess
+import sys
 import tarfile
 
 import pytest
@@ -126,3 +128,16 @@ def test_an_export_is_not_written_through_a_link(tmp_path):
     export(("d", tarfile.DIRTYPE), ("d/f", tarfile.REGTYPE))
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["d", "f", "out"]
     assert (tmp_path / "out/d/f").is_file()
+
+
+def test_the_command_imports_little(tmp_path):
+    """A fully cached build is mostly the start of the client."""
+    (tmp_path / "Dockerfile").write_text("FROM scratch")
+    heavy = ("msgspec", "asyncio", "subprocess", "tarfile", "re2", "stack", "typing_extensions")
+    code = (
+        "import sys; from cli import main;"
+        f"main.run(['-H', 'unix://{tmp_path}/none', 'build', '-t', 'a:1', '{tmp_path}']);"
+        f"print([name for name in {heavy} if name in sys.modules])"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert (done.stdout, "Cannot connect" in done.stderr) == ("[]\n", True)
