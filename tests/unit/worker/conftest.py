@@ -288,7 +288,7 @@ class World:
         task_id = config.labels["com.docker.swarm.task.id"]
         return self.scripts.get(task_id, SimScript())
 
-    async def start(self) -> Agent:
+    async def start(self, **options) -> Agent:
         """Start an agent on this node."""
         agent = Agent(
             self.state_dir,
@@ -301,6 +301,7 @@ class World:
             clock=LoopClock(),
             rng=random.Random(1),
             removed=lambda: self.uses_after_removal.append(dict(agent.images_in_use())),
+            **options,
         )
         self._runs[id(agent)] = asyncio.create_task(agent.run())
         return agent

@@ -88,6 +88,36 @@ def test_restart_of_the_agent_is_not_noticed_by_containers(play, assigned: Assig
     play(scenario)
 
 
+@pytest.mark.parametrize(
+    ("container", "error"),
+    [
+        (
+            ContainerSpec(image="nope"),
+            "No such image: nope; if a manager has the image, run 'swarm image publish "
+            "nope:latest' there, then 'swarm service update --image nope:latest s1'",
+        ),
+        (ContainerSpec(image="registry.example/nope"), "No such image: registry.example/nope"),
+        (
+            ContainerSpec(image=f"nope:1@sha256:{'0' * 64}", labels={"swarm.image.store": "x"}),
+            "nope:1 not found",
+        ),
+    ],
+)
+def test_only_marked_images_come_from_the_store(play, assigned: Assigned, container, error) -> None:
+    """A missing image that could be published names the command."""
+
+    async def fetch_stored(reference):
+        raise NotFoundError("image", reference, f"{reference.partition('@')[0]} not found")
+
+    async def scenario(world) -> None:
+        world.manager.tasks[T1] = assigned(container=container)
+        agent = await world.start(fetch_stored=fetch_stored)
+        assert (await world.until(T1, TaskState.REJECTED)).err == error
+        await world.stop(agent)
+
+    play(scenario)
+
+
 def test_missing_image_rejects_the_task(play, assigned: Assigned) -> None:
     """A task whose image cannot be had is REJECTED with the store's sentence, once."""
 
