@@ -277,6 +277,12 @@ class ImageStoreAccess(Protocol):
     def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> ImageBackup:
         """Begin to read a backup with images."""
 
+    async def fetch(self, name: str) -> ImageID | None:
+        """Bring an image of the store to this manager; None if it has none of this name."""
+
+    async def copy_from(self, node_id: NodeID, image_id: str) -> None:
+        """Bring an image that another node has built to this manager, without the store."""
+
     async def digest_of(self, name: str) -> str:
         """Return the digest of an image in the store; "" if it has none of this name."""
 

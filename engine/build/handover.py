@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import json
 import socket
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection
 from http import HTTPStatus
 
 import msgspec
@@ -111,7 +111,7 @@ class RemoteBuilder:
             reply = await (
                 self._grant(asked.reference)
                 if isinstance(asked, Grant)
-                else self._publish(asked.names, fetches=fetches)
+                else self._publish(asked, fetches=fetches)
             )
             await self._link.send(Kind.REPLY, call.channel, msgspec.json.encode(reply))
         except SwarmError as error:
@@ -128,15 +128,19 @@ class RemoteBuilder:
             self._grants.enter_context(store.granted(self._node.id, digest))
         return digest and parse_reference(reference).with_digest(digest).familiar
 
-    async def _publish(self, names: Sequence[str], *, fetches: bool) -> Published:
-        """Publish the node's images. Docker's clients also expect them on the node they asked."""
-        if self._tags is not None and not set(names) <= set(self._tags):
+    async def _publish(self, built: Publish, *, fetches: bool) -> Published:
+        """Publish the node's image. Docker's clients also expect it on the node that they asked."""
+        if self._tags is not None and not set(built.names) <= set(self._tags):
             raise UnavailableError(f"node {name_of(self._node)} has built other tags than asked")
-        publications = await self._backend.cluster_images.publish(names, self._node.id)
-        fetch = self._backend.builds.fetch
-        for name in (each.name for each in publications if each.digest):
-            if fetches and fetch is not None and (image_id := await fetch(name)):
-                await self._backend.images.tag(image_id, name)
+        store = self._backend.cluster_images
+        publications = await store.publish(built.names, self._node.id)
+        if fetches:
+            stored = next((each.name for each in publications if each.digest), None)
+            image_id = None if stored is None else await store.fetch(stored)
+            if image_id != built.image_id:
+                await store.copy_from(self._node.id, built.image_id)
+            for name in built.names:
+                await self._backend.images.tag(built.image_id, name)
         note = "\n".join(publication.message for publication in publications)
         return Published(all(publication.digest for publication in publications), note)
 

@@ -231,10 +231,12 @@ class Job:
         self._request.built_tags += result.tags
         if not head.node or export is not None:
             return result
-        if wanted.local or not wanted.tags:
+        if wanted.local or (head.operation == "native" and not wanted.tags):
             return msgspec.structs.replace(result, note=f"The image is only on node {head.node}")
-        with self._events.step(f"publishing from node {head.node}"):
-            reply = decode(await self._request.ask_manager(Publish(wanted.tags)), Published)
+        with self._events.step(f"transferring the image from node {head.node}"):
+            reply = decode(
+                await self._request.ask_manager(Publish(result.image_id, wanted.tags)), Published
+            )
         return msgspec.structs.replace(result, published=reply.is_published, note=reply.note)
 
     async def context(self, name: str, paths: Sequence[str] | None) -> Path:

@@ -71,8 +71,9 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Publish(msgspec.Struct, frozen=True, tag=True):
-    """Another node's builder asks the manager to publish its images; the reply is `Published`."""
+    """Another node's builder asks the manager to publish its image; the reply is `Published`."""
 
+    image_id: str
     names: tuple[str, ...]
 
 

@@ -148,9 +148,7 @@ async def build(request: web.Request) -> web.StreamResponse:
 
 async def _build_output(request: web.Request) -> AsyncGenerator[bytes]:
     tags = request.query.getall("t", ())
-    # An image without a name cannot be published, so the label does not move its build.
-    is_movable = tags or "builder" in request.query or request.query.get("version") == "2"
-    node, warning = _chosen_node(request) if is_movable else (None, "")
+    node, warning = _chosen_node(request)
     own, other = socket_pair()
 
     async def run() -> Outcome:

@@ -67,7 +67,7 @@ class Publisher:
             exported = await export(content, self._images.resolve(name))
         else:
             sources = [self._peers.node(self._manager, node_id)]
-            exported = await _export_of(sources[0], name)
+            exported = await export_of(sources[0], name)
         view = self._manager.store.view()
         image = _known_version(view, exported.image) or exported.image
         if is_durable(image, managers_of(view)):
@@ -143,7 +143,8 @@ def _problems_of(view: View, image: ClusterImage) -> str:
     return f"too few managers can store it ({'; '.join(problems)})"
 
 
-async def _export_of(peer: Peer, name: str) -> Export:
+async def export_of(peer: Peer, name: str) -> Export:
+    """Ask another node for the description of one of its images."""
     body = await request(peer, "GET", f"/export?name={quote(name, safe='')}", read_all)
     try:
         exported = msgspec.msgpack.decode(body, type=Export)

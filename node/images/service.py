@@ -37,6 +37,7 @@ from worker.images.api import Image
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import FetchedImages
 from worker.images.blobs.verify import Consume
+from worker.images.config import digest_of
 from worker.images.store import ImageStore
 
 if TYPE_CHECKING:
@@ -52,6 +53,7 @@ FORMER_BLOBS_SECONDS = 3600.0
 """How long a node keeps its blobs when it is no longer a manager: a recovery may need them."""
 
 COLLECT_SECONDS = 15.0
+_COPIED = "swarm-build"
 _FRESH_SECONDS_MAX = 2.0
 _RETRY_SECONDS_MIN, _RETRY_SECONDS_MAX = 0.1, 2.0
 
@@ -216,6 +218,26 @@ class ClusterImages:
             message = f"cannot fetch {shown} from the cluster's image store: {error.message}"
             raise with_message(error, message) from error
         return image
+
+    async def copy_from(self, node_id: NodeID, image_id: str) -> None:
+        """Bring an image that another node has built to this manager, without the store.
+
+        Unless it gets a tag, it is removed like an unused image of the store.
+        """
+        from node.images.publisher import export_of  # noqa: PLC0415 -- a worker never loads it
+
+        peer = self._peers.node(self._working_manager(), node_id)
+        exported = await export_of(peer, image_id)
+        digest = digest_of(exported.manifest)
+
+        async def obtain(blob: ImageBlob, target: Path, consume: Consume) -> None:
+            if blob.digest == digest:  # The node keeps no such manifest.
+                await asyncio.to_thread(target.write_bytes, exported.manifest)
+            else:
+                await self._downloads.download([peer], digest, blob, target, consume)
+
+        await self._fetched.add(digest, self._clock.monotonic())
+        await install(self._images.content, parse_reference(_COPIED).with_digest(digest), obtain)
 
     async def _obtain(
         self, name: Reference, blob: ImageBlob, target: Path, consume: Consume

@@ -422,6 +422,10 @@ def test_a_build_moves_to_a_worker_and_is_published(clients, tmp_path):
             tag = f"labelled:{client}"
             clients.build(client, "--build-arg", f"A={client}", "-t", tag, tmp_path)
             assert clients.inspect(tag, "w1")["Id"] == clients.inspect(tag)["Id"]
+        clients.build("buildx", "--build-arg", "A=host", "-t", "example.com/moved", tmp_path)
+        assert clients.shell("example.com/moved", "cat /f") == "by host\n"
+        unnamed = clients.build("classic", "-q", "--build-arg", "A=id", tmp_path).split()[-1]
+        assert clients.inspect(unnamed, "w1")["Id"] == clients.inspect(unnamed)["Id"]
     finally:
         clients.run("swarm", "node", "update", "--label-rm", "swarm.builder", "w1")
 
