@@ -141,7 +141,7 @@ class ClusterImages:
 
         reference = parse_tagged(text)
         if reference.digest or reference.familiar_name == "sha256":
-            raise InvalidError("only a name can be published: give the image one with swarm tag")
+            raise InvalidError("only a name can be published: give it one with swarm image tag")
         if reference.domain != DEFAULT_DOMAIN:
             raise InvalidError(
                 f"its name belongs to the registry {reference.domain}: push it there, or give it a "

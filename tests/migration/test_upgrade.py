@@ -193,7 +193,7 @@ def test_the_level_rises_with_the_last_manager(cluster, install, eventually):
 
 def test_an_older_worker_gets_no_tasks_of_the_image_store(cluster, eventually):
     """It could not fetch their image."""
-    cluster.swarm("m2", "tag", "bb:1", "stored:1")
+    cluster.swarm("m2", "image", "tag", "bb:1", "stored:1")
     cluster.swarm("m2", "image", "publish", "stored:1")
     options = ("--name", "stored", "--mode", "global", "--init")
     created = cluster.swarm("m1", "service", "create", *options, "stored:1", "sleep", "10000")

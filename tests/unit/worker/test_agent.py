@@ -93,8 +93,10 @@ def test_restart_of_the_agent_is_not_noticed_by_containers(play, assigned: Assig
     [
         (
             ContainerSpec(image="nope"),
-            "No such image: nope; if a manager has the image, run 'swarm image publish "
-            "nope:latest' there, then 'swarm service update --image nope:latest s1'",
+            (
+                "No such image: nope; if a manager has the image, run 'swarm image publish "
+                "nope:latest' there, then 'swarm service update --image nope:latest s1'"
+            ),
         ),
         (ContainerSpec(image="registry.example/nope"), "No such image: registry.example/nope"),
         (
