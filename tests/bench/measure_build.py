@@ -227,7 +227,7 @@ def spread(side, number):
 
 def measure_spread(rounds, samples):
     options = ("--insecure-registry", REGISTRY)
-    with lab_of(3, 2) as lab, docker_engines(3, 2, options=options) as engines:
+    with lab_of(3, 2) as lab, docker_engines(3, 2, options=options, pulls=True) as engines:
         sides = Side("swarm", lab.host("m1")), Side("docker", engines[0].host)
         first = engines[0].host
         engines[0].docker("save", "-o", f"{INSIDE}/base.tar", IMAGE)

@@ -43,7 +43,10 @@ class DockerEngine:
         role: `manager` or `worker`.
     """
 
-    def __init__(self, host: Host, role: str, options: Sequence[str]) -> None:
+    def __init__(
+        self, host: Host, role: str, options: Sequence[str], *, pulls: bool = False
+    ) -> None:
+        self._pulls = pulls
         self.host = host
         self.role = role
         self._options = options
@@ -71,8 +74,9 @@ class DockerEngine:
         """Start dockerd, also after it was killed, and wait until it answers."""
         self._reap()
         (self.host.run / "dockerd.pid").unlink(missing_ok=True)
-        # Without this variable, each task first tries to pull its image.
-        environment = {**self.host.environment, "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1"}
+        environment = self.host.environment
+        if not self._pulls:
+            environment["DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"] = "1"
         with self._log.open("ab") as log:
             process = self._process = spawn(
                 self.host.enter([*_DOCKERD, *self._options]),
@@ -108,7 +112,12 @@ class DockerEngine:
 
 @contextlib.contextmanager
 def docker_engines(
-    managers: int = 1, workers: int = 0, *, swarm: bool = True, options: Sequence[str] = ()
+    managers: int = 1,
+    workers: int = 0,
+    *,
+    swarm: bool = True,
+    options: Sequence[str] = (),
+    pulls: bool = False,
 ) -> Iterator[list[DockerEngine]]:
     """Run Docker engines on one switch, and remove all their traces afterwards.
 
@@ -117,6 +126,7 @@ def docker_engines(
         workers: the number of workers, named w1, w2, ...
         swarm: whether the engines form a swarm.
         options: additional options for each dockerd.
+        pulls: whether tasks pull their images; otherwise they never contact a registry.
 
     Yields:
         The engines, managers first. Each has the image `IMAGE`.
@@ -141,7 +151,7 @@ def docker_engines(
                 cgroup_parent=f"/{CGROUP_PREFIX}{scratch.name}-{name}-{os.getpid()}",
                 system=tree,
             )
-            engine = DockerEngine(host, role, options)
+            engine = DockerEngine(host, role, options, pulls=pulls)
             stack.callback(engine.remove)
             host.begin()
             host.connect()
