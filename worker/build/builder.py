@@ -13,6 +13,7 @@ from proto import references
 from proto.clock import Clock
 from proto.errors import InvalidError
 from proto.ids import ImageID
+from proto.linux import trim_heap
 from proto.text import quoted
 from proto.ulimits import check_ulimit
 from proto.validation.texts import check_extra_host
@@ -136,6 +137,7 @@ class LocalBuilder:
         await asyncio.wait({release})
         await self._upkeep.trim()
         await self._cache.save()
+        trim_heap()
 
     async def _run(self, session: Session, export: RootExport | None) -> BuildResult:
         request = session.request
@@ -223,10 +225,8 @@ async def _push(session: Session, tag: str) -> str:
 
 def _check(request: BuildRequest) -> None:
     """Refuse invalid options before any work is done."""
-    for kind, values in (("build argument", request.build_args), ("label", request.labels)):
-        for name, value in values.items():
-            if _NOT_TEXT.search(name + value):
-                raise InvalidError(f"the {kind} {quoted(name)} is not UTF-8 text without NUL")
+    _check_text("build argument", request.build_args)
+    _check_text("label", request.labels)
     for tag in request.tags:
         if references.parse_new_name(tag).digest:
             raise InvalidError(f"invalid tag {quoted(tag)}: a tag cannot contain a digest")
@@ -248,3 +248,9 @@ def _check(request: BuildRequest) -> None:
         check_extra_host(host)
     for limit in request.ulimits:
         check_ulimit(*limit)
+
+
+def _check_text(kind: str, values: Mapping[str, str]) -> None:
+    for name, value in values.items():
+        if _NOT_TEXT.search(name + value):
+            raise InvalidError(f"the {kind} {quoted(name)} is not UTF-8 text without NUL")
