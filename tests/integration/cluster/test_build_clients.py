@@ -21,6 +21,7 @@ from tests.machines.environments import conda_program
 from tests.registries import PASSWORD, USER, serving
 
 SWARM = str(Path(sys.executable).with_name("swarm"))
+PLUGINS = {"buildx": "0.34", "compose": "2.40"}
 ALL = pytest.mark.parametrize("client", ["swarm", "buildx", "classic"])
 WITH_SESSION = pytest.mark.parametrize("client", ["swarm", "buildx"])
 
@@ -34,14 +35,19 @@ class Clients:
         self.configs = {name: directory / name for name in ("plain", "buildx", "compose")}
         # Before version 23, Docker's client speaks to BuildKit by itself.
         self.is_old = "version 20." in cluster.docker("m1", "--version").stdout
-        plugins = {"buildx": "0.34", "compose": "2.40"}
-        for name, version in plugins.items():
-            folder = self.configs[name] / "cli-plugins"
-            folder.mkdir(parents=True)
-            (folder / f"docker-{name}").symlink_to(conda_program(f"docker-{name}", version))
+
+    def _install_plugin(self, name):
+        plugin = self.configs[name] / "cli-plugins" / f"docker-{name}"
+        if not plugin.exists():
+            if shutil.which("micromamba") is None:
+                pytest.skip(f"{name} comes from conda-forge, and micromamba is not installed")
+            plugin.parent.mkdir(parents=True)
+            plugin.symlink_to(conda_program(plugin.name, PLUGINS[name]))
 
     def command(self, client, *arguments):
         """Return a command line and its environment."""
+        if client in PLUGINS:
+            self._install_plugin(client)
         program = SWARM if client == "swarm" else needs.program("docker")
         config = self.configs.get(client, self.configs["plain"])
         environment = {**os.environ, "DOCKER_HOST": self.socket, "DOCKER_CONFIG": str(config)}
