@@ -24,7 +24,7 @@ from worker.build.api import Builder, Places
 from worker.build.builder import LocalBuilder
 from worker.build.channel import HostChannel
 from worker.build.settings import BuilderSettings
-from worker.build.workdir import remove_with_mounts
+from worker.build.workdir import empty_temporary
 from worker.runtime import cgroups
 
 Serve = Callable[[Builder, socket.socket, Places], Coroutine[Any, Any, None]]
@@ -58,9 +58,7 @@ async def _main(
     serve: Serve, settings: BuilderSettings, connection: socket.socket, listener: socket.socket
 ) -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
-    places = Places(Path(settings.run_dir), settings.work_dir / "scratch", settings.contexts_dir)
-    for directory in (places.scratch_dir, places.contexts_dir):
-        directory.mkdir(mode=0o700, exist_ok=True)
+    places = Places(Path(settings.run_dir), settings.scratch_dir, settings.contexts_dir)
     host = HostChannel(*await asyncio.open_unix_connection(sock=connection))
     builder = LocalBuilder(settings, host, SystemClock())
 
@@ -71,5 +69,4 @@ async def _main(
 
     await until_first(until_daemon_ends(), serve(builder, listener, places))
     await builder.close()
-    for entry in settings.work_dir.iterdir():
-        remove_with_mounts(entry)
+    empty_temporary(settings)

@@ -55,7 +55,7 @@ class BuilderSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         state_dir: the builder's directory on the disk.
-        run_dir: its directory for sockets.
+        run_dir: its directory for sockets, which exists while a process runs, or after a crash.
         cgroup: the cgroup of all builds.
     """
 
@@ -76,8 +76,13 @@ class BuilderSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def work_dir(self) -> Path:
-        """Everything temporary. It exists only while a builder process runs, or after a crash."""
+        """The temporary files of builds. It stays when empty, so that a full disk can be pruned."""
         return Path(self.state_dir, "work")
+
+    @property
+    def scratch_dir(self) -> Path:
+        """The same for the transports."""
+        return Path(self.state_dir, "scratch")
 
     @property
     def socket(self) -> Path:

@@ -66,8 +66,16 @@ class BuildSupervisor:
 
     def start(self) -> None:
         """Begin to remove what the builder of a killed daemon has left."""
-        if self._standalone is not None and self.settings.work_dir.exists():
+        if self._has_leftovers():
             self._begin(self._recover)
+
+    def _has_leftovers(self) -> bool:
+        settings = self.settings
+        return self._standalone is not None and (
+            Path(settings.run_dir).exists()
+            or any((*settings.work_dir.glob("*"), *settings.scratch_dir.glob("*")))
+            or bool(self._standalone.runtime.containers_below(settings.steps_cgroup))
+        )
 
     @asynccontextmanager
     async def use(self) -> AsyncIterator[Path]:
@@ -116,6 +124,8 @@ class BuildSupervisor:
                 raise UnavailableError("cannot build: the daemon is stopping")
             if self._child is None or not self._child.is_running:
                 await self._stop()
+                if self._has_leftovers():
+                    await self._recover()
                 self._child = BuilderChild(self, self._standalone)
                 await self._child.start(self._program)
 

@@ -6,6 +6,7 @@ import os
 import re
 from pathlib import Path
 
+from worker.build.settings import BuilderSettings
 from worker.files import tree
 from worker.runtime import syscalls
 
@@ -25,3 +26,10 @@ def remove_with_mounts(directory: Path) -> None:
         if point.startswith(prefix):
             syscalls.unmount_all(os.fsdecode(point))
     tree.remove(directory)
+
+
+def empty_temporary(settings: BuilderSettings) -> None:
+    """Remove the temporary files of all builds and transports; raises as `remove_with_mounts`."""
+    for directory in (settings.work_dir, settings.scratch_dir):
+        for entry in list(directory.glob("*")):
+            remove_with_mounts(entry)

@@ -99,7 +99,7 @@ class BuildNode(NodeUnderTest):
     def leftovers(self):
         """Return the containers, temporary files, mounts and links of builds."""
         script = (
-            'ls -A "$1/containers"; find "$1/build/work" -mindepth 1 ! -name scratch 2>/dev/null; '
+            'ls -A "$1/containers"; find "$1/build/work" "$1/build/scratch" -mindepth 1; '
             'grep -F "$1/" /proc/self/mountinfo; ip -o link show type veth | grep master'
         )
         return self.host.exec("sh", "-c", script, "sh", str(self.host.state), check=False).stdout

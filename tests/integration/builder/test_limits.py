@@ -95,6 +95,21 @@ def test_a_killed_process_leaves_nothing_behind(node, victim):
     assert node.image()["Id"] == built
 
 
+def test_a_full_disk_refuses_builds_and_can_be_pruned(node):
+    """The builder has to start on the full disk."""
+    node.build(f"FROM bb:1 AS a\n{WRITE.format('d', 5)}\nFROM scratch\nCOPY --from=a /www /")
+    node.cache()
+    node.host.exec("kill", "-KILL", _builder_pid(node))
+    eventually(lambda: not (node.host.run / "build").exists())
+    filler = node.host.state / "filler"
+    node.host.exec("dd", "if=/dev/zero", f"of={filler}", "bs=64k", check=False)
+    assert node.api.api.prune_builds(all=True)["SpaceReclaimed"] >= 5 * MIB
+    node.host.exec("sh", "-c", f"cat /dev/zero >>{filler}", check=False)
+    assert "no space left on device" in node.build("FROM bb:1\nRUN true", fails=True)
+    node.wait_until_clean()
+    node.host.exec("rm", str(filler))
+
+
 def test_steps_run_in_user_namespaces(node):
     """Layers have the IDs of the image, not those of the step's range."""
     node.host.root.chmod(0o711)
@@ -126,7 +141,7 @@ async def main():
         async with builds.use() as path:
             await asyncio.sleep(0.05)
             assert path.exists() and cgroups.directories(cgroups.detect(), builds.settings.cgroup)
-        while builds.settings.work_dir.exists():
+        while path.parent.exists():
             await asyncio.sleep(0.01)
         assert not path.exists()
         assert not cgroups.directories(cgroups.detect(), builds.settings.cgroup)

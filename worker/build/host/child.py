@@ -20,7 +20,7 @@ from worker.build.daemon import Daemon
 from worker.build.host import cgroup
 from worker.build.host.service import HostService
 from worker.build.settings import BuilderSettings
-from worker.build.workdir import remove_with_mounts
+from worker.build.workdir import empty_temporary
 from worker.files import tree
 from worker.images.work import to_the_end
 from worker.runtime import cgroups, spawn
@@ -66,8 +66,6 @@ class BuilderChild:
         await to_the_end(self._start(program))
 
     async def _start(self, program: str) -> None:
-        if self._settings.work_dir.exists():
-            await remove_leftovers(self._settings, self._runtime)
         ours, theirs = socket.socketpair()
         try:
             with theirs:
@@ -102,10 +100,18 @@ class BuilderChild:
             log.warning("builder_exited", code=process.returncode)
 
 
+def _own_directories(settings: BuilderSettings) -> tuple[Path, ...]:
+    return settings.work_dir, settings.scratch_dir, settings.cache_dir, settings.contexts_dir
+
+
 def _spawn(
     settings: BuilderSettings, program: str, channel: socket.socket
 ) -> subprocess.Popen[bytes]:
-    for directory in (Path(settings.state_dir), settings.work_dir, Path(settings.run_dir)):
+    for directory in (
+        Path(settings.run_dir),
+        Path(settings.state_dir),
+        *_own_directories(settings),
+    ):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     settings.socket.unlink(missing_ok=True)
     with socket.socket(socket.AF_UNIX) as listener:
@@ -139,13 +145,13 @@ def _spawn(
 async def remove_leftovers(settings: BuilderSettings, runtime: ConsoleRuntime) -> None:
     """Remove the processes, containers, cgroups, mounts and temporary files of a builder.
 
-    The work directory goes last, since it tells the next daemon that something is left.
+    The run directory goes last, since it tells the next daemon that something is left.
     """
 
     def remove_rest() -> None:
         cgroups.remove(cgroups.detect(), settings.cgroup)
+        empty_temporary(settings)
         tree.remove(settings.run_dir)
-        remove_with_mounts(settings.work_dir)
 
     try:
         for container_id in runtime.containers_below(settings.steps_cgroup):
