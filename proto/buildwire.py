@@ -24,6 +24,9 @@ LINKS_MAX = 40
 PIECE_BYTES = 256 * 1024
 """The amount of file content at which a sender ends a frame."""
 
+MTIME_NS_MAX = 9_000_000_000 * 10**9
+"""Times further from 1970 are clamped to this, since an entry has 64 bits for them."""
+
 FileEntry: TypeAlias = tuple[str, int, int, int, str, int]
 """A context's path, `st_mode`, size, modification time in nanoseconds, link target and stamp.
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 
 from cli.errors import CommandError
-from proto.buildwire import LINKS_MAX, PIECE_BYTES, UNSTABLE, FileEntry, encode_piece
+from proto.buildwire import LINKS_MAX, MTIME_NS_MAX, PIECE_BYTES, UNSTABLE, FileEntry, encode_piece
 from proto.clock import SystemClock
 from proto.dockerignore import Patterns
 from proto.text import system_reason
@@ -140,16 +140,18 @@ def _entry_of(child: os.DirEntry[str], path: str, now_ns: int) -> FileEntry | No
     """Describe a file; None if it has just been removed, as editors' temporary files are."""
     try:
         status = child.stat(follow_symlinks=False)
-        mode = status.st_mode
+        mode, mtime_ns = status.st_mode, status.st_mtime_ns
+        if abs(mtime_ns) > MTIME_NS_MAX:
+            mtime_ns = MTIME_NS_MAX if mtime_ns > 0 else -MTIME_NS_MAX
         if not stat.S_ISREG(mode):
             link = os.readlink(child.path) if stat.S_ISLNK(mode) else ""  # noqa: PTH115 -- as it is
-            return path, mode, 0, status.st_mtime_ns, link, 0
+            return path, mode, 0, mtime_ns, link, 0
     except FileNotFoundError:
         return None
     changed_ns = status.st_ctime_ns
     resolution_ns = _FINE_CLOCK_NS if changed_ns % _SECOND_NS else _COARSE_CLOCK_NS
     stamp = UNSTABLE if now_ns - changed_ns < resolution_ns else changed_ns ^ status.st_ino
-    return path, mode, status.st_size, status.st_mtime_ns, "", stamp
+    return path, mode, status.st_size, mtime_ns, "", stamp
 
 
 def _unreadable(error: OSError) -> CommandError:

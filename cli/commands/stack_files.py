@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.commands.stack_inputs import Inputs
 from cli.commands.stack_objects import checked_name
-from cli.contentfile import STDIN, given_text, read_content, read_text
+from cli.contentfile import given_text, read_content, read_text
 from cli.errors import CommandError
 from cli.flags import Flags
 from cli.program import Console
@@ -82,6 +82,18 @@ def _paths(console: Console, flags: Flags) -> list[str]:
     return paths
 
 
+def working_directory() -> str:
+    """Return the current directory.
+
+    Raises:
+        CommandError: it was removed.
+    """
+    try:
+        return str(Path.cwd())
+    except FileNotFoundError:
+        raise CommandError("the current directory was removed") from None
+
+
 def load_stack(console: Console, flags: Flags, inputs: Inputs | None = None) -> LoadedStack:
     """Read the files of a stack, and print the warnings about them; `inputs` is told of each file.
 
@@ -97,7 +109,8 @@ def load_stack(console: Console, flags: Flags, inputs: Inputs | None = None) -> 
     paths = _paths(console, flags)
     for path in paths:
         noted.add_file(path)
-    directory = str(Path.cwd() if paths[0] == STDIN else Path(paths[0]).absolute().parent)
+    first = Path(paths[0])
+    directory = str((first if first.is_absolute() else Path(working_directory(), first)).parent)
     variables = _variables(console, flags, directory, noted)
     texts: dict[str, str] = {}
     settings = LoadSettings(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import stat
 from collections.abc import Callable, Hashable
 from functools import partial
@@ -27,10 +28,15 @@ class Inputs:
 
 
 class WatchedInputs(Inputs):
-    """Keeps the state of each input from before it was read."""
+    """Keeps the state of each input from before it was read.
 
-    def __init__(self) -> None:
+    Args:
+        directory: the working directory. It is entered again at each look, in case it was replaced.
+    """
+
+    def __init__(self, directory: str) -> None:
         self._seen: dict[Hashable, tuple[Callable[[], Hashable], Hashable]] = {}
+        self._add("working directory", partial(_enter, directory))
 
     @override
     def add_file(self, path: str) -> None:
@@ -63,6 +69,14 @@ class WatchedInputs(Inputs):
         before = self._seen
         self._seen = {key: (look, look()) for key, (look, _) in before.items()}
         return self._seen != before
+
+
+def _enter(directory: str) -> Hashable:
+    try:
+        os.chdir(directory)
+    except OSError as error:
+        return error.errno  # The deployment reports it.
+    return None
 
 
 def _file_state(path: str) -> Hashable:

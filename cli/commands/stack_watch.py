@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+from cli.commands.stack_files import working_directory
 from cli.commands.stack_inputs import Inputs, WatchedInputs
 from cli.program import Console
 from proto.errors import SwarmError
@@ -29,9 +30,10 @@ def watch(console: Console, deploy: Callable[[Inputs], Callable[[], bool]]) -> N
         deploy: deploys once, notes what it reads, and returns a function that tells whether the
             stack has converged.
     """
+    directory = working_directory()
     try:
         while True:
-            inputs = WatchedInputs()
+            inputs = WatchedInputs(directory)
             has_converged = None
             try:
                 has_converged = deploy(inputs)

@@ -19,7 +19,7 @@ from engine.build.contexts import Pieces
 from engine.build.export import content_of, walk
 from engine.build.link import Tasks
 from engine.build.listing import check_count
-from proto.buildwire import FileEntry
+from proto.buildwire import UNSTABLE, FileEntry
 from proto.errors import InvalidError
 from proto.v1.buildkit_pb2 import FileStatus, Packet
 
@@ -83,7 +83,9 @@ class DirectoryReceiver:
                 )
                 link = os.fsdecode(status.link) if stat.S_ISLNK(mode) else ""
                 size = status.size if stat.S_ISREG(mode) else 0
-                entries.append((os.fsdecode(status.path), mode, size, status.mtime_ns, link, 0))
+                # Archives and package managers give different contents one time, in whole seconds.
+                stamp = UNSTABLE if size and not status.mtime_ns % 10**9 else 0
+                entries.append((os.fsdecode(status.path), mode, size, status.mtime_ns, link, stamp))
             check_count(len(entries))
 
     async def contents(self, indexes: Sequence[int]) -> Pieces:

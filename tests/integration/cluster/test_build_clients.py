@@ -157,6 +157,16 @@ def test_buildx_sends_only_changed_files(clients, tmp_path):
     assert "transferred 2 of 5 files" in check_build(clients, "buildx", tmp_path)
 
 
+@WITH_SESSION
+def test_fixed_and_distant_times_do_not_hide_a_content(clients, client, tmp_path):
+    """Two projects have one directory name, and a file with the same size and time."""
+    for project, seconds in (("1", 10**9), ("2", 10**9), ("3", 10**10)):
+        dockerfile = "FROM bb:1\nCOPY f /\nRUN echo has $(cat /f)\n"
+        folder = write(tmp_path / project / "app", {"Dockerfile": dockerfile, "f": project})
+        os.utime(folder / "f", (seconds, seconds))
+        assert f"has {project}" in clients.build(client, "--no-cache", folder)
+
+
 def test_docker_build_without_buildx_has_the_classic_output(clients, tmp_path):
     """Scripts match on these lines."""
     lines = check_build(clients, "classic", tmp_path).splitlines()

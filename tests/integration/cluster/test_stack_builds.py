@@ -1,5 +1,6 @@
 """Stacks that are built from a source folder, on a manager and a worker."""
 
+import shutil
 import signal
 import subprocess
 import sys
@@ -40,9 +41,10 @@ def folder(tmp_path):
         "api/Dockerfile": "FROM web:1\nRUN --mount=type=secret,id=token,dst=/t wc -c </t >/page",
     }
     for name, text in files.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
-    return tmp_path
+        path = tmp_path / "app" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    return tmp_path / "app"
 
 
 def client(cluster, *words):
@@ -105,8 +107,8 @@ def test_deploy_edit_and_roll_back(cluster, folder):
 def test_watch_survives_errors_and_follows_edits(cluster, folder, eventually):
     """It begins with a missing Dockerfile."""
     (folder / "web/Dockerfile").rename(folder / "later")
-    log = folder / "log"
-    command = client(cluster, "deploy", "--watch", "--quiet", "dev")
+    log = folder.with_name("log")
+    command = client(cluster, "deploy", "--watch", "--quiet", "-c", "compose.yml", "dev")
     with (
         log.open("w") as output,
         subprocess.Popen(
@@ -124,7 +126,11 @@ def test_watch_survives_errors_and_follows_edits(cluster, folder, eventually):
             (folder / "later").rename(folder / "web/Dockerfile")
             eventually(lambda: "All services are running" in log.read_text())
 
-            (folder / "web/page").write_text("edited")
+            # The whole directory is replaced, as some tools do.
+            shutil.copytree(folder, folder.with_name("new"))
+            (folder.with_name("new") / "web/page").write_text("edited")
+            shutil.rmtree(folder)
+            folder.with_name("new").rename(folder)
             eventually(lambda: list(pages(cluster, "dev_web").values()) == ["edited"] * 2)
             (folder / "compose.yml").write_text(COMPOSE.replace("build: web", "build: gone"))
             eventually(lambda: "service web: unable to prepare context" in log.read_text())
