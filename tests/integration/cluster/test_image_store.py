@@ -289,13 +289,17 @@ def test_unused_images_are_collected(cluster, eventually):
     assert ["shop:1"] in [row["Names"] for row in stored(cluster).values()]
 
 
-def test_no_image_is_lost_with_the_power_of_its_manager(cluster, make_image, eventually):
+def test_no_image_is_lost_with_the_power_of_its_manager(cluster, eventually, tmp_path):
     """`make power-cuts` repeats this; the managers take turns, so leaders are among them."""
+    (tmp_path / "Dockerfile").write_text("FROM scratch\nCOPY data /\n")
     for count in range(POWER_CUTS):
         victim, *others = MANAGERS[count % 3 :] + MANAGERS[: count % 3]
-        layer = make_image(victim, f"cut:{count}", f"cut {count}")
-        digest = publish(cluster, victim, f"cut:{count}")
+        (tmp_path / "data").write_bytes(os.urandom(2 << 20))
+        built = cluster.swarm(victim, "build", "-t", f"cut:{count}", tmp_path).stdout
         cluster.lab.kill(victim)
+        assert "is in the cluster's image store" in built
+        digest = built.split()[-1]
+        layer = json.loads(blob(cluster, victim, digest).read_bytes())["layers"][0]["digest"]
         assert any(is_intact(cluster, host, layer) for host in others)
         # The lab keeps what was not synced, so do the worst that a power cut could.
         for path in (blob(cluster, victim, layer), blob(cluster, victim, digest)):
