@@ -85,6 +85,7 @@ class Parts:
         self.builds = BuildSupervisor(config.builder, images, standalone)
         self.builds.publish = lambda names: self.cluster_images().publish(names)
         self.builds.fetch = lambda name: self.cluster_images().fetch(name)
+        self.builds.digest_of = lambda name: self.cluster_images().digest_of(name)
         self.builds.fetch_granted = lambda name: self.cluster_images().fetch_granted(name)
         if standalone is not None:
             standalone.follow(self._container_changed)

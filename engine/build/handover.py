@@ -141,6 +141,8 @@ class RemoteBuilder:
                 await store.copy_from(self._node.id, built.image_id)
             for name in built.names:
                 await self._backend.images.tag(built.image_id, name)
+            entered = [each.name for each in publications if each.digest]
+            await self._backend.images.mark_published(entered, built.image_id)
         note = "\n".join(publication.message for publication in publications)
         return Published(all(publication.digest for publication in publications), note)
 

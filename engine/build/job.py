@@ -237,6 +237,8 @@ class Job:
             reply = decode(
                 await self._request.ask_manager(Publish(result.image_id, wanted.tags)), Published
             )
+        if reply.is_published:
+            await self._shared.builder.mark_published(result)
         return msgspec.structs.replace(result, published=reply.is_published, note=reply.note)
 
     async def context(self, name: str, paths: Sequence[str] | None) -> Path:

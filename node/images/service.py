@@ -152,6 +152,8 @@ class ClusterImages:
         # Of two builds of one name, the later one must win.
         async with self._publishing.setdefault(name, asyncio.Lock()):
             outcome = await publisher.publish(name, other)
+            if (image := manager.store.view().images.get(outcome.digest)) is not None:
+                await self._images.mark_published([name], image.image_id)
         log.info("image_published", image=name, digest=outcome.digest, copies=outcome.copies)
         return outcome
 

@@ -201,6 +201,9 @@ class Builder(Protocol):
             SwarmError: the build failed; a `DockerfileError` has the instruction's lines.
         """
 
+    async def mark_published(self, result: BuildResult) -> None:
+        """Note that another node has entered a build's tags into the cluster's store."""
+
     def add_cache_source(self, source: CacheSource) -> None:
         """Include other files in the cache's listing, pruning and size limit."""
 

@@ -195,6 +195,15 @@ class LocalBuilder:
                 return found
             await asyncio.gather(*itertools.starmap(resolve, found.images.items()))
 
+    async def mark_published(self, result: BuildResult) -> None:
+        """Note that another node has entered a build's tags into the cluster's store."""
+        host, number = self._services.host, next(self._numbers)
+        try:
+            call = messages.MarkPublished(build=number, tags=result.tags, image_id=result.image_id)
+            await host.call(call, None)
+        finally:
+            await host.release(messages.EndBuild(build=number))
+
     async def cache_records(self) -> list[CacheRecord]:
         """List the build cache."""
         await asyncio.gather(*map(asyncio.shield, self._chores))

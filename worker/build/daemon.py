@@ -25,6 +25,8 @@ Publish = Callable[[Sequence[str]], Awaitable[Sequence[Publication]]]
 """Enters images into the cluster's store."""
 Fetch = Callable[[str], Awaitable[str | None]]
 """Brings an image of the cluster's store to this node; returns its ID, or None without one."""
+DigestOf = Callable[[str], Awaitable[str]]
+"""Returns the digest of a name in the cluster's store; "" if this node knows none."""
 
 
 class Daemon(Protocol):
@@ -35,3 +37,4 @@ class Daemon(Protocol):
     publish: Publish | None
     fetch: Fetch | None
     fetch_granted: Fetch | None
+    digest_of: DigestOf | None

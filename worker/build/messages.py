@@ -21,14 +21,14 @@ class _Call(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 class FindImage(_Call, frozen=True, kw_only=True):
     """Lease an image of this node or of the cluster's store; the result is `BaseImage | None`.
 
-    With `skip_local`, only the cluster's store counts. With `is_granted`, the reference comes from
-    `BuildInputs.stored_image`.
+    The node's image counts unless `skip_local` is set, or its tag has entered the store and been
+    replaced there. `granted` comes from `BuildInputs.stored_image`.
     """
 
     reference: str
     platform: str
     skip_local: bool = False
-    is_granted: bool = False
+    granted: str = ""
 
 
 class PullImage(_Call, frozen=True, kw_only=True):
@@ -89,6 +89,7 @@ class AddImage(_Call, frozen=True, kw_only=True):
 
     config: bytes
     tags: tuple[str, ...]
+    is_local: bool = False
 
 
 class PushImage(_Call, frozen=True, kw_only=True):
@@ -102,6 +103,13 @@ class Publish(_Call, frozen=True, kw_only=True):
     """Enter tags into the cluster's store; the result is a `Published`."""
 
     tags: tuple[str, ...]
+
+
+class MarkPublished(_Call, frozen=True, kw_only=True):
+    """Note that a manager has entered tags of this node into the cluster's store."""
+
+    tags: tuple[str, ...]
+    image_id: ImageID
 
 
 class EndBuild(_Call, frozen=True, kw_only=True):
@@ -119,17 +127,24 @@ Call = (
     | AddImage
     | PushImage
     | Publish
+    | MarkPublished
     | EndBuild
 )
 
 
 class BaseImage(msgspec.Struct, frozen=True, kw_only=True):
-    """A leased image. `directories` has one entry for each of `diff_ids`."""
+    """A leased image. `directories` has one entry for each of `diff_ids`.
+
+    `origin` says where it was found, and `hides_stored` that the cluster's store has another image
+    of its name.
+    """
 
     id: ImageID
     config: bytes
     diff_ids: tuple[str, ...]
     directories: tuple[str, ...]
+    origin: str = "its registry"
+    hides_stored: bool = False
 
 
 class AddedImage(msgspec.Struct, frozen=True, kw_only=True):

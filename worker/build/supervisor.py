@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from proto.errors import UnavailableError
-from worker.build.daemon import Fetch, Publish
+from worker.build.daemon import DigestOf, Fetch, Publish
 from worker.build.settings import IDLE_SECONDS, BuilderSettings
 from worker.images.store import ImageStore
 from worker.standalone.containers import StandaloneContainers
@@ -32,6 +32,7 @@ class BuildSupervisor:
         fetch: brings an image of the cluster's store to this node; returns its ID, or None if the
             store has no such name.
         fetch_granted: the same for an image that a manager has let this node read, by digest.
+        digest_of: looks a name up in the cluster's store.
         idle_seconds: how long an unused process stays.
     """
 
@@ -49,6 +50,7 @@ class BuildSupervisor:
         self.publish: Publish | None = None
         self.fetch: Fetch | None = None
         self.fetch_granted: Fetch | None = None
+        self.digest_of: DigestOf | None = None
         self.idle_seconds = IDLE_SECONDS
         self._standalone = standalone
         self._program = program

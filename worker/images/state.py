@@ -84,6 +84,7 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
         images: all images by ID.
         layers: all layers by diff ID.
         pulled_tags: the keys of `tags` that a pull has set; the others originate on this node.
+        published_tags: the keys of `tags` that have entered the cluster's store as they are.
     """
 
     version: int = VERSION
@@ -92,6 +93,7 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
     images: dict[ImageID, ImageRecord] = {}
     layers: dict[str, LayerRecord] = {}
     pulled_tags: frozenset[str] = frozenset()
+    published_tags: frozenset[str] = frozenset()
 
     def check(self) -> None:
         """Assert that every name leads to a visible image and every image has its layers."""
@@ -162,7 +164,20 @@ def with_name(
         return msgspec.structs.replace(state, digests={**state.digests, key: image_id})
     tag = name.full()
     pulled = state.pulled_tags | {tag} if is_pulled else state.pulled_tags - {tag}
-    return msgspec.structs.replace(state, tags={**state.tags, tag: image_id}, pulled_tags=pulled)
+    return msgspec.structs.replace(
+        state,
+        tags={**state.tags, tag: image_id},
+        pulled_tags=pulled,
+        published_tags=state.published_tags - {tag},
+    )
+
+
+def with_published(state: StoreState, tags: Iterable[str], image_id: str) -> StoreState:
+    """Note that the cluster's store has got an image under some tags, if they still name it."""
+    new = {tag for tag in tags if state.tags.get(tag) == image_id} - state.published_tags
+    return (
+        msgspec.structs.replace(state, published_tags=state.published_tags | new) if new else state
+    )
 
 
 def without_names(state: StoreState, names: Collection[str]) -> StoreState:
@@ -172,6 +187,7 @@ def without_names(state: StoreState, names: Collection[str]) -> StoreState:
         tags={name: image for name, image in state.tags.items() if name not in names},
         digests={name: image for name, image in state.digests.items() if name not in names},
         pulled_tags=state.pulled_tags.difference(names),
+        published_tags=state.published_tags.difference(names),
     )
 
 

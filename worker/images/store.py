@@ -377,6 +377,11 @@ class ImageStore:
 
         await self._content.commit(change)
 
+    async def mark_published(self, names: Sequence[str], image_id: str) -> None:
+        """Note that tags of an image have entered the cluster's store, whose later images win."""
+        tags = [references.parse_tagged(name).full() for name in names]
+        await self._content.commit(lambda state: states.with_published(state, tags, image_id))
+
     async def remove(
         self, ref: str, *, force: bool = False, prune: bool = True, in_use: Uses = ()
     ) -> list[Deletion]:

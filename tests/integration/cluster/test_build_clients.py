@@ -446,6 +446,28 @@ def test_a_build_moves_to_a_worker_and_is_published(clients, tmp_path):
         clients.run("swarm", "node", "update", "--label-rm", "swarm.builder", "w1")
 
 
+def test_a_base_that_another_node_has_rebuilt_comes_from_the_store(clients, tmp_path):
+    """A node's published tag yields to the store. One that has stayed local wins, and warns."""
+    base = write(tmp_path / "base", {"Dockerfile": "FROM bb:1\nARG V\nRUN echo $V > /v\n"})
+    child = write(tmp_path / "child", {"Dockerfile": "FROM moving:1\nRUN echo v=$(cat /v)\n"})
+    here, there = (), ("--builder", "w1")
+
+    def rebuild(version, *options):
+        clients.build("swarm", "-t", "moving:1", "--build-arg", f"V={version}", *options, base)
+
+    rebuild(1)
+    for version, builder, user in ((2, there, here), (3, here, there)):
+        rebuild(version, *builder)
+        output = clients.build("swarm", *user, child)
+        assert f"v={version}" in output
+        assert "from the cluster's image store" in output
+    assert "although" not in clients.build("swarm", child)
+    rebuild(4, "--local")
+    output = clients.build("swarm", child)
+    assert "v=4" in output
+    assert "although the cluster's image store has another image" in output
+
+
 @ALL
 def test_a_laptop_builds_over_tls(clients, client, tmp_path):
     """With a client certificate, from another host."""

@@ -235,3 +235,11 @@ def test_owners(owner, expected):
 def test_wildcards(pattern, name, matches):
     """Many stars do not make the match backtrack."""
     assert bool(wildcards.matcher(pattern).fullmatch(name)) == matches
+
+
+def test_the_mode_of_a_mounted_directory_counts(tmp_path):
+    """That of a copied one does not, since only its content is copied."""
+    root, selections = write(tmp_path, TREE), (Selection("d", is_literal=True), Selection("d"))
+    before = [scanned(root, selection).digest for selection in selections]
+    (root / "d").chmod(0o700)
+    assert [scanned(root, selection).digest in before for selection in selections] == [False, True]

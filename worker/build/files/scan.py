@@ -90,7 +90,9 @@ def scan(root: int, selection: Selection, hashes: Hashes | None, stop: threading
     for match in matches:
         whole.update(os.fsencode(match.name) + b"\0/")
         for path, status, content, attributes, is_implied in match.files:
-            if path == ROOT and stat.S_ISDIR(status.st_mode):
+            # A mount shows its directory itself, but a copy only the content.
+            is_shown = selection.is_literal and match.resolved != ROOT
+            if path == ROOT and stat.S_ISDIR(status.st_mode) and not is_shown:
                 continue
             shown = os.fsencode(paths.join(match.resolved, path))
             linked = b""

@@ -19,6 +19,7 @@ from worker.build.messages import AddedImage, BaseImage, NewLayer
 from worker.images import manifests
 from worker.images import state as states
 from worker.images.api import Image
+from worker.images.blobs import exchange
 from worker.images.config import digest_of, parse_config
 from worker.images.manifests import Descriptor
 from worker.images.store import ImageStore
@@ -63,6 +64,17 @@ class BuildImages:
             return None
         return self._content.image(found[0])
 
+    def is_published(self, reference: str) -> bool:
+        """Tell whether a tag of this node has entered the cluster's store since it was set."""
+        return references.parse_tagged(reference).full() in self._content.state.published_tags
+
+    async def has_digest(self, image: Image, digest: str) -> bool:
+        """Tell whether an image is the one with a digest in the cluster's store."""
+        if any(name.endswith(f"@{digest}") for name in image.repo_digests):
+            return True
+        await self.lease(image)
+        return (await exchange.export(self._content, image)).image.id == digest
+
     async def lease(self, image: Image) -> BaseImage:
         """Lease an image.
 
@@ -106,7 +118,7 @@ class BuildImages:
                 layer.diff_id, blob, scratch, blob_digest=layer.diff_id
             )
 
-    async def add_image(self, config: bytes, tags: Iterable[str]) -> AddedImage:
+    async def add_image(self, config: bytes, tags: Iterable[str], *, is_local: bool) -> AddedImage:
         """Add an image with an OCI manifest, or tag it if the store has it."""
         content = self._content
         parsed = parse_config(config, "the built image")
@@ -114,7 +126,10 @@ class BuildImages:
         await self.lease_layers([parsed.id])
         present = content.state.images.get(parsed.id)
         if present is not None and present.manifest and not present.is_hidden:
-            if any(content.state.tags.get(name.full()) != parsed.id for name in names):
+            # A tag that a local build sets no longer yields to the cluster's store.
+            published = content.state.published_tags if is_local else ()
+            full = [name.full() for name in names]
+            if any(content.state.tags.get(tag) != parsed.id or tag in published for tag in full):
                 await content.commit(
                     lambda state: (
                         states.with_image(state, parsed.id, present, names)

@@ -44,7 +44,7 @@ class HostService:
         for number in list(self._builds):
             await self._end(number)
 
-    async def handle(self, call: messages.Call, notify: Notify) -> object:  # noqa: C901, PLR0911 -- a table
+    async def handle(self, call: messages.Call, notify: Notify) -> object:  # noqa: C901, PLR0911, PLR0912 -- a table
         """Carry out a call."""
         build = self._build(call.build)
         match call:
@@ -68,12 +68,15 @@ class HostService:
             case messages.AddLayer():
                 return await build.images.add_layer(call.layer)
             case messages.AddImage():
-                return await build.images.add_image(call.config, call.tags)
+                return await build.images.add_image(call.config, call.tags, is_local=call.is_local)
             case messages.PushImage():
                 pushed = await self._store.push(call.tag, auth=call.auth, progress=_lines(notify))
                 return pushed.digest
             case messages.Publish():
                 return await self._publish(call.tags)
+            case messages.MarkPublished():
+                await self._store.mark_published(call.tags, call.image_id)
+                return None
             case messages.EndBuild():
                 return await to_the_end(self._end(call.build))
             case _:
@@ -94,11 +97,22 @@ class HostService:
                 log.warning("build_not_cleaned_up", error=error.message)
 
     async def _find(self, build: _Build, call: messages.FindImage) -> BaseImage | None:
-        image = None if call.skip_local else build.images.find(call.reference, call.platform)
-        fetch = self._daemon.fetch_granted if call.is_granted else self._daemon.fetch
-        if image is None and fetch is not None and (fetched := await fetch(call.reference)):
-            image = build.images.find(fetched, call.platform)
-        return None if image is None else await build.images.lease(image)
+        images, daemon = build.images, self._daemon
+        own = None if call.skip_local else images.find(call.reference, call.platform)
+        digest = call.granted.partition("@")[2]
+        if not digest and daemon.digest_of is not None:
+            digest = await daemon.digest_of(call.reference)
+        is_other = bool(digest) and (own is None or not await images.has_digest(own, digest))
+        if is_other and (own is None or images.is_published(call.reference)):
+            fetch = daemon.fetch_granted if call.granted else daemon.fetch
+            fetched = None if fetch is None else await fetch(call.granted or call.reference)
+            if fetched and (stored := images.find(fetched, call.platform)):
+                found = await images.lease(stored)
+                return msgspec.structs.replace(found, origin="the cluster's image store")
+        if own is None:
+            return None
+        found = await images.lease(own)
+        return msgspec.structs.replace(found, origin="this node", hides_stored=is_other)
 
     async def _publish(self, tags: tuple[str, ...]) -> Published:
         if self._daemon.publish is None:

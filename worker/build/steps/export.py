@@ -61,7 +61,12 @@ async def export_image(
     for count, snapshot_id in enumerate(result.steps, len(layers) - len(result.steps) + 1):
         in_image = keys.digest([diff_id for diff_id, _ in layers[:count]])
         session.cache.remember(alias_of(session, in_image), snapshot_id)
-    call = messages.AddImage(build=session.number, config=config, tags=session.request.tags)
+    call = messages.AddImage(
+        build=session.number,
+        config=config,
+        tags=session.request.tags,
+        is_local=session.request.local,
+    )
     added: messages.AddedImage = await session.host.call(call, messages.AddedImage)
     return added
 

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 from proto import references
 from proto.errors import InvalidError, SwarmError, make_error
 from worker.build import messages, plan
+from worker.build.api import BuildWarning
 from worker.build.cache import keys
 from worker.build.files import overlay, scan
 from worker.build.files.paths import ROOT
@@ -39,14 +40,16 @@ async def find_image(session: Session, source: plan.ImageSource) -> BaseImage:
             reference=reference,
             platform=source.platform,
             skip_local=session.request.pull,
+            granted=await session.inputs.stored_image(reference),
         )
         image: BaseImage | None = await session.host.call(call, BaseImage | None)
-        if image is None and (granted := await session.inputs.stored_image(reference)):
-            call = messages.FindImage(
-                build=number, reference=granted, platform=source.platform, is_granted=True
-            )
-            image = await session.host.call(call, BaseImage | None)
         if image is not None:
+            if image.hides_stored:
+                text = (
+                    f"using this node's {reference}, although the cluster's image store has "
+                    "another image of that name; remove the node's to use that one"
+                )
+                session.progress(BuildWarning(text=text))
             return image
         with session.reported(f"pull {reference}") as report:
             auth = await session.inputs.credentials(references.parse_tagged(reference).domain)

@@ -21,7 +21,8 @@ from worker.build.steps.recipes import Recipes, settings_of
 from worker.build.steps.running import Command, RunSettings
 from worker.build.steps.session import Report, Session
 from worker.build.steps.snapshots import Snapshot
-from worker.build.steps.sources import Layered, Sources, selections_of
+from worker.build.steps.sources import Layered, Sources, find_image, selections_of
+from worker.images.removal import short_id
 from worker.images.unpack import LAYER_ROOT_MODE
 
 _DESCRIPTION_CHARACTERS = 500
@@ -100,8 +101,10 @@ class Stages:
                 position = await self._result(stage.base.index)
             else:
                 position = _Position(imported or await self.sources.snapshot(stage.base))
-            with session.reported(self._started(stage, 0, stage.text)):
-                pass
+            with session.reported(self._started(stage, 0, stage.text)) as report:
+                if isinstance(stage.base, plan.ImageSource):
+                    image = await find_image(session, stage.base)
+                    session.notes_to(report)(f"using {short_id(image.id)} from {image.origin}\n")
         for number, step in enumerate(stage.steps, 1):
             started = self._started(stage, number, step.text, is_metadata=step.operation is None)
             if step.operation is None or done:
