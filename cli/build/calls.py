@@ -131,6 +131,8 @@ class Calls:
     def _send_directory(self, call: _Call, name: str, patterns: list[str] | None) -> None:
         directory = self._sources.directories.get(name)
         listing = [] if directory is None else directory.listing(patterns)
+        if directory is not None:
+            directory.sent.append((patterns, listing))
         for start in range(0, len(listing), _ENTRIES_PER_FRAME):
             call.send(Kind.DATA, encode_json(listing[start : start + _ENTRIES_PER_FRAME]))
         call.send(Kind.END)

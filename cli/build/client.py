@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from cli.build.calls import Calls, base64_of
+from cli.build.directory import Directory
 from cli.build.options import BuildOptions, BuiltImage
 from cli.build.progress import excerpt
 from cli.build.reporter import Reporter
@@ -33,6 +34,11 @@ class Build:
         self._sources = Sources(options)
         self._stream: DuplexStream | None = None
         self._is_canceled = False
+
+    @property
+    def directories(self) -> Iterable[Directory]:
+        """The contexts on this machine."""
+        return self._sources.directories.values()
 
     def cancel(self) -> None:
         """Stop the build; `run` then raises an error."""

@@ -21,12 +21,18 @@ _READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 
 class Directory:
-    """A context on this machine."""
+    """A context on this machine.
+
+    Attributes:
+        root: its path, with a final slash.
+        sent: the patterns that a build has asked for, each with the listing that it got.
+    """
 
     def __init__(self, root: str, ignored: Patterns) -> None:
         """Begin with its path, and the rules of its ignore file."""
-        self._root = os.path.join(root, "")  # noqa: PTH118 -- paths are text here, for speed
+        self.root = os.path.join(root, "")  # noqa: PTH118 -- paths are text here, for speed
         self._ignored = ignored
+        self.sent: list[tuple[Sequence[str] | None, list[FileEntry]]] = []
 
     def listing(self, patterns: Sequence[str] | None) -> list[FileEntry]:
         """Return the entries that match, with all below and above them; parents come first.
@@ -73,7 +79,7 @@ class Directory:
         return matches, passed
 
     def _matching(self, parent: str, pattern: str) -> list[os.DirEntry[str]]:
-        with os.scandir(self._root + parent) as entries:
+        with os.scandir(self.root + parent) as entries:
             if "*" not in pattern and "?" not in pattern:
                 return [entry for entry in entries if entry.name == pattern]
             return [e for e in entries if e.name == pattern or fnmatchcase(e.name, pattern)]
@@ -90,7 +96,7 @@ class Directory:
         listed: set[str] = set()
         while waiting:
             prefix, is_whole, excluded = waiting.pop()
-            with os.scandir(self._root + prefix) as children:
+            with os.scandir(self.root + prefix) as children:
                 for child in children:
                     path = prefix + child.name
                     if not is_whole and path not in passed:
@@ -119,7 +125,7 @@ class Directory:
         pending = bytearray()
         for index, path in files:
             try:
-                descriptor = os.open(self._root + path, _READ_FLAGS)
+                descriptor = os.open(self.root + path, _READ_FLAGS)
             except OSError as error:
                 raise _unreadable(error) from error
             try:

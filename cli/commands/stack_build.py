@@ -41,7 +41,12 @@ def build_images(
         except SwarmError as error:
             raise CommandError(f"service {name}: {error.message}") from error
     mode = "quiet" if flags.is_on("quiet") else "auto" if len(builds) == 1 else "plain"
-    built = _run_all(builds, prepared, mode)
+    try:
+        built = _run_all(builds, prepared, mode)
+    finally:
+        for finished in prepared.values():
+            for directory in finished.directories:
+                inputs.add_context(directory)
     for name, image in built.items():
         if not image.published and not is_dry_run:
             raise CommandError(f"service {name} cannot be deployed from source: {image.note}")

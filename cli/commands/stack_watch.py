@@ -1,6 +1,6 @@
 """`swarm stack deploy --watch`: deploys again whenever a file that the stack is made of changes.
 
-Files are polled, which works on every system and file system. Each is noted before it is read, so
+Files are polled, which works on every system and file system. Each is noted as it was read, so
 an edit during a deployment causes the next.
 """
 
@@ -52,7 +52,8 @@ def _await_change(
     """Return after the next change, and meanwhile report how the deployment has ended."""
     while True:
         started = console.monotonic
-        if inputs.have_changed():
+        if path := inputs.changed_path():
+            console.line(f"Changed: {path}")
             break
         pause = max(POLL_SECONDS, _PAUSE_PER_SCAN * (console.monotonic - started))
         try:
@@ -66,5 +67,5 @@ def _await_change(
         time.sleep(pause)
     for _ in range(SETTLE_ROUNDS_MAX):
         time.sleep(SETTLE_SECONDS)
-        if not inputs.have_changed():
+        if not inputs.changed_path():
             break

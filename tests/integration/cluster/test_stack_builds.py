@@ -126,6 +126,12 @@ def test_watch_survives_errors_and_follows_edits(cluster, folder, eventually):
             (folder / "later").rename(folder / "web/Dockerfile")
             eventually(lambda: "All services are running" in log.read_text())
 
+            (folder / "web/unread").write_text("no build reads this")
+            (folder / "web/page").write_text("two")
+            eventually(lambda: list(pages(cluster, "dev_web").values()) == ["two"] * 2)
+            assert f"Changed: {folder}/web/page" in log.read_text()
+            assert "unread" not in log.read_text()
+
             # The whole directory is replaced, as some tools do.
             shutil.copytree(folder, folder.with_name("new"))
             (folder.with_name("new") / "web/page").write_text("edited")
