@@ -103,7 +103,7 @@ application: setup
 cycles: setup
 	SWARM_CYCLES=$(CYCLES) $(PY) -m pytest -rs tests/integration/node/test_cycles.py
 
-# The power of the manager that has just published an image is cut 100 times. `make test-all` does it once.
+# The power of the manager that has just built an image is cut 100 times. `make test-all` does it once.
 .PHONY: power-cuts
 power-cuts: setup
 	SWARM_POWER_CUTS=100 $(PY) -m pytest tests/integration/cluster/test_image_store.py -k power

@@ -20,7 +20,7 @@ from worker.diskspace import check_reserve
 from worker.images.blobs.directory import BlobDirectory, link_or_copy
 from worker.images.blobs.exchange import all_of
 from worker.images.blobs.transfer import Downloader, Peer
-from worker.images.blobs.verify import Consume, ignore, in_blob_thread, read_file
+from worker.images.blobs.verify import Consume, ignore, in_blob_thread, is_damage, read_file
 from worker.images.content import Content
 
 if TYPE_CHECKING:
@@ -189,7 +189,7 @@ class Copies:
         self.verified[digest] = (self.directory.modified.get(digest, 0), now)
 
     async def verify(self, digest: str) -> bool:
-        """Read a blob, and drop it if it is damaged or unreadable; return whether it is intact."""
+        """Read a blob, and drop it if it is damaged; return whether this manager still has it."""
         async with self.directory.lock(digest):
             size = self.directory.sizes.get(digest)
             if size is None:
@@ -197,6 +197,9 @@ class Copies:
             try:
                 await read_file(self.directory.path(digest), ImageBlob(digest=digest, size=size))
             except (CorruptError, RuntimeFailedError) as error:
+                if not is_damage(error):
+                    log.warning("blob_not_verified", digest=digest, error=error.message)
+                    return True
                 log.warning("damaged_blob_dropped", digest=digest, error=error.message)
                 await self.directory.remove(digest)
                 self.changed.set()

@@ -1,5 +1,6 @@
 """An image passes from one node's store to another's as blobs, and leaves when nothing uses it."""
 
+import errno
 import gzip
 import hashlib
 import io
@@ -10,11 +11,12 @@ import tarfile
 import pytest
 
 from proto.clock import SystemClock
-from proto.errors import CorruptError
+from proto.errors import CorruptError, SwarmError
+from proto.objects import ImageBlob
 from proto.references import parse_reference
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import UNUSED_SECONDS_MAX, FetchedImages
-from worker.images.blobs.verify import read_file
+from worker.images.blobs.verify import is_damage, read_file
 from worker.images.store import ImageStore
 
 
@@ -111,3 +113,20 @@ async def test_unused_images_are_removed_unless_a_user_has_tagged_them(stores, t
         (("mine:1",), ())
     ]
     assert list((tmp_path / "fetched").iterdir()) == []
+
+
+async def test_only_the_faults_of_a_file_count_as_damage(tmp_path):
+    """A manager deletes a damaged blob, and may have the only copy."""
+
+    def exhausted(_):
+        raise OSError(errno.ENOMEM, "Cannot allocate memory")
+
+    async def error_of(name, *consume):
+        with pytest.raises(SwarmError) as caught:
+            await read_file(tmp_path / name, ImageBlob(digest="sha256:0", size=1), *consume)
+        return caught.value
+
+    (tmp_path / "blob").write_bytes(b"x")
+    assert is_damage(await error_of("blob"))
+    assert is_damage(await error_of("missing"))
+    assert not is_damage(await error_of("blob", exhausted))

@@ -6,13 +6,14 @@ default threads to read the blob.
 
 from __future__ import annotations
 
+import errno
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
-from proto.errors import CorruptError, InvalidError
+from proto.errors import CorruptError, InvalidError, SwarmError
 from proto.objects import ImageBlob
 from worker.images.compression import Hashing
 from worker.images.work import Reader, Watched, in_thread
@@ -29,6 +30,7 @@ MANIFEST_BYTES_MAX = 4 << 20
 Consume = Callable[[Reader], object]
 """Reads as much of a blob as it needs, in a thread. It may be called again after a failure."""
 
+_LOST = frozenset({errno.EIO, errno.ENOENT, errno.EBADMSG, errno.EUCLEAN})
 _THREADS = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="blobs")
 
 
@@ -91,3 +93,9 @@ async def read_file(path: Path, blob: ImageBlob, consume: Consume = ignore) -> N
             read_verified(Watched(file, stop), blob, consume=consume)
 
     await in_blob_thread(read, path.parent)
+
+
+def is_damage(error: SwarmError) -> bool:
+    """Tell whether an error of `read_file` is the file's fault, and not, say, a lack of memory."""
+    cause = error.__cause__
+    return isinstance(error, CorruptError) or (isinstance(cause, OSError) and cause.errno in _LOST)
