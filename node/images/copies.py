@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -13,7 +14,7 @@ import structlog
 from manager.control.images.usage import nodes_with_tasks
 from manager.store.imagecopies import managers_of
 from node.images.peers import Peers
-from proto.errors import CorruptError, RuntimeFailedError, UnavailableError
+from proto.errors import CorruptError, InvalidError, RuntimeFailedError, UnavailableError
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import ClusterImage, ImageBlob, NodeState
 from worker.diskspace import check_reserve
@@ -76,6 +77,7 @@ class Copies:
         self._peers = peers
         self._downloads = downloads
         self._rng = rng
+        self._not_repackable: set[str] = set()
         self._expected_bytes = 0
 
     def has_all(self, image: ClusterImage) -> bool:
@@ -111,8 +113,9 @@ class Copies:
                 own = self._content.disk.blob(blob.digest)
                 is_here = own.exists()
                 if not is_here or not await self._linked(own, file, blob):
-                    peers = self._sources(manager, image) if sources is None else sources
-                    await self._download(peers, image, blob, file)
+                    if not await self._repacked(blob, file):
+                        peers = self._sources(manager, image) if sources is None else sources
+                        await self._download(peers, image, blob, file)
                     if is_here:
                         await self._replace_own(own, file, blob)
                 await self.add(blob.digest, file)
@@ -126,6 +129,32 @@ class Copies:
             log.warning("own_blob_not_used", digest=blob.digest, error=error.message)
             await in_blob_thread(lambda _: file.unlink(missing_ok=True), file.parent)
             return False
+        return True
+
+    async def _repacked(self, blob: ImageBlob, file: Path) -> bool:
+        """Archive a built layer again from its unpacked files; return whether that gave the blob.
+
+        The store, the node's image and the build cache share one file, so damage hits all three.
+        """
+        if blob.digest not in self._content.state.layers or blob.digest in self._not_repackable:
+            return False
+        from worker.build.files.pack import pack  # noqa: PLC0415 -- only after damage
+
+        check_reserve(self.directory.root, blob.size)
+        async with self._content.pinned([blob.digest]):
+            layer = self._content.state.layers.get(blob.digest)
+            if layer is None:
+                return False
+            root = self._content.disk.layer(layer.directory)
+            try:
+                await in_blob_thread(lambda stop: pack(root, file, stop, ignore, int), file.parent)
+                await read_file(file, blob)
+            except (CorruptError, InvalidError, RuntimeFailedError) as error:
+                log.warning("layer_not_repacked", digest=blob.digest, error=error.message)
+                if isinstance(error, CorruptError):  # Another program has archived it.
+                    self._not_repackable.add(blob.digest)
+                return False
+        log.info("layer_repacked", digest=blob.digest)
         return True
 
     async def _download(
@@ -144,6 +173,10 @@ class Copies:
 
             def replace(_: object) -> None:
                 if own.exists():
+                    if own.stat().st_nlink > 1:  # The build cache has it too.
+                        with file.open("rb") as intact, own.open("r+b") as damaged:
+                            shutil.copyfileobj(intact, damaged)
+                            damaged.truncate()
                     link_or_copy(file, scratch / "blob")
                     self._content.disk.take_blob(blob.digest, scratch / "blob")
 

@@ -91,7 +91,9 @@ class Publisher:
             if sources:
                 raise
             raise UnavailableError(
-                f"this node's copy of it is damaged or was removed, and {error.message}"
+                f"this node's copy of it is damaged or was removed, and {error.message}: remove "
+                "all images with that layer from this node, run swarm builder prune --all, and "
+                "build or load the image again"
             ) from error
 
     async def _named(self, name: str, image: ClusterImage) -> Publication:

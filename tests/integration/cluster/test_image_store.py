@@ -279,6 +279,27 @@ def test_damaged_blobs_are_replaced_from_other_nodes(cluster, make_image, eventu
     cluster.docker("m1", "service", "rm", "fragile")
 
 
+@pytest.mark.parametrize("options", [(), ("--build-arg", "SOURCE_DATE_EPOCH=1000")])
+def test_a_built_layer_that_is_damaged_everywhere_is_archived_again(
+    cluster, eventually, tmp_path, options
+):
+    """The image and the build cache have the same file, and are repaired with it."""
+    (tmp_path / "Dockerfile").write_text("FROM scratch\nCOPY . /app/\n")
+    (tmp_path / "data").write_bytes(os.urandom(100_000))
+    (tmp_path / "link").symlink_to("data")
+    digest = cluster.swarm("m1", "build", *options, "-t", "hit", tmp_path).stdout.split()[-1]
+    everywhere(cluster, digest, eventually)
+    layer = json.loads(blob(cluster, "m1", digest).read_bytes())["layers"][0]["digest"]
+    with blob(cluster, "m1", layer).open("r+b") as shared:
+        for host in MANAGERS:
+            with blob(cluster, host, layer).open("r+b") as file:
+                file.seek(5000)
+                file.write(b"damage")
+        eventually(partial(have_intact, cluster, MANAGERS, layer), what="repair")
+        if not options:  # With an epoch, the cache has another archive.
+            assert shared.read() == blob(cluster, "m1", layer).read_bytes()
+
+
 def test_unused_images_are_collected(cluster, eventually):
     """Images with a name stay."""
     if not cluster.api("m3", "GET", "/images/json?filters=" + '{"reference":["garbage"]}'):
