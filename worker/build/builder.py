@@ -208,7 +208,9 @@ class LocalBuilder:
         """List the build cache."""
         await asyncio.gather(*map(asyncio.shield, self._chores))
         host, number = self._services.host, next(self._numbers)
-        diff_ids = tuple(one for entry in self._cache.entries.values() for one in entry.diff_ids)
+        diff_ids = tuple(
+            diff_id for entry in self._cache.entries.values() for diff_id in entry.diff_ids
+        )
         try:
             call = messages.LeaseLayers(build=number, diff_ids=diff_ids)
             in_images = await host.call(call, dict[str, str])

@@ -86,7 +86,9 @@ class BuildNode(NodeUnderTest):
 
     def cache(self):
         """Return the entries of the build cache, without the contexts."""
-        return [one for one in self.api.df()["BuildCache"] if one["Type"] != "source.local"]
+        return [
+            record for record in self.api.df()["BuildCache"] if record["Type"] != "source.local"
+        ]
 
     def prune(self):
         """Empty the build cache."""

@@ -55,7 +55,7 @@ def test_a_step_ends_at_a_limit(node, instruction, message):
     pid = _builder_pid(node)
     assert message in node.build(f"FROM bb:1\n{instruction}", fails=True)
     node.wait_until_clean()
-    assert sum(one["Size"] for one in node.cache()) <= 12 * MIB
+    assert sum(record["Size"] for record in node.cache()) <= 12 * MIB
     assert _builder_pid(node) == pid
 
 
@@ -63,7 +63,7 @@ def test_cache_keeps_the_most_recently_used_steps(node):
     """Each step takes 5 MiB, and the limit is 12."""
     for name in ("a", "b", "a", "c"):
         node.build(f"FROM bb:1\n{WRITE.format(name, 5)}")
-    kept = {one["Description"] for one in node.cache() if one["Size"] > MIB}
+    kept = {record["Description"] for record in node.cache() if record["Size"] > MIB}
     assert kept == {WRITE.format("a", 5), WRITE.format("c", 5)}
 
 

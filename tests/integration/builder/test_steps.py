@@ -212,7 +212,7 @@ def test_cache_from_a_loaded_image_skips_other_stages(node):
     (context / "f").write_text("2")
     node.build(context, "--cache-from", "out")
     assert node.sh("cat /a /f") == built + "2"
-    assert [one["Description"] for one in node.cache()] == ["COPY f /"]
+    assert [record["Description"] for record in node.cache()] == ["COPY f /"]
 
 
 def test_source_date_epoch_gives_equal_digests(node):

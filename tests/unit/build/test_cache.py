@@ -66,9 +66,9 @@ def test_the_oldest_unused_entries_go_first_and_upper_layers_before_lower():
     """Only as many as are needed."""
     records = [record("new", 9), record("low", 2), record("top", 2), record("busy", 1, in_use=True)]
     ordered = oldest_first(records, {"top": 1})
-    assert [one.id for one in victims(ordered, excess_bytes=11)] == ["top", "low"]
+    assert [entry.id for entry in victims(ordered, excess_bytes=11)] == ["top", "low"]
     assert victims(ordered, excess_bytes=0) == []
-    assert [one.id for one in victims(ordered, excess_bytes=-5, excess_count=1)] == ["top"]
+    assert [entry.id for entry in victims(ordered, excess_bytes=-5, excess_count=1)] == ["top"]
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_prune_filters(filters, everything, expected):
         record("mount", 9000, type="exec.cachemount"),
     ]
     wanted = prune_filter(filters, 10_000.0, everything=everything)
-    assert " ".join(one.id for one in records if wanted(one)) == expected
+    assert " ".join(record.id for record in records if wanted(record)) == expected
 
 
 @pytest.mark.parametrize("filters", [{"colour": ["red"]}, {"until": ["soon"]}])

@@ -63,7 +63,9 @@ class Entry(msgspec.Struct, kw_only=True, omit_defaults=True, eq=False):
     @property
     def diff_ids(self) -> list[str]:
         """The layers of images that it has become."""
-        return [one.diff_id for one in (self.packed, self.clamped and self.clamped[1]) if one]
+        return [
+            packed.diff_id for packed in (self.packed, self.clamped and self.clamped[1]) if packed
+        ]
 
 
 class Index(msgspec.Struct):

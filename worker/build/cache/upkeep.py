@@ -29,7 +29,9 @@ class Upkeep:
         await self._store.measure()
         entries = self._store.entries.values()
         records = [
-            self._store.record_of(entry, shared=any(one in in_images for one in entry.diff_ids))
+            self._store.record_of(
+                entry, shared=any(diff_id in in_images for diff_id in entry.diff_ids)
+            )
             for entry in entries
         ]
         records += (record for source in self.sources for record in source.records())
