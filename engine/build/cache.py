@@ -5,7 +5,6 @@ from __future__ import annotations
 from engine.build.link import Head
 from engine.build.options import flag_of, number_of
 from engine.convert.common import Json
-from engine.filters import parse_filters
 from engine.timestamps import rfc3339
 from worker.build.api import Builder, CacheRecord
 
@@ -20,6 +19,8 @@ async def usage(builder: Builder) -> tuple[Json, ...]:
 
 async def prune(builder: Builder, head: Head) -> tuple[Json, ...]:
     """Remove the entries that a query selects, and return them."""
+    from engine.filters import parse_filters  # noqa: PLC0415 -- it would slow the first build down
+
     removed = await builder.prune(
         everything=flag_of(head.parameter("all")),
         keep_bytes=max(number_of(name, head.parameter(name)) for name in _KEEP_PARAMETERS),

@@ -27,7 +27,6 @@ from proto.buildwire import is_archive
 from proto.errors import InvalidError, SwarmError
 from proto.objects import RegistryAuth
 from proto.text import printable, quoted
-from worker.build import remote
 from worker.build.api import Builder, BuildResult, BuildWarning, Places, RootExport
 from worker.build.dockerfile.sources import git_source
 from worker.build.plan import UrlSource
@@ -179,6 +178,8 @@ class Job:
         return self._context
 
     async def _fetch(self, url: str, *, is_main: bool) -> Path:
+        from worker.build import remote  # noqa: PLC0415 -- aiohttp would slow the first build down
+
         directory = self._scratch()
         if (repository := git_source(url)) is not None:
             token = await self._client.secret("GIT_AUTH_TOKEN") or b""

@@ -3,10 +3,10 @@
     measure_build.py [--rounds 5] [--only steps,context,output,spread,edit]
 
 Each side uses its own client: `swarm build`, and Docker 26.1's `docker build` with buildx. Times
-are medians of alternating runs, in seconds, and include the start of the client. Each side has
-built once before, and Swarm's node is a swarm's only manager, so its times include storing the
-image in the cluster's store.
+are medians of alternating runs, in seconds, and include the start of the client. Swarm's node is
+a swarm's only manager, so its times include storing the image in the cluster's store.
 
+first     one sample: the ten steps as each daemon's first build, which starts Swarm's builder
 steps     ten steps on busybox, of which four are RUN and two COPY: with an empty cache (`cold`),
           after a change of the file that the last COPY reads (`changed`), and with none (`cached`)
 context   `COPY` of 50,000 files of 200 bytes: from a new directory, and again with one file changed
@@ -172,7 +172,7 @@ def measure_builds(cases, rounds, samples):
         pid = sides[0].host.daemon.pid
         sizes = [anonymous_mib(pid)]
         for side in sides:
-            steps(side, -1)
+            samples["first", side.name].append(steps(side, -1)["cold"])
         for case in cases:
             for number in range(rounds if case is steps else min(rounds, 3)):
                 for side in sides:

@@ -36,7 +36,11 @@ OOM_SCORE = 500
 NICENESS = 10
 _BACKLOG = 512
 _PACKAGES = Path(__file__).parents[3]
-_PROGRAM = "import sys; sys.path.append(sys.argv[1]); from {} import main; main()"
+# As in the daemon, structlog must not load rich, which would be a fifth of the start's time.
+_PROGRAM = (
+    "import sys; sys.path.append(sys.argv[1]); sys.modules['rich'] = None; "
+    "from {} import main; main()"
+)
 # These belong to the daemon's systemd unit.
 _OWN_VARIABLES = ("NOTIFY_SOCKET", "LISTEN_", "SYSTEMD_EXEC_PID")
 
