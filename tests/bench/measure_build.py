@@ -284,7 +284,7 @@ def measure_edit(rounds):
                     times.append(time.monotonic() - started)
                     time.sleep(7)  # The update's monitoring ends.
             finally:
-                os.killpg(watch.pid, signal.SIGINT)
+                os.killpg(watch.pid, signal.SIGTERM)
     return statistics.median(times[1:])
 
 

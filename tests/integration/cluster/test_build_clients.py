@@ -323,8 +323,10 @@ def test_an_interrupt_stops_the_step(clients, client, tmp_path, eventually):
     with subprocess.Popen(command, env=environment, start_new_session=True, **quiet) as process:
         try:
             eventually(is_running)
-        finally:
             os.killpg(process.pid, signal.SIGINT)
+            process.wait(60)
+        finally:
+            process.kill()
     assert process.returncode != 0
     eventually(lambda: not is_running())
 

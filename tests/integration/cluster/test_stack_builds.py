@@ -116,8 +116,6 @@ def test_watch_survives_errors_and_follows_edits(cluster, folder, eventually):
             cwd=folder,
             stdout=output,
             stderr=output,
-            # A shell's background job inherits an ignored SIGINT.
-            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
         ) as watch,
     ):
         try:
@@ -140,7 +138,9 @@ def test_watch_survives_errors_and_follows_edits(cluster, folder, eventually):
             eventually(lambda: list(pages(cluster, "dev_web").values()) == ["edited"] * 2)
             (folder / "compose.yml").write_text(COMPOSE.replace("build: web", "build: gone"))
             eventually(lambda: "service web: unable to prepare context" in log.read_text())
-        finally:
             watch.send_signal(signal.SIGINT)
+            watch.wait(60)
+        finally:
+            watch.kill()
     assert watch.returncode == 0
     assert "The stack keeps running" in log.read_text()
