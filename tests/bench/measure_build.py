@@ -180,7 +180,7 @@ def measure_builds(cases, rounds, samples):
                     with contextlib.nullcontext() if case is steps else sampling(pid, sizes):
                         for name, seconds in case(side, number).items():
                             samples[name, side.name].append(seconds)
-    return {"growth_mib": max(sizes) - sizes[0]} if sizes[1:] else {}
+    return {"growth_mib": max(sizes) - min(sizes)} if sizes[1:] else {}
 
 
 def spread(side, number):

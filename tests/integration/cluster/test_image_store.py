@@ -161,6 +161,8 @@ def test_published_image_runs_everywhere_and_follows_updates(cluster, make_image
 
 def test_an_unused_image_loses_its_name(cluster, make_image, eventually):
     """A later test finds it collected."""
+    make_image("m3", "lasting:1", "lasting")
+    publish(cluster, "m3", "lasting:1")
     make_image("m3", "garbage:1", "garbage")
     everywhere(cluster, publish(cluster, "m3", "garbage:1"), eventually)
     assert (
@@ -307,7 +309,7 @@ def test_unused_images_are_collected(cluster, eventually):
     layer = cluster.api("m3", "GET", "/images/garbage:1/json")["RootFS"]["Layers"][0]
     eventually(lambda: not any(blob(cluster, host, layer).exists() for host in MANAGERS))
     assert "garbage:1" not in {row["LastName"] for row in stored(cluster).values()}
-    assert ["shop:1"] in [row["Names"] for row in stored(cluster).values()]
+    assert ["lasting:1"] in [row["Names"] for row in stored(cluster).values()]
 
 
 def test_no_image_is_lost_with_the_power_of_its_manager(cluster, eventually, tmp_path):
