@@ -55,5 +55,5 @@ def test_restart_of_the_unit_ends_a_build(installed):
     steps = "cat /sys/fs/cgroup/swarm/build/steps/pids.current"
     eventually(lambda: installed.sh("m1", steps, check=False).strip(), "1")
     installed.sh("m1", "systemctl kill --kill-whom=main -s KILL swarmd; systemctl start swarmd")
-    left = "ls -d /sys/fs/cgroup/swarm/build /var/lib/swarm/build/work/* 2>/dev/null || true"
+    left = "cd /var/lib/swarm/build; ls -A work; find /sys/fs/cgroup/swarm -maxdepth 1 -name build"
     eventually(lambda: installed.sh("m1", left), "")

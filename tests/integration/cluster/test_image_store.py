@@ -159,16 +159,22 @@ def test_published_image_runs_everywhere_and_follows_updates(cluster, make_image
     cluster.docker("m1", "service", "rm", "shop")
 
 
-def test_an_unused_image_loses_its_name(cluster, make_image, eventually):
-    """A later test finds it collected."""
-    make_image("m3", "lasting:1", "lasting")
-    publish(cluster, "m3", "lasting:1")
-    make_image("m3", "garbage:1", "garbage")
-    everywhere(cluster, publish(cluster, "m3", "garbage:1"), eventually)
-    assert (
-        cluster.swarm("m2", "image", "rm", "--cluster", "garbage:1").stdout
-        == "Untagged: garbage:1\n"
-    )
+@pytest.fixture(scope="module")
+def unnamed_layer(cluster, eventually, tmp_path_factory):
+    """The layer of an image that has lost its name. Its grace period passes during other tests."""
+    rootfs = tmp_path_factory.mktemp("unnamed") / "rootfs.tar"
+    for name in ("lasting:1", "garbage:1"):
+        make_rootfs_tar(rootfs, page=name)
+        cluster.docker("m3", "import", rootfs, name)
+        everywhere(cluster, publish(cluster, "m3", name), eventually)
+    removed = cluster.swarm("m2", "image", "rm", "--cluster", "garbage:1")
+    assert removed.stdout == "Untagged: garbage:1\n"
+    return cluster.api("m3", "GET", "/images/garbage:1/json")["RootFS"]["Layers"][0]
+
+
+@pytest.mark.usefixtures("unnamed_layer")
+def test_a_removed_name_is_gone(cluster):
+    """Removing it again is an error."""
     again = cluster.swarm("m2", "image", "rm", "--cluster", "garbage:1", check=False)
     assert "No such image in the cluster's store: garbage:1" in again.stderr
 
@@ -302,12 +308,9 @@ def test_a_built_layer_that_is_damaged_everywhere_is_archived_again(
             assert shared.read() == blob(cluster, "m1", layer).read_bytes()
 
 
-def test_unused_images_are_collected(cluster, eventually):
+def test_unused_images_are_collected(cluster, unnamed_layer, eventually):
     """Images with a name stay."""
-    if not cluster.api("m3", "GET", "/images/json?filters=" + '{"reference":["garbage"]}'):
-        pytest.skip("the test that removes the name has not run")
-    layer = cluster.api("m3", "GET", "/images/garbage:1/json")["RootFS"]["Layers"][0]
-    eventually(lambda: not any(blob(cluster, host, layer).exists() for host in MANAGERS))
+    eventually(lambda: not any(blob(cluster, host, unnamed_layer).exists() for host in MANAGERS))
     assert "garbage:1" not in {row["LastName"] for row in stored(cluster).values()}
     assert ["lasting:1"] in [row["Names"] for row in stored(cluster).values()]
 
