@@ -5,9 +5,9 @@ is one exception: if the disk is full, a removal deletes the files first, and th
 written when there is room. After a crash between the two, the next start removes images whose files
 are missing.
 
-An operation *pins* the layers and blobs that it will need, so that a removal meanwhile keeps them.
-It *locks* each layer while it creates it, so that two operations do not create the same layer
-twice.
+An operation *pins* the layers and blobs that it will need, so that a removal meanwhile keeps them
+until the last pin is released. It *locks* each layer while it creates it, so that two operations do
+not create the same layer twice.
 """
 
 from __future__ import annotations
@@ -71,6 +71,8 @@ class Content:
         # Blobs that may not belong to an image: they were stored for one that is being added, or
         # were pinned when their image was removed.
         self._loose: set[str] = set()
+        # Layers and blobs that the last change has kept only because they were pinned.
+        self._spared: set[str] = set()
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def in_thread(self, function: Callable[[threading.Event], T]) -> T:
@@ -107,6 +109,8 @@ class Content:
             for key in keys:
                 if self._pins[key] <= 0:
                     del self._pins[key]
+            if any(key in self._spared and key not in self._pins for key in keys):
+                await self.collect()
 
     @asynccontextmanager
     async def locked(self, keys: Iterable[str]) -> AsyncIterator[None]:
@@ -152,6 +156,7 @@ class Content:
             needed = states.needed_blobs(after)
             candidates = (states.needed_blobs(before) | self._loose) - needed
             dead = candidates - self._pins.keys()
+            self._spared = (candidates - dead) | set(states.unused_layers(after))
             # The metadata on the disk may still list unused layers. So they can be removed even if
             # the disk is full and the metadata cannot be written.
             if changed is not before or documents:

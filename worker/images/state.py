@@ -223,10 +223,15 @@ def names_of(state: StoreState, image_id: ImageID) -> list[str]:
     ]
 
 
+def unused_layers(state: StoreState) -> list[str]:
+    """Return the diff IDs of the layers that no image has."""
+    needed = {diff_id for record in state.images.values() for diff_id in record.diff_ids}
+    return [diff_id for diff_id in state.layers if diff_id not in needed]
+
+
 def collected(state: StoreState, pinned: Collection[str]) -> tuple[StoreState, Garbage]:
     """Remove the layers that no image has, except those that are pinned."""
-    needed = {diff_id for record in state.images.values() for diff_id in record.diff_ids}
-    dead = [diff_id for diff_id in state.layers if diff_id not in needed and diff_id not in pinned]
+    dead = [diff_id for diff_id in unused_layers(state) if diff_id not in pinned]
     if not dead:
         return state, Garbage()
     layers = {diff: layer for diff, layer in state.layers.items() if diff not in dead}

@@ -488,6 +488,21 @@ asyncio.run(main())
     assert after - before < 24 * 1024
 
 
+async def test_image_removed_during_a_save_is_deleted_when_the_save_ends(
+    root: Path, tmp_path: Path, tools: Any
+) -> None:
+    store = await ImageStore.open(root, SystemClock())
+    await small(store, tmp_path, tools, "a:1")
+    chunks = store.save(["a:1"])
+    await anext(chunks)
+    await store.remove("a:1")
+    assert tree(root) != []
+    async for _ in chunks:
+        pass
+    assert tree(root) == []
+    await store.close()
+
+
 def is_refusal(error: SwarmError) -> bool:
     """Tell what may happen when everybody does everything to the same images.
 
