@@ -223,6 +223,12 @@ class ResourceExhaustedError(SwarmError):
     http_status = 507
 
 
+class TooManyRequestsError(SwarmError):
+    """The caller has reached a rate limit; nothing was done."""
+
+    http_status = 429
+
+
 class NotImplementedYetError(SwarmError):
     """A part of the Engine API that this version does not serve."""
 

@@ -26,6 +26,7 @@ from proto.errors import (
     SequenceConflictError,
     SettingsRefusedError,
     SwarmError,
+    TooManyRequestsError,
     UnauthorizedError,
     UnavailableError,
 )
@@ -49,6 +50,7 @@ SAMPLES = [
     NotLeaderError(),
     LockedError(),
     ResourceExhaustedError("the disk is full"),
+    TooManyRequestsError("the disk is full"),
     NotImplementedYetError("not yet"),
     CorruptError("/a/b", 17, "bad sum"),
     RuntimeFailedError("the runtime failed"),

@@ -1,0 +1,1 @@
+"""Signing in: the HTTPS port, passwords, API tokens and identity providers."""
