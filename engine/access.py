@@ -32,7 +32,7 @@ from engine.quorum import (
     may_be_stale,
 )
 from engine.released import module_getattr
-from engine.requests import CALLER, CLIENT, CLOCK, FRESHNESS, PEERS, STALE, backend_of
+from engine.requests import BACKEND, CALLER, CLIENT, CLOCK, FRESHNESS, PEERS, STALE, backend_of
 from manager.control.clients import is_trusted
 from nodeport.standing import OpenCall, OpenCalls
 from pki.contexts import peer_identity
@@ -327,7 +327,7 @@ async def _check_proven(request: web.Request, identity: CertificateIdentity) -> 
     try:
         _check_now(request, identity)
     except DeniedError:
-        backend = backend_of(request)
+        backend = request.app[BACKEND]
         cluster_id = backend.control().cluster.get().id
         now = request.app[CLOCK].wall()
         if identity.role in CLIENTS and now >= identity.valid_until:
@@ -342,7 +342,7 @@ async def _check_proven(request: web.Request, identity: CertificateIdentity) -> 
 
 def _check_now(request: web.Request, identity: CertificateIdentity) -> None:
     """Raise `DeniedError` if this manager's present state does not allow the caller."""
-    control = backend_of(request).control()
+    control = request.app[BACKEND].control()  # The caller of the request may not see this node.
     if identity.role in CLIENTS:
         row = control.clients.find(identity.node_id)
         check_client(identity, control.cluster.get(), row, request.app[CLOCK].wall())

@@ -63,6 +63,8 @@ class Attempt(msgspec.Struct, frozen=True):
 CALLER: web.RequestKey[CertificateIdentity] = web.RequestKey("caller", CertificateIdentity)
 # The caller's identity, for requests over TLS with the certificate of a client.
 CLIENT: web.RequestKey[CertificateIdentity] = web.RequestKey("client", CertificateIdentity)
+# The daemon as the caller may use it, if that differs from `BACKEND`; see `engine.gate.rights`.
+ACTING: web.RequestKey[Backend] = web.RequestKey("acting")
 ATTEMPT: web.RequestKey[Attempt] = web.RequestKey("attempt", Attempt)
 # Set if an answer may be stale.
 STALE: web.RequestKey[bool] = web.RequestKey("stale", bool)
@@ -78,8 +80,8 @@ _FALSE_WORDS = frozenset({"", "0", "no", "false", "none"})
 
 
 def backend_of(request: web.Request) -> Backend:
-    """Return the interface to the daemon."""
-    return request.app[BACKEND]
+    """Return the interface to the daemon, whose control API acts for the request's caller."""
+    return request.get(ACTING) or request.app[BACKEND]
 
 
 async def to_the_end(request: web.Request, work: Coroutine[Any, Any, T]) -> T:

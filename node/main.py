@@ -22,6 +22,7 @@ from disk.files import Lock, RealFiles
 from engine.app import make_app
 from engine.audit.trail import Trail
 from engine.figures import ApiFigures
+from engine.gate.clusterpolicy import ClusterPolicy
 from engine.journal import Journal, keep_journal
 from engine.metrics import serve_metrics
 from engine.relaylistener import RelayListener
@@ -170,8 +171,10 @@ async def _serve_node(
     firewall = HostFirewall(config.instance)
     journal, figures = Journal(node, SystemClock()), ApiFigures()
     make_node_app = partial(make_app, node, journal=journal, figures=figures, trail=trail)
-    make_manager_app = partial(make_node_app, peers=node.peers)
+    policy = ClusterPolicy(node, SystemClock())
+    make_manager_app = partial(make_node_app, peers=node.peers, policy=policy)
     node.serve_by(partial(serve_others, make_manager_app, firewall))
+    # The manager that relays a request has authorized it; a worker has no state to do that by.
     relayed = RelayListener(make_node_app)
     node.relay_by(relayed.accept)
     node.protection.use(firewall, is_open_to_containers=config.opens_ports_to_containers)

@@ -28,6 +28,7 @@ from manager.control import Control
 from manager.control.levels import raise_level
 from manager.control.newcomers import NewcomerLoop
 from manager.control.nodes import demote_others, with_removed
+from manager.control.opennodes import mark_open_nodes
 from manager.control.validation import ELECTION_TICKS_MAX
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.switch import DispatcherSwitch
@@ -89,6 +90,7 @@ LEADER_LOOPS = (
     "roles",
     "networks",
     "newcomers",
+    "open nodes",
     "autoscaler",
     "feature level",
 )
@@ -261,6 +263,7 @@ class Manager:
             "networks": NetworkKeeper(self.store, self._rng).run,
             "autoscaler": Autoscaler(self.store, self._usage, self.scaling, self._clock).run,
             "newcomers": NewcomerLoop(self.store, self.control.services, self._clock).run,
+            "open nodes": lambda: mark_open_nodes(self.store),
         }
         for name in LEADER_LOOPS:
             self._supervisor.start(name, loops[name])

@@ -54,6 +54,9 @@ understand ranges of ports in the routing mesh."""
 IMAGE_STORE_LEVEL = 6
 """From this level on a cluster has an image store, and managers can connect with any node."""
 
+ACCESS_LEVEL = 7
+"""From this level on a cluster has users and collections, and nodes keep collections apart."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -74,6 +77,16 @@ LEVELS: Mapping[int, FeatureLevel] = {
     ),
     6: FeatureLevel(
         additions=("ClusterImage", "ImageBlob", "ImageTag", "StackRevision.images"),
+        worker_level_min=1,
+    ),
+    7: FeatureLevel(
+        additions=(
+            *("Account", "Group", "Membership", "Collection", "Quota", "Role", "Grant"),
+            *("AccessSettings", "ApiToken", "IdentityProvider", "WebSettings", "Ownership"),
+            *("TaskSpec.ownership", "ClientCertificate.account_id", "Node.collection"),
+            *("Network.collection", "Secret.collection", "Config.collection"),
+            *("ImageTag.collection", "Node.is_open"),
+        ),
         worker_level_min=1,
     ),
 }

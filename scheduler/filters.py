@@ -9,14 +9,16 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from proto.collections import SHARED, SYSTEM, collection_of_node, is_within_any
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.levels import IMAGE_STORE_LEVEL
+from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import (
     GenericResource,
     Node,
     NodeAvailability,
     NodeState,
+    Ownership,
     Resources,
     Service,
     TaskSpec,
@@ -59,6 +61,8 @@ HOST_PORT_TAKEN = "host-mode port already in use"
 NO_PLATFORM = "unsupported platform"
 NO_PLUGIN = "missing plugin"
 NO_IMAGE_STORE = "swarmd too old for the image store"
+NOT_PERMITTED = "missing permission node.schedule"
+NO_ACCESS_LEVEL = "swarmd too old for collections"
 MAX_REPLICAS = "max replicas per node limit exceed"
 
 
@@ -165,6 +169,9 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
 
     These are the conditions that stay the same while a group is placed.
     """
+    # This comes first, so that the answer says no more about a node that the author cannot see.
+    if spec.ownership is not None and not may_use_node(spec, node):
+        return NO_ACCESS_LEVEL if _is_permitted(spec.ownership, node) else NOT_PERMITTED
     is_ready = node.status.state is NodeState.READY
     if not is_ready or node.spec.availability is not NodeAvailability.ACTIVE:
         return NODE_UNAVAILABLE
@@ -175,6 +182,22 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
     if not has_platform(spec, node):
         return NO_PLATFORM
     return None if can_fetch_image(spec, node) else NO_IMAGE_STORE
+
+
+def may_use_node(spec: TaskSpec, node: Node) -> bool:
+    """Tell whether the author of a template may place it on a node, and the node can enforce it."""
+    ownership = spec.ownership
+    if ownership is None:
+        return True
+    engine = node.description.engine
+    return engine.feature_level >= ACCESS_LEVEL and _is_permitted(ownership, node)
+
+
+def _is_permitted(ownership: Ownership, node: Node) -> bool:
+    collection = collection_of_node(node)
+    if ownership.has_default_nodes and node.is_open and collection in {SHARED, SYSTEM}:
+        return True
+    return is_within_any(collection, ownership.nodes)
 
 
 def can_fetch_image(spec: TaskSpec, node: Node) -> bool:
@@ -200,7 +223,7 @@ def first_refusal(one: Candidate, group: TaskGroup, lasting: str | None) -> str 
     """
     if lasting is None:
         return one.refuses(group)
-    if lasting != NODE_UNAVAILABLE and one.is_short(group):
+    if lasting not in {NODE_UNAVAILABLE, NOT_PERMITTED} and one.is_short(group):
         return NO_RESOURCES
     return lasting
 

@@ -18,7 +18,7 @@ from scheduler.filters import constraints_of, lasting_refusal, needed_plugins
 KINDS_MAX = 1000
 """For how many kinds of specs the answer is kept."""
 
-_Key = tuple[tuple[str, ...], tuple[Platform, ...], frozenset[tuple[str, str]], bool]
+_Key = tuple[tuple[str, ...], tuple[Platform, ...], frozenset[tuple[str, str]], bool, object]
 
 
 class Suitable(msgspec.Struct, frozen=True):
@@ -53,7 +53,9 @@ class Fleet:
         """Return the nodes that pass the filters whose answer does not depend on other tasks."""
         plugins = needed_plugins(spec)
         is_stored = STORE_LABEL in spec.container.labels
-        key = (spec.placement.constraints, spec.placement.platforms, plugins, is_stored)
+        placement, ownership = spec.placement, spec.ownership
+        permitted = None if ownership is None else (ownership.nodes, ownership.has_default_nodes)
+        key = (placement.constraints, placement.platforms, plugins, is_stored, permitted)
         found = self._kinds.get(key)
         if found is None:
             if len(self._kinds) >= KINDS_MAX:

@@ -31,6 +31,7 @@ from scheduler.filters import (
     first_refusal,
     has_platform,
     lasting_refusal,
+    may_use_node,
 )
 from scheduler.fleet import Fleet
 from scheduler.spread import grouped
@@ -147,9 +148,10 @@ def eligible(spec: TaskSpec, nodes: Iterable[Node]) -> list[NodeID]:
 
 
 def meets_constraints(spec: TaskSpec, node: Node) -> bool:
-    """Tell whether a node satisfies all placement constraints of a task's spec."""
+    """Tell whether a node satisfies all constraints of a task's spec, and its author may use it."""
     constraints, message = constraints_of(spec)
-    return not message and all(constraint.matches(node) for constraint in constraints)
+    is_met = not message and all(constraint.matches(node) for constraint in constraints)
+    return is_met and may_use_node(spec, node)
 
 
 def suits(spec: TaskSpec, node: Node) -> bool:

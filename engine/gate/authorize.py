@@ -5,10 +5,13 @@ from __future__ import annotations
 from aiohttp import web
 
 from engine.gate.call import CALL, POLICY, Call
-from engine.gate.policy import Access, Resource
+from engine.gate.clusterpolicy import ClusterPolicy
+from engine.gate.policy import PUBLIC, Access, Policy, Resource
 from engine.gate.route import Route
 from engine.gate.targets import Scope, Target
 from engine.gate.visibility import visibility_of
+from manager.access.rights import denial
+from proto.collections import ROOT
 from proto.errors import DeniedError, NotFoundError, SwarmError
 from proto.text import printable, quoted
 
@@ -52,8 +55,8 @@ async def check_objects(request: web.Request, route: Route, found: Resource | No
         for resource in await _resources(request, target, body, given):
             access = Access(call.principal, route.action, resource, body, request.query)
             if not policy.allows(access):
-                name = resource.name or resource.id
-                raise _denied(call, route.action, f"{resource.kind} {quoted(name)}" if name else "")
+                raise _denied(call, route.action, _described(policy, call, resource))
+            call.allowed += (Access(call.principal, route.action, resource),)
             if target.pinned and resource.id:
                 request.match_info[target.pinned] = resource.id
 
@@ -88,7 +91,9 @@ async def find_visible(
         resource = given or await target.lookup(request, reference)
     except NotFoundError:
         raise missing from None
-    if not request.app[POLICY].shows(call.principal, resource):
+    policy = request.app[POLICY]
+    knows = policy.knows if isinstance(policy, ClusterPolicy) else policy.shows
+    if not knows(call.principal, resource):
         call.denial = "the caller may not see this object"
         raise missing
     return resource
@@ -101,8 +106,16 @@ async def check_filter(request: web.Request, target: Target, references: tuple[s
             await find_visible(request, target, reference)
 
 
+def _described(policy: Policy, call: Call, resource: Resource) -> str:
+    name = resource.name or resource.id
+    what = f"{resource.kind} {quoted(name)}" if name else ""
+    if call.principal.kind != "user" or not isinstance(policy, ClusterPolicy):
+        return what
+    places = ", ".join(policy.collections_of(resource) or (ROOT,)).replace(PUBLIC, ROOT)
+    return f"{what} in collection {places}" if what else f"collection {places}"
+
+
 def _denied(call: Call, action: str, on: str) -> DeniedError:
-    who = printable(call.principal.name or call.principal.kind)
-    where = f" on {on}" if on else ""
-    call.denial = f"access denied: {who} lacks the permission {action}{where}"
-    return DeniedError(call.denial)
+    error = denial(call.principal.name or call.principal.kind, action, on)
+    call.denial = error.message
+    return error

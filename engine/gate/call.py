@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from aiohttp import web
 
-from engine.gate.policy import Policy, Resource
+from engine.gate.policy import Access, Policy, Resource
 from engine.gate.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
 from engine.gate.route import Route
 
@@ -23,6 +23,7 @@ class Call:
         request_id: the ID of its audit record, which is the same on all nodes that it passes.
         is_joining: whether the API port has admitted it as part of a node's joining or restart.
         is_restricted: whether the policy has to be asked about each object.
+        allowed: what the policy has allowed a restricted caller, to be checked again later.
         is_filtered: whether the handler has taken the visibility filter.
         resource: the object that it acts on, as far as that is known.
         details: further values for the audit log.
@@ -39,6 +40,7 @@ class Call:
     request_id = ""
     is_joining = False
     is_restricted = True
+    allowed: tuple[Access, ...] = ()
     is_filtered = False
     resource: Resource | None = None
     details: Mapping[str, str] = {}

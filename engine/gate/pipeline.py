@@ -13,14 +13,24 @@ from engine.audit.trail import AUDIT, Trail
 from engine.forward import sent_to_leader
 from engine.gate.authorize import check_action, check_objects
 from engine.gate.call import CALL, POLICY, Call
+from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.entrances import ENTRANCE, Entrance
 from engine.gate.policy import AllowKnownCallers, Policy
+from engine.gate.revocation import OPEN_REQUESTS, OpenRequests
+from engine.gate.rights import act_for_caller
 from engine.gate.route import Place, Route
 from engine.gate.table import DECLARED, add_routes
 from engine.gate.targets import Scope
 from engine.middleware import check_address, errors_as_json, linearized
 from engine.relay import sent_to_node, task_elsewhere
-from engine.requests import BODY_BYTES_MAX, api_version_of, body_bytes, read_large_body
+from engine.requests import (
+    BACKEND,
+    BODY_BYTES_MAX,
+    FRESHNESS,
+    api_version_of,
+    body_bytes,
+    read_large_body,
+)
 from proto.errors import DeniedError, InvariantViolationError
 
 _UNFILTERED = "the handler of a list has not used the visibility filter"
@@ -47,6 +57,8 @@ def install_gate(
     """
     app[ENTRANCE] = Entrance(entrance)
     app[POLICY] = policy or AllowKnownCallers()
+    if isinstance(policy, ClusterPolicy):
+        app[OPEN_REQUESTS] = OpenRequests(policy)
     app[AUDIT] = trail
     app.middlewares.append(gate)
     app.on_response_prepare.append(_response_begins)
@@ -71,7 +83,7 @@ async def _authenticated(handler: Handler, request: web.Request) -> web.StreamRe
     try:
         return await request.app[ENTRANCE].admit(request, partial(_admitted, handler))
     except DeniedError as error:
-        if not call.is_admitted:
+        if not call.is_admitted or (call.principal.kind == "user" and not call.denial):
             call.denial = error.message
         raise
 
@@ -84,7 +96,34 @@ async def _admitted(handler: Handler, request: web.Request) -> web.StreamRespons
     route = call.route
     if route is None:
         return await handler(request)  # This is aiohttp's own, which raises 404 or 405.
-    check_action(request, call, route)
+    if call.principal.kind != "user" or OPEN_REQUESTS not in request.app:
+        check_action(request, call, route)
+        # The leader puts an administrator's objects into collections, too.
+        if route.place is Place.LEADER and not route.is_read and OPEN_REQUESTS in request.app:
+            act_for_caller(request)
+        return await _routed(handler, request, call, route)
+    await _check_user(request, call, route)
+    act_for_caller(request)
+    # A change of the cluster is checked again in its transaction, and its caller gets the answer.
+    if route.place is Place.LEADER or route.outlives_revocation:
+        return await _routed(handler, request, call, route)
+    with request.app[OPEN_REQUESTS].watched(request):
+        return await _routed(handler, request, call, route)
+
+
+async def _check_user(request: web.Request, call: Call, route: Route) -> None:
+    """Check a user's credential and action; a follower may not know a new one of these yet."""
+    try:
+        check_action(request, call, route)
+    except DeniedError:
+        call.denial = ""
+        await request.app[FRESHNESS].is_fresh(request.app[BACKEND])
+        check_action(request, call, route)
+
+
+async def _routed(
+    handler: Handler, request: web.Request, call: Call, route: Route
+) -> web.StreamResponse:
     if request.body_exists and not route.body.is_streamed:
         await _read_body(request, route)
     if route.place is Place.TASK_NODE:

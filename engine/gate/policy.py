@@ -9,19 +9,24 @@ import msgspec
 
 from engine.gate.principal import Principal
 
+PUBLIC = "*"
+"""The collection of what every caller may see and use, such as the default bridge."""
+
 
 class Resource(msgspec.Struct, frozen=True):
     """An object that a request acts on or shows.
 
     With only a kind, it stands for all objects of that kind, or for the `swarm` or the `daemon`.
     An object that is about to be created has no ID. Events and reports may know only an object's
-    name or only its ID.
+    name or only its ID. Without a `collection`, the policy looks for the object in the cluster's
+    state, so an object of one node needs one.
     """
 
     kind: str
     id: str = ""
     name: str = ""
     labels: Mapping[str, str] = {}
+    collection: str | None = None
 
 
 class Access(msgspec.Struct, frozen=True):

@@ -12,7 +12,7 @@ from proto.errors import DeniedError
 PRINCIPAL_HEADER = "Swarm-Principal"
 """Carries a `Voucher`. It is accepted only from a manager, on the API port or through the relay."""
 
-PrincipalKind = Literal["local", "client", "node", "scraper", "anonymous"]
+PrincipalKind = Literal["local", "client", "user", "node", "scraper", "anonymous"]
 
 
 class Principal(msgspec.Struct, frozen=True):
@@ -20,16 +20,19 @@ class Principal(msgspec.Struct, frozen=True):
 
     Attributes:
         kind: `local` is a user of the daemon's socket, `client` and `node` have a certificate,
-            `scraper` is whoever connects to `--metrics-addr`, and `anonymous` has proved nothing.
-        id: the user ID, or the ID of the client or node.
+            `user` has a credential of a user or service account, `scraper` is whoever connects to
+            `--metrics-addr`, and `anonymous` has proved nothing.
+        id: the user ID on the host, or the ID of the client, account or node.
         name: the name of the user or client; the ID if there is no name.
         source: the caller's IP address, or `unix:` and its process ID.
+        credential: by what a `user` is known: `client:`, `token:` or `task:`, and that row's ID.
     """
 
     kind: PrincipalKind
     id: str = ""
     name: str = ""
     source: str = ""
+    credential: str = ""
 
 
 class Voucher(msgspec.Struct, frozen=True):

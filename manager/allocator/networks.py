@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from manager.allocator.subnets import allocate_subnets, allocate_vni
+from proto.collections import ROOT
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NetworkID
 from proto.objects import Network, NetworkSpec
@@ -15,7 +16,9 @@ if TYPE_CHECKING:
     from manager.store import Transaction
 
 
-def create_network(tx: Transaction, network_id: NetworkID, spec: NetworkSpec) -> Network:
+def create_network(
+    tx: Transaction, network_id: NetworkID, spec: NetworkSpec, collection: str = ROOT
+) -> Network:
     """Store a new network, and allocate its subnets and its VXLAN identifier (VNI).
 
     Raises:
@@ -38,7 +41,7 @@ def create_network(tx: Transaction, network_id: NetworkID, spec: NetworkSpec) ->
         raise UnavailableError("this manager has no cluster yet; create one with: swarm init")
     if spec.config_from:
         # Each node has the subnet for itself, and no packets go between them.
-        return tx.create(Network(id=network_id, spec=spec))
+        return tx.create(Network(id=network_id, spec=spec, collection=collection))
     subnets = allocate_subnets(tx, cluster, spec)
     # Who names an IPv6 subnet has it, also without asking for IPv6 in general.
     has_ipv6 = any(":" in config.subnet for config in subnets)
@@ -48,5 +51,6 @@ def create_network(tx: Transaction, network_id: NetworkID, spec: NetworkSpec) ->
             spec=msgspec.structs.replace(spec, has_ipv6=has_ipv6),
             subnets=subnets,
             vni=allocate_vni(tx),
+            collection=collection,
         )
     )

@@ -2,17 +2,19 @@
 
 There is a class for each kind of object. An operation first checks what does not depend on the
 state of the cluster. What does depend on it is checked within the transaction, so that a refusal
-waits until that state is committed (`Store.update`). Reads return the committed state. Whether a
-caller is allowed to do something is not decided here.
+waits until that state is committed (`Store.update`). Reads return the committed state. The gate
+decides whether a caller may make a request at all; `admission.py` checks what the request stores.
 """
 
 from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Mapping
-from functools import cached_property
-from typing import TYPE_CHECKING
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, cast
 
+from manager.access.caller import Caller
+from manager.control.callerstore import CallerStore
 from manager.control.clients import ClientControl
 from manager.control.cluster import ClusterControl
 from manager.control.files import FileControl
@@ -84,6 +86,23 @@ class Control:
         self.secrets = FileControl(store, rng, Secret)
         self.configs = FileControl(store, rng, Config)
         self._rng = rng
+        self._with_store = partial(
+            Control,
+            clock=clock,
+            rng=rng,
+            credentials=credentials,
+            observe_managers=observe_managers,
+            seal=seal,
+            scaling=scaling,
+        )
+
+    def acting_for(self, caller: Caller) -> Control:
+        """Return a control API that hides what a caller may not see, and checks its changes."""
+        return self._with_store(cast("Store", CallerStore(self._store, caller)))
+
+    def view(self) -> View:
+        """Return the committed state."""
+        return self._store.view()
 
     @property
     def feature_level(self) -> int:

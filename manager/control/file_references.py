@@ -51,8 +51,12 @@ def with_file_ids(
     container, known = spec.task.container, contents_of(former)
     if not container.secrets and not container.configs:
         return spec
-    secrets = [_found(view, Secret, one.secret_id, one.secret_name) for one in container.secrets]
-    configs = [_found(view, Config, one.config_id, one.config_name) for one in container.configs]
+    secrets = [
+        _found(view, Secret, ref.secret_id, ref.secret_name, known) for ref in container.secrets
+    ]
+    configs = [
+        _found(view, Config, ref.config_id, ref.config_name, known) for ref in container.configs
+    ]
     _check_targets("secret", secrets, [secret.file for secret in container.secrets])
     _check_targets("config", configs, [config.file for config in container.configs])
     container = msgspec.structs.replace(
@@ -80,10 +84,12 @@ def with_file_ids(
     return msgspec.structs.replace(spec, task=task)
 
 
-def _found(view: View, kind: type[F], file_id: str, name: str) -> F:
+def _found(view: View, kind: type[F], file_id: str, name: str, known: Mapping[str, int]) -> F:
     noun = NOUNS[kind]
+    # A service keeps the files that it has, also if the caller may not see them.
+    kept = view.table(kind).get(file_id) if file_id in known else None
     try:
-        row = find_file(view, kind, file_id or name)
+        row = kept or find_file(view, kind, file_id or name)
     except NotFoundError:
         raise InvalidError(f"{noun} not found: {name or file_id}") from None
     if name and row.spec.name.lower() != name.lower():

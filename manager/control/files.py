@@ -13,6 +13,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
+from manager.control.admission import placed, with_spec
 from manager.control.contents import (
     content_of,
     give_contents,
@@ -21,7 +22,7 @@ from manager.control.contents import (
     prune_contents,
     set_content,
 )
-from manager.control.references import find_file
+from manager.control.references import find_file, names_of
 from manager.control.validation import check_version
 from manager.store import (
     TRANSACTION_BYTES_MAX,
@@ -155,7 +156,8 @@ class FileControl(Generic[F]):
 
         def change(tx: Transaction) -> None:
             if not file_id or new not in tx.table(self._row):
-                tx.create(self._row(id=new, spec=_without_data(spec)))
+                collection = placed(tx, self._kind.noun, spec)
+                tx.create(self._row(id=new, spec=_without_data(spec), collection=collection))
                 keep_content(tx, new, 1, spec.data)
 
         await self._store.update(change)
@@ -189,7 +191,7 @@ class FileControl(Generic[F]):
             stack = spec.labels.get(NAMESPACE_LABEL)
             if stack and is_borrowed(tx, self._kind.noun, row, stack, spec.data):
                 return row.id
-            tx.update(msgspec.structs.replace(row, spec=_without_data(spec)))
+            tx.update(with_spec(tx, self._kind.noun, row, _without_data(spec)))
             if spec.data and spec.data != content_of(tx, row.id, row.content):
                 check_file_spec(spec, self._kind)
                 self._change_content(tx, row.id, spec.data)
@@ -271,7 +273,7 @@ class FileControl(Generic[F]):
 
         def change(tx: Transaction) -> None:
             row = find_file(tx, self._row, ref)
-            users = sorted(one.spec.name for one in tx.services if row.id in contents_of(one.spec))
+            users = names_of(tx, (user for user in tx.services if row.id in contents_of(user.spec)))
             if users:
                 raise PreconditionError(
                     f"{self._kind.noun} '{row.spec.name}' is in use by the following "

@@ -12,8 +12,9 @@ import msgspec
 
 from manager.allocator.networks import create_network
 from manager.allocator.subnets import is_waiting_for_removal
+from manager.control.admission import placed
 from manager.control.fields import NETWORK_FIELDS
-from manager.control.references import find_network
+from manager.control.references import find_network, names_of
 from manager.store import View
 from manager.store.revisions import forget_removed_stack
 from overlay.parents import MODES
@@ -202,7 +203,7 @@ class NetworkControl:
         def change(tx: Transaction) -> None:
             if network_id and new in tx.networks:
                 return  # An earlier attempt has created the network.
-            create_network(tx, new, spec)
+            create_network(tx, new, spec, placed(tx, "network", spec))
 
         await self.wait_for_removals(spec)
         await self._store.update(change)
@@ -273,19 +274,23 @@ def addresses_on(view: View, network_id: NetworkID) -> frozenset[str]:
 
 def _refuse_used(view: View, network: Network) -> None:
     """Refuse to remove a network that a service uses; the ingress network is used by ports."""
-    services = [service.spec.name for service in users_of(view, network)]
+    services = names_of(view, users_of(view, network))
     if network.spec.is_ingress:
-        services += sorted(
-            service.spec.name
-            for service in view.services
-            if any(port.publish_mode == 0 for port in service.endpoint.ports)
+        services += names_of(
+            view,
+            (
+                service
+                for service in view.services
+                if any(port.publish_mode == 0 for port in service.endpoint.ports)
+            ),
         )
     for node in view.nodes.find("address", (network.id, "")):
         for one in node.attachments:
             if one.network_id == network.id:
+                where = node.description.hostname if view.shows(node) else "(hidden)"
                 raise PreconditionError(
                     f"network {network.spec.name} is in use by container "
-                    f"{one.request.container_id[:12]} on node {node.description.hostname}: "
+                    f"{one.request.container_id[:12]} on node {where}: "
                     "disconnect the container first"
                 )
     if services:

@@ -2,6 +2,7 @@
 
 An object with this ID is preferred to one with this name, and that to one whose ID begins so. If
 several objects fit, the message is Docker's. Source: moby daemon/cluster/helpers.go.
+Objects that the view's caller may not see do not fit.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ def find_service(view: View, ref: str) -> Service:
         InvalidError: several services fit, or `ref` is empty.
     """
     named = tuple(view.services.find("name", ref))
-    return _one("service", view.services, ref, named)
+    return _one(view, "service", view.services, ref, named)
 
 
 def find_node(view: View, ref: str) -> Node:
@@ -38,7 +39,7 @@ def find_node(view: View, ref: str) -> Node:
     """
     named = {node.id: node for node in view.nodes.find("name", ref)}
     named |= {node.id: node for node in view.nodes.find("hostname", ref) if not node.spec.name}
-    return _one("node", view.nodes, ref, tuple(named.values()))
+    return _one(view, "node", view.nodes, ref, tuple(named.values()))
 
 
 def find_network(view: View, ref: str) -> Network:
@@ -46,7 +47,7 @@ def find_network(view: View, ref: str) -> Network:
 
     A network that is being removed is not found.
     """
-    network = _one("network", view.networks, ref, tuple(view.networks.find("name", ref)))
+    network = _one(view, "network", view.networks, ref, tuple(view.networks.find("name", ref)))
     if network.removed_at:
         raise NotFoundError("network", ref)
     return network
@@ -58,12 +59,12 @@ def find_file(view: View, kind: type[T], ref: str) -> T:
     `kind` is `Secret` or `Config`. Errors are as in `find_service`.
     """
     table = view.table(kind)
-    return _one(table.spec.noun, table, ref, tuple(table.find("name", ref)))
+    return _one(view, table.spec.noun, table, ref, tuple(table.find("name", ref)))
 
 
 def find_client(view: View, ref: str) -> ClientCertificate:
     """Return the client with this ID, name or beginning of an ID; errors as in `find_service`."""
-    return _one("client", view.clients, ref, tuple(view.clients.find("name", ref)))
+    return _one(view, "client", view.clients, ref, tuple(view.clients.find("name", ref)))
 
 
 def find_task(view: View, ref: str) -> Task:
@@ -72,7 +73,7 @@ def find_task(view: View, ref: str) -> Task:
     A name without a task ID fits all tasks of a slot, or those of a global service on a node.
     Errors are as in `find_service`.
     """
-    return _one("task", view.tasks, ref, tuple(_tasks_named(view, ref)))
+    return _one(view, "task", view.tasks, ref, tuple(_tasks_named(view, ref)))
 
 
 def find_task_of_container(view: View, ref: str) -> Task | None:
@@ -88,6 +89,8 @@ def find_task_of_container(view: View, ref: str) -> Task | None:
     if not re.fullmatch("[0-9a-f]{1,64}", ref):
         return None
     found = [task for task in view.tasks if container_id_of(task.id).startswith(ref)]
+    if len(found) > 1:
+        found = list(filter(view.shows, found))
     if len(found) > 1:
         raise InvalidError(f"Multiple IDs found with provided prefix: {ref}")
     return found[0] if found else None
@@ -114,15 +117,24 @@ def _tasks_named(view: View, ref: str) -> Iterable[Task]:
                 yield task
 
 
-def _one(noun: str, table: TableView[T], ref: str, named: Sequence[T]) -> T:
+def _one(view: View, noun: str, table: TableView[T], ref: str, named: Sequence[T]) -> T:
     if not ref:
         raise InvalidError(f"no {noun} specified: use a name or an ID")
     exact = table.get(ref)
-    if exact is not None:
+    if exact is not None and view.shows(exact):
         return exact
-    matches = named or [row for row in table if row.id.startswith(ref)]
+    matches = list(filter(view.shows, named)) or [
+        row for row in table if row.id.startswith(ref) and view.shows(row)
+    ]
     if not matches:
         raise NotFoundError(noun, ref)
     if len(matches) > 1:
         raise InvalidError(f"{noun} {ref} is ambiguous ({len(matches)} matches found)")
     return matches[0]
+
+
+def names_of(view: View, services: Iterable[Service]) -> list[str]:
+    """Return the names of services for a message, sorted; one phrase stands for all hidden ones."""
+    rows = list(services)
+    shown = sorted(service.spec.name for service in rows if view.shows(service))
+    return shown if len(shown) == len(rows) else [*shown, "(in another collection)"]

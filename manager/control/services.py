@@ -11,7 +11,10 @@ from collections import Counter
 from functools import partial
 from typing import Literal
 
+import msgspec
+
 from manager.control import service_changes as changes
+from manager.control.authoring import authored, with_ownership
 from manager.control.balance import PlannedMove, begun, obstacle_of, planned, refuse_bound
 from manager.control.history import KeptVersion, kept_versions, returned_to
 from manager.control.images.pinning import pinned
@@ -86,7 +89,8 @@ class ServiceControl:
 
         Values that a stored service of this name already has are accepted, as in an update.
         """
-        stored = next(iter(self._store.view().services.find("name", spec.name)), None)
+        view = self._store.view()
+        stored = next(filter(view.shows, view.services.find("name", spec.name)), None)
         check_service_spec(spec, stored.spec if stored is not None else None)
         refuse_unsupported(spec)
         refuse_disallowed(self._store.view(), spec)
@@ -130,9 +134,10 @@ class ServiceControl:
         def change(tx: Transaction) -> None:
             if service_id and new in tx.services:
                 return  # An earlier attempt has created the service.
-            refuse_disallowed(tx, spec)
+            owned = authored(tx, pinned(tx, spec))
+            refuse_disallowed(tx, owned)
             service = changes.created(
-                tx, new, pinned(tx, spec), version=tx.version, registry_auth=registry_auth
+                tx, new, owned, version=tx.version, registry_auth=registry_auth
             )
             tx.create(service)
             tx.create(changes.spec_version_of(service))
@@ -176,15 +181,12 @@ class ServiceControl:
             check_version("service", service, version)
             if rollback:
                 updated = changes.rolled_back(tx, service, now=tx.now, version=tx.version)
-                refuse_disallowed(tx, updated.spec, service.spec)
+                updated = _authored_rollback(tx, updated, service)
             else:
-                refuse_disallowed(tx, spec, service.spec)
+                owned = authored(tx, pinned(tx, spec, service.spec), service.spec)
+                refuse_disallowed(tx, with_ownership(spec, owned.task.ownership), service.spec)
                 updated = changes.updated(
-                    tx,
-                    service,
-                    pinned(tx, spec, service.spec),
-                    version=tx.version,
-                    registry_auth=registry_auth,
+                    tx, service, owned, version=tx.version, registry_auth=registry_auth
                 )
             write_update(tx, updated)
 
@@ -208,8 +210,7 @@ class ServiceControl:
             service = find_service(tx, ref)
             check_version("service", service, version)
             returned = returned_to(tx, service, number, now=tx.now, version=tx.version)
-            refuse_disallowed(tx, returned.spec, service.spec)
-            write_update(tx, returned)
+            write_update(tx, _authored_rollback(tx, returned, service))
 
         await self._store.update(change)
 
@@ -268,6 +269,15 @@ class ServiceControl:
             forget_removed_stack(tx, service.spec.labels)
 
         await self._store.update(change)
+
+
+def _authored_rollback(tx: Transaction, returned: Service, former: Service) -> Service:
+    """Check a rollback like an update. A template with another ownership is a new version."""
+    spec = authored(tx, returned.spec, former.spec, is_rollback=True)
+    refuse_disallowed(tx, spec, former.spec)
+    if spec == returned.spec:
+        return returned
+    return msgspec.structs.replace(returned, spec=spec, spec_version=tx.version)
 
 
 def _begin_moves(

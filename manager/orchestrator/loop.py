@@ -551,4 +551,12 @@ def _matters(event: Change) -> bool:
 def _traits(node: Node) -> tuple[object, ...]:
     """Return the properties of a node that decide whether tasks are placed or stay there."""
     state = (node.status.state, node.is_shutting_down)
-    return (node.spec, state, node.status.addr, node.description, node.role)
+    return (
+        node.spec,
+        state,
+        node.status.addr,
+        node.description,
+        node.role,
+        node.collection,
+        node.is_open,
+    )

@@ -103,7 +103,8 @@ class Versions:
         is_older = is_held_to_present and spec_version != service.spec_version
         may_stay = suits if is_older else rules.may_stay
         placement = spec.task.placement
-        if not placement.constraints and not (placement.platforms and may_stay is suits):
+        is_confined = placement.constraints or spec.task.ownership is not None
+        if not is_confined and not (placement.platforms and may_stay is suits):
             return self._nodes.keeping
         by_id = self._nodes.by_id
         return frozenset(n for n in self._nodes.keeping if may_stay(spec.task, by_id[n]))

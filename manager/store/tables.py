@@ -12,36 +12,48 @@ Invariants: every row is stored under its own `id`; every index holds exactly th
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, Protocol, TypeVar, cast
 
 import immutables
 import msgspec
 
 from proto.autoscaling import AUTOSCALE
+from proto.collections import ROOT
 from proto.errors import InvariantViolationError, UnavailableError
 from proto.fixed_addresses import has_fixed_address
 from proto.imagestore import stored_digest
 from proto.levels import FIRST_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
+    AccessSettings,
+    Account,
+    ApiToken,
     AttachedContainer,
     ClientCertificate,
     Cluster,
     ClusterImage,
+    Collection,
     Config,
     File,
     FileVersion,
+    Grant,
+    Group,
+    IdentityProvider,
     ImageTag,
+    Membership,
     Network,
     NetworkAddresses,
     Node,
+    NodeRole,
     Object,
+    Role,
     Secret,
     Service,
     ServiceSpec,
     ServiceSpecVersion,
     StackRevision,
     Task,
+    WebSettings,
     spec_version_id,
 )
 from proto.states import TaskState
@@ -194,6 +206,23 @@ def _stack_of(row: Service | Network | File) -> tuple[Hashable, ...]:
 _STACK: Index[Any] = Index("stack", _stack_of)
 
 
+def _collection_of(row: Network | File | Node | ImageTag) -> tuple[Hashable, ...]:
+    """Return no key for the default, so that clusters without collections keep no such index."""
+    return () if row.collection in {"", ROOT} else (row.collection,)
+
+
+def _service_collection(service: Service) -> tuple[Hashable, ...]:
+    ownership = service.spec.task.ownership
+    return () if ownership is None or ownership.collection == ROOT else (ownership.collection,)
+
+
+_COLLECTION: Index[Any] = Index("collection", _collection_of)
+_NAME: Index[Any] = Index(
+    "name", lambda row: (row.name.lower(),), unique_name=lambda row: row.name, is_folded=True
+)
+_ACCOUNT: Index[Any] = Index("account_id", lambda row: (row.account_id,) if row.account_id else ())
+
+
 CLUSTERS = TableSpec(1, "clusters", "cluster", Cluster)
 NODES = TableSpec(
     2,
@@ -205,6 +234,8 @@ NODES = TableSpec(
         Index("hostname", _node_hostnames, is_folded=True),
         Index("address", _node_addresses),
         Index("tunnel_key", _tunnel_keys),
+        Index("is_worker", lambda node: (NodeRole.MANAGER not in {node.role, node.spec.role},)),
+        _COLLECTION,
     ),
 )
 SERVICES = TableSpec(
@@ -229,6 +260,7 @@ SERVICES = TableSpec(
         Index("autoscaled", lambda service: (True,) if AUTOSCALE in service.spec.labels else ()),
         _STACK,
         Index("image", lambda service: _stored_images(service.spec, service.previous_spec)),
+        Index("collection", _service_collection),
     ),
 )
 SPEC_VERSIONS = TableSpec(
@@ -270,11 +302,12 @@ NETWORKS = TableSpec(
         Index("name", lambda network: (network.spec.name,) if not network.removed_at else ()),
         Index("vni", lambda network: (network.vni,)),
         _STACK,
+        _COLLECTION,
     ),
 )
 
-SECRETS = TableSpec(7, "secrets", "secret", Secret, (_FILE_NAME, _STACK))
-CONFIGS = TableSpec(8, "configs", "config", Config, (_FILE_NAME, _STACK))
+SECRETS = TableSpec(7, "secrets", "secret", Secret, (_FILE_NAME, _STACK, _COLLECTION))
+CONFIGS = TableSpec(8, "configs", "config", Config, (_FILE_NAME, _STACK, _COLLECTION))
 FILE_VERSIONS = TableSpec(
     9,
     "file_versions",
@@ -288,7 +321,10 @@ CLIENTS = TableSpec(
     "clients",
     "client",
     ClientCertificate,
-    (Index("name", lambda client: (client.name,), unique_name=lambda client: client.name),),
+    (
+        Index("name", lambda client: (client.name,), unique_name=lambda client: client.name),
+        _ACCOUNT,
+    ),
 )
 
 STACK_REVISIONS = TableSpec(
@@ -306,13 +342,53 @@ IMAGES = TableSpec(
     12, "images", "image", ClusterImage, (Index("image_id", lambda image: (image.image_id,)),)
 )
 IMAGE_TAGS = TableSpec(
-    13, "image_tags", "image name", ImageTag, (Index("image", lambda tag: (tag.digest,)),)
+    13,
+    "image_tags",
+    "image name",
+    ImageTag,
+    (Index("image", lambda tag: (tag.digest,)), _COLLECTION),
 )
+
+ACCOUNTS = TableSpec(14, "accounts", "account", Account, (_NAME,))
+GROUPS = TableSpec(
+    15,
+    "groups",
+    "organization or team",
+    Group,
+    (_NAME, Index("organization_id", lambda group: (group.organization_id,))),
+)
+MEMBERSHIPS = TableSpec(
+    16,
+    "memberships",
+    "membership",
+    Membership,
+    (_ACCOUNT, Index("group_id", lambda membership: (membership.group_id,))),
+)
+COLLECTIONS = TableSpec(17, "collections", "collection", Collection)
+ROLES = TableSpec(18, "roles", "role", Role, (_NAME,))
+GRANTS = TableSpec(
+    19,
+    "grants",
+    "grant",
+    Grant,
+    (
+        Index("subject_id", lambda grant: (grant.subject_id,)),
+        Index("role_id", lambda grant: (grant.role_id,)),
+        Index("collection", lambda grant: (grant.collection,)),
+    ),
+)
+ACCESS_SETTINGS = TableSpec(20, "access_settings", "access settings", AccessSettings)
+TOKENS = TableSpec(21, "tokens", "token", ApiToken, (_ACCOUNT,))
+PROVIDERS = TableSpec(22, "providers", "identity provider", IdentityProvider, (_NAME,))
+WEB_SETTINGS = TableSpec(23, "web_settings", "web settings", WebSettings)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
     *(SECRETS, CONFIGS, FILE_VERSIONS, CLIENTS, STACK_REVISIONS, IMAGES, IMAGE_TAGS),
+    *(ACCOUNTS, GROUPS, MEMBERSHIPS, COLLECTIONS, ROLES, GRANTS, ACCESS_SETTINGS),
+    *(TOKENS, PROVIDERS, WEB_SETTINGS),
 )
+_DEFAULT_ACCESS_SETTINGS = AccessSettings()
 
 _BY_KIND: dict[type[Any], int] = {spec.kind: i for i, spec in enumerate(TABLES)}
 _BY_NAME: dict[str, int] = {spec.name: i for i, spec in enumerate(TABLES)}
@@ -478,18 +554,34 @@ def _reindexed(index: Index[T], entries: _IndexMap, old: T | None, new: T | None
     return entries
 
 
+class Viewer(Protocol):
+    """The caller for whom a state is read; `manager.access.caller` implements it."""
+
+    def knows(self, view: View, row: Object) -> bool:
+        """Tell whether an object exists for this caller."""
+
+
 class View:
     """The state after one transaction: all tables at one version. It never changes.
 
     Attributes:
         version: how many transactions led to this state.
+        caller: for whom it is read; None for the cluster itself. The tables are complete in any
+            case: only what looks up a user's reference asks `shows`.
     """
 
-    __slots__ = ("_tables", "version")
+    __slots__ = ("_tables", "caller", "version")
 
-    def __init__(self, version: int, tables: tuple[TableView[Any], ...]) -> None:
+    def __init__(
+        self, version: int, tables: tuple[TableView[Any], ...], caller: Viewer | None = None
+    ) -> None:
         self.version = version
         self._tables = tables
+        self.caller = caller
+
+    def shows(self, row: Object) -> bool:
+        """Tell whether the caller may know that an object exists."""
+        return self.caller is None or self.caller.knows(self, row)
 
     @classmethod
     def empty(cls) -> View:
@@ -616,6 +708,56 @@ class View:
         Services, spec versions and stack revisions have such an index as well.
         """
         return self._tables[12]
+
+    @property
+    def accounts(self) -> TableView[Account]:
+        """Users and service accounts; index `name` (unique)."""
+        return self._tables[13]
+
+    @property
+    def groups(self) -> TableView[Group]:
+        """Organizations and teams; indexes `name` (unique) and `organization_id`."""
+        return self._tables[14]
+
+    @property
+    def memberships(self) -> TableView[Membership]:
+        """The members of groups, by `membership_id()`; indexes `account_id` and `group_id`."""
+        return self._tables[15]
+
+    @property
+    def collections(self) -> TableView[Collection]:
+        """Collections, by path. The tables of their objects have an index `collection`."""
+        return self._tables[16]
+
+    @property
+    def roles(self) -> TableView[Role]:
+        """Custom roles; index `name` (unique)."""
+        return self._tables[17]
+
+    @property
+    def grants(self) -> TableView[Grant]:
+        """Grants; indexes `subject_id`, `role_id` and `collection`."""
+        return self._tables[18]
+
+    @property
+    def access_settings(self) -> AccessSettings:
+        """The settings of access control, or their defaults."""
+        return next(iter(self._tables[19]), _DEFAULT_ACCESS_SETTINGS)
+
+    @property
+    def tokens(self) -> TableView[ApiToken]:
+        """API tokens; index `account_id`, which clients have as well."""
+        return self._tables[20]
+
+    @property
+    def providers(self) -> TableView[IdentityProvider]:
+        """Identity providers; index `name` (unique)."""
+        return self._tables[21]
+
+    @property
+    def web_settings(self) -> WebSettings | None:
+        """The settings of the HTTPS port; None while it is closed."""
+        return next(iter(self._tables[22]), None)
 
     def check(self) -> None:
         """Verify every table; raises `InvariantViolationError`."""

@@ -57,7 +57,7 @@ class Transaction(View):
     )
 
     def __init__(self, view: View, now: float) -> None:
-        super().__init__(view.version + 1, view.tables)
+        super().__init__(view.version + 1, view.tables, view.caller)
         self.base = view.version
         self.now = now
         self.bytes_max = TRANSACTION_BYTES_MAX

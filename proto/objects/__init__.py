@@ -1,6 +1,17 @@
 """The domain objects. A Spec is what users asked for, a Status is what was observed."""
 
 from proto.objects.absence import Absence, Departure, ObservedDelay
+from proto.objects.access import (
+    AccessSettings,
+    Account,
+    Collection,
+    Grant,
+    Group,
+    Membership,
+    Quota,
+    Role,
+    membership_id,
+)
 from proto.objects.clients import ClientCertificate
 from proto.objects.cluster import (
     LINK_MTU_MAX,
@@ -68,6 +79,7 @@ from proto.objects.network import (
     NetworkSpec,
     SubnetConfig,
 )
+from proto.objects.signin import ApiToken, IdentityProvider, WebSettings
 from proto.objects.spec import (
     HEALTH_NS_MIN,
     NANOSECONDS,
@@ -90,6 +102,7 @@ from proto.objects.spec import (
     NodeAvailability,
     NodeRole,
     NodeSpec,
+    Ownership,
     Placement,
     Platform,
     PortConfig,
@@ -110,6 +123,7 @@ from proto.objects.spec import (
     UpdateConfig,
     is_global,
     is_job,
+    ownership_of,
 )
 from proto.objects.stacks import StackRevision
 from proto.objects.standalone import (
@@ -146,6 +160,9 @@ __all__ = [
     "PREDEFINED_NETWORKS",
     "SUBNET_SIZE",
     "Absence",
+    "AccessSettings",
+    "Account",
+    "ApiToken",
     "AttachedContainer",
     "AttachmentRequest",
     "Attempts",
@@ -153,6 +170,7 @@ __all__ = [
     "Cluster",
     "ClusterImage",
     "ClusterSpec",
+    "Collection",
     "Config",
     "ConfigReference",
     "ContainerSpec",
@@ -174,8 +192,11 @@ __all__ = [
     "GenericResource",
     "GlobalJobMode",
     "GlobalMode",
+    "Grant",
+    "Group",
     "HealthConfig",
     "HostSettings",
+    "IdentityProvider",
     "ImageBlob",
     "ImageTag",
     "JobRun",
@@ -184,6 +205,7 @@ __all__ = [
     "LeftData",
     "Listener",
     "ManagerStatus",
+    "Membership",
     "Mount",
     "MountType",
     "Network",
@@ -201,12 +223,14 @@ __all__ = [
     "Object",
     "ObservedDelay",
     "ObservedObject",
+    "Ownership",
     "Placement",
     "Platform",
     "PortBinding",
     "PortConfig",
     "PortMode",
     "Privileges",
+    "Quota",
     "Reachability",
     "Rebalance",
     "RegistryAuth",
@@ -217,6 +241,7 @@ __all__ = [
     "Resources",
     "RestartCondition",
     "RestartPolicy",
+    "Role",
     "RootRotation",
     "RunOutcome",
     "Secret",
@@ -238,11 +263,14 @@ __all__ = [
     "UpdateConfig",
     "UpdateState",
     "UpdateStatus",
+    "WebSettings",
     "are_addresses_apart",
     "contents_of",
     "file_version_id",
     "is_global",
     "is_job",
+    "membership_id",
+    "ownership_of",
     "root_certificates_pem",
     "spec_version_id",
     "with_contents",

@@ -15,6 +15,7 @@ class ClientCertificate(Stored, frozen=True):
         valid_until: when the certificate expires, in seconds since the epoch.
         root_digest: hexadecimal SHA-256 of the PEM of the root certificate that issued it. The
             certificate is refused when the cluster does not trust this root any more.
+        account_id: the account whose rights it has; "" for an administrator's without an account.
     """
 
     id: ClientID
@@ -24,3 +25,4 @@ class ClientCertificate(Stored, frozen=True):
     name: str = ""
     valid_until: float = 0.0
     root_digest: str = ""
+    account_id: str = ""

@@ -22,6 +22,7 @@ from typing_extensions import override
 from proto.ids import ClusterID, NodeID, ServiceID, TaskID
 from proto.levels import FIRST_LEVEL
 from proto.objects.absence import Absence, Departure, ObservedDelay
+from proto.objects.access import AccessSettings, Account, Collection, Grant, Group, Membership, Role
 from proto.objects.clients import ClientCertificate
 from proto.objects.files import Config, FileVersion, Secret
 from proto.objects.images import ClusterImage, ImageTag
@@ -33,6 +34,7 @@ from proto.objects.network import (
     NetworkAddresses,
 )
 from proto.objects.notes import At
+from proto.objects.signin import ApiToken, IdentityProvider, WebSettings
 from proto.objects.spec import (
     ClusterSpec,
     GenericResource,
@@ -204,6 +206,10 @@ class Node(Stored, frozen=True):
     absence: Absence | None = None
     # The largest recent delay of its heartbeats.
     delay: ObservedDelay | None = None
+    # The collection to which it was moved; with "" it is in that of its role.
+    collection: str = ""
+    # Whether users may place workloads on it without a grant. The leader keeps this up to date.
+    is_open: bool = False
 
     @property
     def is_shutting_down(self) -> bool:
@@ -601,6 +607,16 @@ Object = (
     | StackRevision
     | ClusterImage
     | ImageTag
+    | Account
+    | Group
+    | Membership
+    | Collection
+    | Role
+    | Grant
+    | AccessSettings
+    | ApiToken
+    | IdentityProvider
+    | WebSettings
 )
 
 ObservedObject = Cluster | Node | Service

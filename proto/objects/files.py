@@ -54,6 +54,7 @@ class File(Stored, frozen=True):
     spec: FileSpec = FileSpec()
     content: int = 1
     is_unfinished: bool = False
+    collection: str = "/"
 
 
 class Secret(File, frozen=True):

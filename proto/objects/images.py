@@ -56,3 +56,4 @@ class ImageTag(Stored, frozen=True):
     created_at: float = 0.0
     updated_at: float = 0.0
     digest: str = ""
+    collection: str = "/"

@@ -96,6 +96,7 @@ class Network(Stored, frozen=True):
     subnets: tuple[SubnetConfig, ...] = ()
     vni: int = 0
     removed_at: float = 0.0
+    collection: str = "/"
 
 
 NODE_NETWORKS: Mapping[str, Network] = {

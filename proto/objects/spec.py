@@ -291,6 +291,32 @@ class NetworkAttachmentConfig(Stored, frozen=True):
     driver_options: Annotated[Mapping[str, str], At("DriverOpts")] = {}
 
 
+class Ownership(Stored, frozen=True):
+    """The collection of a task template, and what the caller who wrote it may use on nodes.
+
+    The leader sets it; the defaults are an administrator's. It is part of the template, so that a
+    template never runs with the rights of a later author, not even after an automatic rollback.
+
+    Attributes:
+        nodes: the subtrees of collections whose nodes may run the tasks; `volumes` and `images` are
+            those whose existing volumes and cached images they may use.
+        has_default_nodes: whether the nodes that all users have by default may run them, too.
+        has_host_access: whether they may use a volume that reaches into the node.
+        api_account: the ID of the service account of their API socket; "" if they have none.
+    """
+
+    collection: str = "/"
+    nodes: tuple[str, ...] = ("/",)
+    has_default_nodes: bool = False
+    volumes: tuple[str, ...] = ("/",)
+    images: tuple[str, ...] = ("/",)
+    has_host_access: bool = True
+    api_account: str = ""
+
+
+_UNRESTRICTED = Ownership()
+
+
 class TaskSpec(Stored, frozen=True):
     """The template that a service's tasks are made from."""
 
@@ -302,6 +328,12 @@ class TaskSpec(Stored, frozen=True):
     networks: tuple[NetworkAttachmentConfig, ...] = ()
     force_update: Always[int] = 0
     runtime: Unsaid[str] = "container"
+    ownership: Annotated[Ownership | None, At("")] = None
+
+
+def ownership_of(task: TaskSpec) -> Ownership:
+    """Return the ownership of a template; one without any is in `/` and is not restricted."""
+    return task.ownership or _UNRESTRICTED
 
 
 class ReplicatedMode(Stored, frozen=True, tag="replicated"):

@@ -12,11 +12,12 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from manager.allocator.endpoints import network_of
 from manager.allocator.growth import check_capacity
 from manager.allocator.networks import create_network
 from manager.control import service_changes
+from manager.control.admission import placed, require_on_named, with_spec
 from manager.control.advice import warnings_about
+from manager.control.authoring import authored, shown_network
 from manager.control.contents import (
     content_of,
     give_contents,
@@ -34,7 +35,12 @@ from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.store import Transaction, View
 from manager.store.privileges import refuse_disallowed
-from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError, SwarmError
+from proto.errors import (
+    DeniedError,
+    InvalidError,
+    ResourceExhaustedError,
+    SwarmError,
+)
 from proto.ids import NetworkID, ServiceID, new_id
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Config, File, FileSpec, NetworkSpec, Secret, Service, ServiceSpec, is_job
@@ -87,6 +93,7 @@ class _Application:
         self._failed: set[tuple[str, str]] = set()
         self._contents: dict[str, int] = {}
         self._changed_files: list[File] = []
+        self._is_denied = False
 
     def run(self) -> Applied:
         tx, deployment = self._tx, self._deployment
@@ -112,7 +119,7 @@ class _Application:
         for wanted in sorted(deployment.services, key=_has_dynamic_port):
             self._attempt("service", wanted.spec.name, self._put_service, wanted)
         followers = self._update_other_users(names)
-        refuse(self._stack, self._problems)
+        refuse(self._stack, self._problems, is_denied=self._is_denied)
         return Applied(followers, self._warnings)
 
     def _attempt(self, noun: str, name: str, step: Callable[..., str], *arguments: object) -> None:
@@ -121,6 +128,7 @@ class _Application:
             problem = step(*arguments)
         except SwarmError as error:
             problem = error.message
+            self._is_denied |= isinstance(error, DeniedError) and self._tx.caller is not None
         if problem:
             self._failed.add((noun, name))
             is_named = problem.startswith((f"{noun} {name}", f'{noun} "{name}"'))
@@ -130,6 +138,11 @@ class _Application:
 
     def _check_capacity(self, specs: list[ServiceSpec], pruned: set[str]) -> None:
         """End at once if the tasks cannot all get addresses: each service would report that."""
+        targets = {attachment.target for spec in specs for attachment in spec.task.networks}
+        if self._tx.caller is not None and not all(
+            shown_network(self._tx, name) for name in targets
+        ):
+            return  # The size of a hidden network must not show; its services report it as missing.
         try:
             check_capacity(self._tx, specs, pruned)
         except ResourceExhaustedError as error:
@@ -138,9 +151,7 @@ class _Application:
             return  # A service has an invalid constraint, which its own validation reports.
 
     def _check_external(self, name: str) -> str:
-        try:
-            network_of(self._tx, name)
-        except NotFoundError:
+        if shown_network(self._tx, name) is None:
             return (
                 f'network "{name}" is declared as external, but could not be found. You need to '
                 "create a swarm-scoped network before the stack is deployed"
@@ -152,9 +163,10 @@ class _Application:
         row = next(tx.networks.find("name", spec.name), None)
         if row is None:
             check_network_spec(spec)
-            create_network(tx, NetworkID(new_id(self._rng)), spec)
+            create_network(tx, NetworkID(new_id(self._rng)), spec, placed(tx, "network", spec))
             self._warnings += filter(None, [note_on(spec)])
             return ""
+        require_on_named(tx, row, "create")
         problem = obstacles.foreign("network", row.spec, self._stack)
         if problem := problem or obstacles.network_obstacle(tx, row, spec, self._stack):
             return problem
@@ -163,7 +175,7 @@ class _Application:
         )
         if changed != row.spec:
             check_network_spec(changed)
-            tx.update(replace(row, spec=changed))
+        tx.update(with_spec(tx, "network", row, changed))
         return ""
 
     def _put_file(self, kind: type[F], spec: FileSpec) -> str:
@@ -171,8 +183,12 @@ class _Application:
         check_file_spec(spec, KINDS[kind])
         stored = replace(spec, data=b"")
         row = next(tx.table(kind).find("name", spec.name), None)
+        if row is not None:
+            is_own = row.spec.labels.get(NAMESPACE_LABEL, self._stack) == self._stack
+            require_on_named(tx, row, "update" if is_own else "use")
         if row is None:
-            row = tx.create(kind(id=new_id(self._rng), spec=stored))
+            collection = placed(tx, noun, stored)
+            row = tx.create(kind(id=new_id(self._rng), spec=stored, collection=collection))
             keep_content(tx, row.id, row.content, spec.data)
         elif is_borrowed(tx, noun, row, self._stack, spec.data):
             self._warnings.append(
@@ -185,7 +201,7 @@ class _Application:
                 "a new name in the file"
             )
         else:
-            row = tx.update(replace(row, spec=stored))
+            row = tx.update(with_spec(tx, noun, row, stored))
             if row.is_unfinished or spec.data != content_of(tx, row.id, row.content):
                 row = set_content(tx, row, spec.data)
                 self._changed_files.append(row)
@@ -216,6 +232,7 @@ class _Application:
         service = service_named(tx, wanted.spec.name)
         former = None if service is None else service.spec
         if service is not None:
+            require_on_named(tx, service, "update")
             problem = obstacles.foreign("service", service.spec, self._stack) or (
                 obstacles.mode_obstacle(
                     service, wanted.spec, is_rollback=bool(self._deployment.restores)
@@ -231,6 +248,7 @@ class _Application:
         if not self._deployment.restores:
             spec = pinned(tx, spec, former, is_deployment=not wanted.keeps_image)
             self._warnings += source_notes(lambda: tx.nodes, spec, former)
+        spec = authored(tx, spec, former, is_rollback=bool(self._deployment.restores and former))
         self._warnings += warnings_about(spec)
         if service is None:
             self._create_service(spec, wanted)
@@ -273,9 +291,15 @@ class _Application:
             try:
                 is_changed = give_contents(tx, service.id, numbers)
             except SwarmError as error:
-                self._problems.append(f"service {service.spec.name}: {error.message}")
+                problem = f"service {service.spec.name}: {error.message}"
+                hidden = "a service in another collection cannot take the new contents"
+                self._problems.append(problem if tx.shows(service) else hidden)
                 continue
-            if is_changed and service.spec.labels.get(NAMESPACE_LABEL) != self._stack:
+            if (
+                is_changed
+                and tx.shows(service)
+                and service.spec.labels.get(NAMESPACE_LABEL) != self._stack
+            ):
                 followers.append(service.id)
         return sorted(followers)
 

@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from manager.control.admission import finish_admission, require_on_stack
 from manager.control.networks import NetworkControl
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.request import Deployment, check_deployment
@@ -129,7 +130,12 @@ class StackControl:
             if not self._store.view().networks.count("name", network.name):
                 await self._networks.wait_for_removals(network)
         return await self._run(
-            deployment.stack, lambda _: deployment, checks, origin, is_dry_run=is_dry_run
+            deployment.stack,
+            lambda _: deployment,
+            checks,
+            origin,
+            action="stack.deploy",
+            is_dry_run=is_dry_run,
         )
 
     async def roll_back(
@@ -152,7 +158,14 @@ class StackControl:
         def deployment_in(view: View) -> Deployment:
             return restoring(view, revision_numbered(view, stack, number), auths)
 
-        return await self._run(stack, deployment_in, SpecChecks(), origin, is_dry_run=is_dry_run)
+        return await self._run(
+            stack,
+            deployment_in,
+            SpecChecks(),
+            origin,
+            action="stack.rollback",
+            is_dry_run=is_dry_run,
+        )
 
     async def _run(
         self,
@@ -161,6 +174,7 @@ class StackControl:
         checks: SpecChecks,
         origin: Origin,
         *,
+        action: str,
         is_dry_run: bool,
     ) -> Outcome:
         def change(tx: Transaction) -> Outcome:
@@ -168,7 +182,12 @@ class StackControl:
             if earlier := _earlier_attempt(view, stack, origin):
                 return earlier
             target = Transaction(view, tx.now) if is_dry_run else tx
-            return _deploy(target, view, deployment_in(view), checks, origin, rng=self._rng)
+            require_on_stack(view, stack, action)
+            outcome = _deploy(target, view, deployment_in(view), checks, origin, rng=self._rng)
+            require_on_stack(target, stack, action)
+            if is_dry_run:
+                finish_admission(target)
+            return outcome
 
         return await self._store.update(change)
 

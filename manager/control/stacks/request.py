@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from manager.control.registry_auth import AuthSource
-from proto.errors import InvalidError
+from proto.errors import DeniedError, InvalidError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec
 from proto.stacks import check_stack_name
@@ -84,15 +84,17 @@ def _problems(deployment: Deployment) -> Iterator[str]:
                 )
 
 
-def refuse(stack: str, problems: list[str]) -> None:
+def refuse(stack: str, problems: list[str], *, is_denied: bool = False) -> None:
     """Raise one error for all problems of a deployment, if it has any.
 
     Raises:
         InvalidError: with a line for each problem.
+        DeniedError: the same, if one of them is a missing permission.
     """
     if not problems:
         return
     lines = problems[:PROBLEMS_SHOWN_MAX]
     if len(problems) > len(lines):
         lines.append(f"and {len(problems) - len(lines)} more problems")
-    raise InvalidError("\n  ".join([f"stack {stack} was not changed:", *lines]))
+    error = DeniedError if is_denied else InvalidError
+    raise error("\n  ".join([f"stack {stack} was not changed:", *lines]))

@@ -65,13 +65,17 @@ def with_files(view: View, spec: ServiceSpec, contents: Mapping[str, int]) -> Se
     secrets, configs = [], []
     for secret in container.secrets:
         row = _named(
-            list(view.secrets.find("name", secret.secret_name)), "secret", secret.secret_name
+            [row for row in view.secrets.find("name", secret.secret_name) if view.shows(row)],
+            "secret",
+            secret.secret_name,
         )
         version = secret.version or contents.get(row.id, 0)
         secrets.append(replace(secret, secret_id=SecretID(row.id), version=version))
     for config in container.configs:
         row = _named(
-            list(view.configs.find("name", config.config_name)), "config", config.config_name
+            [row for row in view.configs.find("name", config.config_name) if view.shows(row)],
+            "config",
+            config.config_name,
         )
         version = config.version or contents.get(row.id, 0)
         configs.append(replace(config, config_id=ConfigID(row.id), version=version))

@@ -19,6 +19,7 @@ from aiohttp import web
 
 from engine.app import make_app
 from engine.backend import NodeInfo, SwarmFacts
+from engine.gate.clusterpolicy import ClusterPolicy
 from engine.peers import Joined, Quorum
 from engine.server import Listener, TlsListener, serve_tls, serve_unix
 from manager.authority.authority import CertificateAuthority
@@ -311,7 +312,12 @@ class Managers:
     async def _serve(self, name: str) -> None:
         manager = Manager(name, self.store, self.pki.credentials(name))
         port, manager.app = (
-            make_app(manager, peers=manager, pause_seconds_max=self._pause_seconds_max)
+            make_app(
+                manager,
+                peers=manager,
+                pause_seconds_max=self._pause_seconds_max,
+                policy=ClusterPolicy(manager, SystemClock()),
+            )
             for _ in range(2)
         )
         manager.tls = await serve_tls(port, "127.0.0.1:0", manager.credentials)

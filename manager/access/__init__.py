@@ -1,0 +1,1 @@
+"""Decides what callers may do; see README.md."""

@@ -1,0 +1,132 @@
+"""All actions, by who may have them, and the built-in roles. Pure.
+
+An action that is not named here is for administrators only, and fails a test.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from proto.objects import Role
+
+# ruff: noqa: S106 -- The argument `secret` names a kind of object.
+
+
+def _actions(**verbs: str) -> frozenset[str]:
+    return frozenset(f"{kind}.{verb}" for kind, words in verbs.items() for verb in words.split())
+
+
+HOST_ACCESS = "host.access"
+"""Allows whatever the allow lists do not: privileged mode, host paths, devices and the like."""
+SCHEDULE = "node.schedule"
+
+OPEN = _actions(
+    system="ping version info df",
+    swarm="inspect",
+    event="list",
+    plugin="list inspect",
+    access="check",
+    user="list inspect",
+    account="list inspect",
+    org="list inspect",
+    team="list inspect",
+    role="list inspect",
+)
+"""Every authenticated caller has these. Their handlers show only what the caller may see."""
+
+SELF_SERVICE = _actions(
+    client="list create revoke",
+)
+"""Users have these for their own credentials; their handlers see to that."""
+
+ADMIN_ONLY = _actions(
+    swarm="init join leave update unlock unlock-key backup restore rejoin read-ca simulate",
+    node="join withdraw heartbeat",
+    image="transfer",
+    build="relay",
+    audit="read",
+    doctor="check",
+    access="inspect update",
+    user="create update remove",
+    account="create update remove",
+    org="create update remove",
+    team="create update remove",
+    role="create update remove",
+)
+"""No role can have these, because they give control of the cluster or show all of it."""
+
+_VIEW = _actions(
+    service="list inspect logs explain",
+    task="list inspect logs",
+    stack="inspect",
+    container="list inspect logs top stats diff wait",
+    network="list inspect",
+    volume="list inspect",
+    secret="list inspect",
+    config="list inspect",
+    image="list inspect",
+    node="list inspect",
+    collection="list inspect",
+    metrics="read",
+)
+_WORKLOADS = _actions(
+    service="create validate update remove rebalance",
+    stack="deploy rollback",
+    container="create start stop restart kill pause unpause rename update remove prune attach",
+    network="create validate remove prune connect disconnect",
+    volume="create remove prune use",
+    secret="create update remove use",
+    config="create update remove use",
+    image="create load save tag push remove prune publish unpublish use",
+    build="create list prune",
+    registry="login inspect",
+)
+_CONTROL = _actions(
+    host="access",
+    container="exec port-forward copy-from copy-to export commit",
+    service="trace",
+    network="diagnose",
+    node="update remove schedule",
+    collection="create update remove",
+    grant="list inspect create remove",
+)
+GRANTABLE = _VIEW | _WORKLOADS | _CONTROL
+"""Roles give these on collections."""
+
+FILTERED = frozenset(action for action in GRANTABLE if action.endswith(".list")) - {"build.list"}
+"""Every caller may ask for these lists, and gets the objects on which they have the action."""
+
+HANDLER_CHECKED = _actions(
+    service="create validate",
+    stack="deploy",
+    network="create validate prune",
+    secret="create",
+    config="create",
+    collection="create update remove",
+    grant="create",
+    registry="login inspect",
+)
+"""A request with one of these that names no existing object passes the gate if the caller has the
+action anywhere; its handler or transaction then decides. With others, it needs the action on `/`.
+"""
+
+SCHEDULER_ACTIONS = _actions(node="list inspect schedule")
+RESTRICTED_ACTIONS = _VIEW | _WORKLOADS
+
+
+def _built_in(name: str, description: str, actions: frozenset[str]) -> tuple[str, Role]:
+    return name, Role(id=name, name=name, description=description, actions=tuple(sorted(actions)))
+
+
+BUILT_IN_ROLES: Mapping[str, Role] = dict(
+    (
+        _built_in("view-only", "Sees objects and changes nothing", _VIEW),
+        _built_in(
+            "restricted-control",
+            "Creates and changes workloads, but nothing that reaches the node",
+            RESTRICTED_ACTIONS,
+        ),
+        _built_in("scheduler", "Sees nodes and places workloads on them", SCHEDULER_ACTIONS),
+        _built_in("full-control", "Does everything; root on the nodes that it can use", GRANTABLE),
+    )
+)

@@ -1,0 +1,42 @@
+"""The caller on whose behalf the control API reads and changes the state. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from manager.access.places import place_of
+from manager.access.rights import Rights
+from manager.store import View
+from proto.objects import Object
+
+
+class Caller:
+    """The caller of one request.
+
+    Attributes:
+        requested: the request's parameter `collection`; "" if it has none.
+        authored: the names of the services whose new specs were checked for this caller.
+    """
+
+    def __init__(self, rights: Callable[[], Rights], requested: str = "") -> None:
+        """Ask `rights` each time, since a request may outlast a grant."""
+        self._rights = rights
+        self.requested = requested
+        self.authored: set[str] = set()
+
+    @property
+    def rights(self) -> Rights:
+        """What the caller may do now; raises `DeniedError` once the credential is revoked."""
+        return self._rights()
+
+    def knows(self, view: View, row: Object) -> bool:
+        """Tell whether an object exists for this caller; one without a collection does."""
+        rights = self.rights
+        place = None if rights.is_admin else place_of(view, row)
+        return place is None or rights.knows(*place)
+
+
+def caller_of(view: View) -> Caller | None:
+    """Return for whom a state is read; None for the cluster itself, or without access control."""
+    assert view.caller is None or isinstance(view.caller, Caller)
+    return view.caller

@@ -1,0 +1,163 @@
+"""The collection of each object of the cluster, and the one that a request asks for. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from manager.access.rights import Rights
+from manager.store import View
+from proto.collections import (
+    BUILT_IN_COLLECTIONS,
+    COLLECTION_LABEL,
+    PRIVATE,
+    ROOT,
+    SHARED,
+    SYSTEM,
+    collection_of_node,
+    parent_of,
+    parse_collection,
+)
+from proto.errors import InvalidError, NotFoundError
+from proto.objects import (
+    Config,
+    ImageTag,
+    Network,
+    Node,
+    Object,
+    Secret,
+    Service,
+    Task,
+    ownership_of,
+    spec_version_id,
+)
+
+_KINDS: Mapping[str, type[Object]] = {
+    "service": Service,
+    "task": Task,
+    "network": Network,
+    "secret": Secret,
+    "config": Config,
+    "node": Node,
+}
+_NOUNS = {ImageTag: "image", **{kind: noun for noun, kind in _KINDS.items()}}
+
+
+def is_access_used(view: View) -> bool:
+    """Tell whether the cluster has an account or a collection of its own."""
+    return bool(len(view.accounts) or len(view.collections))
+
+
+def default_node_collections(view: View) -> tuple[str, ...]:
+    """Return the collections on whose own nodes users have the role Scheduler without a grant."""
+    settings = view.access_settings
+    shared = (SHARED,) if settings.schedules_on_shared else ()
+    is_alone = settings.schedules_on_shared and not view.nodes.count("is_worker", True)
+    return (*shared, SYSTEM) if settings.schedules_on_managers or is_alone else shared
+
+
+def collection_exists(view: View, path: str) -> bool:
+    """Tell whether a collection exists. A user's private one does before its first use, too."""
+    if path in BUILT_IN_COLLECTIONS or path in view.collections:
+        return True
+    return private_owner(view, path) != ""
+
+
+def private_owner(view: View, path: str) -> str:
+    """Return the ID of the user after whom a path is named; "" if there is none."""
+    name = path.rpartition("/")[2]
+    named = view.accounts.find("name", name) if parent_of(path) == PRIVATE else ()
+    return next((row.id for row in named if row.name == name and not row.is_service), "")
+
+
+def missing_collection(path: str) -> NotFoundError:
+    """Return the error for a collection that does not exist."""
+    return NotFoundError("collection", path, f"collection {path} not found")
+
+
+def collection_of_service(service: Service) -> str:
+    """Return the collection of a service."""
+    ownership = service.spec.task.ownership
+    return ROOT if ownership is None else ownership.collection
+
+
+def collection_of_task(view: View, task: Task) -> str:
+    """Return the collection of a task, which keeps its own while its service is being moved."""
+    row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
+    if row is not None:
+        return ownership_of(row.spec.task).collection
+    service = view.services.get(task.service_id)
+    return ROOT if service is None else collection_of_service(service)
+
+
+def place_of(view: View, row: Object) -> tuple[str, str] | None:
+    """Return the kind of an object as actions name it, and its collection; None if it has none."""
+    match row:
+        case Service():
+            return "service", collection_of_service(row)
+        case Task():
+            return "task", collection_of_task(view, row)
+        case Node():
+            return "node", collection_of_node(row)
+        case Network() | Secret() | Config() | ImageTag():
+            return _NOUNS[type(row)], row.collection
+        case _:
+            return None
+
+
+def asked_collection(view: View | None, parameter: str, labels: Mapping[str, str]) -> str:
+    """Return the collection that a request names; "" if it names none.
+
+    The parameter wins over the label, so that one compose file can be deployed anywhere. The label
+    means nothing in a cluster that does not use access control, as in earlier versions.
+
+    Raises:
+        InvalidError: the path is malformed.
+    """
+    if parameter:
+        return parse_collection(parameter)
+    label = labels.get(COLLECTION_LABEL, "")
+    return parse_collection(label) if label and view is not None and is_access_used(view) else ""
+
+
+def checked_collection(view: View | None, rights: Rights, asked: str, action: str) -> str:
+    """Return the collection for a new object: the one that was asked for, or the default.
+
+    Raises:
+        DeniedError: the caller lacks the action there, whether the collection exists or not.
+        NotFoundError: it does not exist.
+        InvalidError: the caller has named none and has no default.
+    """
+    path = asked or rights.default_collection
+    if not path:
+        raise InvalidError(
+            f"{rights.name} has no default collection: name one with --collection, or with the "
+            f"label {COLLECTION_LABEL}"
+        )
+    rights.require(action, path)
+    if path != ROOT and (view is None or not collection_exists(view, path)):
+        raise missing_collection(path)
+    return path
+
+
+def stack_collections(view: View, stack: str) -> tuple[str, ...]:
+    """Return the collections of a stack's objects, sorted; () if it has none."""
+    found = {collection_of_service(row) for row in view.services.find("stack", stack)}
+    for table in (view.networks, view.secrets, view.configs):
+        found.update(row.collection for row in table.find("stack", stack))
+    return tuple(sorted(found))
+
+
+def collections_of_named(view: View, kind: str, row_id: str, name: str) -> tuple[str, ...]:
+    """Return the collections of the objects with an ID, or without one with a name."""
+    if kind == "stack":
+        return stack_collections(view, name or row_id)
+    if kind not in _KINDS:
+        return ()
+    table = view.table(_KINDS[kind])
+    rows: list[Object | None] = [table.get(row_id)]
+    if not row_id and kind != "task":
+        rows += table.find("name", name)
+    if kind == "node" and not row_id:
+        rows += view.nodes.find("hostname", name)
+    places = (place_of(view, row) for row in rows if row is not None)
+    return tuple(sorted({place[1] for place in places if place is not None}))

@@ -1,0 +1,178 @@
+"""Adds up what the workloads of collections may use, and enforces their quotas. Pure.
+
+Quotas count what specs ask for, not what runs, so a change is rejected before any task starts. A
+change that does not raise the usage is always accepted, also if a quota was lowered below it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple, assert_never
+
+from manager.access.places import collection_of_service
+from manager.store import View
+from proto.autoscaling import scaling_rule
+from proto.collections import ROOT, ancestors, is_within
+from proto.errors import DeniedError
+from proto.objects import (
+    GlobalJobMode,
+    GlobalMode,
+    Quota,
+    ReplicatedJobMode,
+    ReplicatedMode,
+    Service,
+    ServiceSpec,
+)
+from scheduler.filters import may_use_node
+
+
+class Usage(NamedTuple):
+    """What workloads may use at most; the first four fields are those of `Quota`.
+
+    Attributes:
+        without_cpu_limit: how many of the tasks have no CPU limit; the last field is for memory.
+    """
+
+    nano_cpus: int = 0
+    memory_bytes: int = 0
+    tasks: int = 0
+    ports: int = 0
+    without_cpu_limit: int = 0
+    without_memory_limit: int = 0
+
+
+def usage_of_tasks(count: int, nano_cpus: int, memory_bytes: int, ports: int) -> Usage:
+    """Return the usage of some equal tasks or containers; a limit of 0 means none."""
+    return Usage(
+        *(count * nano_cpus, count * memory_bytes, count, ports),
+        without_cpu_limit=0 if nano_cpus else count,
+        without_memory_limit=0 if memory_bytes else count,
+    )
+
+
+def total(usages: Iterable[Usage]) -> Usage:
+    """Add up usages."""
+    return Usage(*map(sum, zip(*usages, strict=True)))
+
+
+def usage_of_service(view: View, service: Service) -> Usage:
+    """Return a service's usage; during an update that may roll back, the larger of both specs."""
+    spec, previous, status = service.spec, service.previous_spec, service.update_status
+    usage = _usage_of_spec(view, spec)
+    may_return = (
+        spec.update is not None
+        and spec.update.failure_action == "rollback"
+        and service.previous_spec_version != service.spec_version
+        and (status is None or status.state.is_active or status.state.is_paused)
+    )
+    if previous is None or not may_return:
+        return usage
+    return Usage(*map(max, usage, _usage_of_spec(view, previous)))
+
+
+def _usage_of_spec(view: View, spec: ServiceSpec) -> Usage:
+    match spec.mode:
+        case ReplicatedMode(replicas=count):
+            rule = scaling_rule(spec.labels)
+            count = max(count, rule.most) if rule else count
+        case ReplicatedJobMode(at_once=count):
+            pass
+        case GlobalMode() | GlobalJobMode():
+            count = max(sum(may_use_node(spec.task, node) for node in view.nodes), 1)
+        case mode:
+            assert_never(mode)
+    limits, reserved = spec.task.resources.limits, spec.task.resources.reservations
+    return usage_of_tasks(
+        count,
+        limits.nano_cpus and max(limits.nano_cpus, reserved.nano_cpus),
+        limits.memory_bytes and max(limits.memory_bytes, reserved.memory_bytes),
+        len(spec.endpoint.ports) if spec.endpoint else 0,
+    )
+
+
+def usage_in(view: View, subtree: str) -> Usage:
+    """Return the usage of the services in a collection and below it."""
+    services: Iterable[Service] = view.services
+    if subtree != ROOT:
+        paths = (path for path in view.services.keys("collection") if is_within(path, subtree))
+        services = (row for path in paths for row in view.services.find("collection", path))
+    return total(usage_of_service(view, service) for service in services)
+
+
+def quotas_over(view: View, collection: str) -> Iterator[tuple[str, Quota]]:
+    """Yield the quotas of a collection and of those above it, each with its path."""
+    for path in ancestors(collection):
+        row = view.collections.get(path)
+        if row is not None and row.quota != Quota():
+            yield path, row.quota
+
+
+def check_services(view: View, changed: Iterable[tuple[Service | None, Service | None]]) -> None:
+    """Reject changes of services, each as its old and new row, that `view` has already.
+
+    Raises:
+        DeniedError: they raise a usage above its quota.
+    """
+    quotas: dict[str, Quota] = {}
+    sides: tuple[dict[str, list[Usage]], dict[str, list[Usage]]] = {}, {}
+    for pair in changed:
+        for service, side in zip(pair, sides, strict=True):
+            for path, quota in quotas_over(view, collection_of_service(service)) if service else ():
+                assert service is not None
+                quotas[path] = quota
+                side.setdefault(path, []).append(usage_of_service(view, service))
+    for path, quota in sorted(quotas.items()):
+        old, new = (total(side.get(path, ())) for side in sides)
+        if any(after > before for before, after in zip(old, new, strict=True)):
+            _check(path, quota, usage_in(view, path), old, new)
+
+
+def check_containers(
+    view: View,
+    collection: str,
+    usage: Usage,
+    *,
+    former: Usage = Usage(),  # noqa: B008 -- immutable
+    others: Iterable[tuple[str, Usage]] = (),
+) -> None:
+    """Reject a standalone container that raises a usage above its quota.
+
+    Args:
+        view: the state of the cluster.
+        collection: the container's collection.
+        usage: what the container will use; `former` is what it has used until now.
+        former: see `usage`.
+        others: the collection and usage of each other container of this node.
+
+    Raises:
+        DeniedError: the message names the quota.
+    """
+    quotas = list(quotas_over(view, collection))
+    local = list(others) if quotas else []
+    for path, quota in quotas:
+        within = (used for place, used in local if is_within(place, path))
+        _check(path, quota, total([usage_in(view, path), usage, *within]), former, usage)
+
+
+def _check(path: str, quota: Quota, used: Usage, old: Usage, new: Usage) -> None:
+    for noun, limit, before, after in (
+        ("CPU", quota.nano_cpus, old.without_cpu_limit, new.without_cpu_limit),
+        ("memory", quota.memory_bytes, old.without_memory_limit, new.without_memory_limit),
+    ):
+        if limit is not None and after > before:
+            raise DeniedError(
+                f"collection {path} has a {noun} quota, so each workload in it needs a {noun} "
+                f"limit: set one, such as with --limit-{noun.lower()}"
+            )
+    for field, noun, unit, suffix in (
+        ("nano_cpus", "CPU", 1e9, ""),
+        ("memory_bytes", "memory", 2**20, " MiB"),
+        ("tasks", "tasks", 1, ""),
+        ("ports", "published ports", 1, ""),
+    ):
+        limit, wanted = getattr(quota, field), getattr(used, field)
+        if limit is not None and wanted > limit and getattr(new, field) > getattr(old, field):
+            raise DeniedError(
+                f"quota exceeded: the {noun} of collection {path} would come to "
+                f"{wanted / unit:.10g}{suffix}, but its quota is {limit / unit:.10g}{suffix}"
+            )

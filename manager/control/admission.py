@@ -1,0 +1,207 @@
+"""Puts the objects of a transaction into collections, and checks them against its caller. Pure.
+
+These checks run within the transaction, on the very rows that it stores. So it makes no difference
+whether a spec comes from a create, an update, a rollback or a stack, and nothing can change between
+the check and the write. Without a caller, objects keep their collections and new ones go to `/`.
+`authoring.py` does the same for the specs of services.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TypeVar
+
+import msgspec
+
+from manager.access.allowlist import require_host_access
+from manager.access.caller import Caller, caller_of
+from manager.access.places import (
+    asked_collection,
+    checked_collection,
+    collection_of_service,
+    place_of,
+    private_owner,
+    stack_collections,
+)
+from manager.access.quotas import check_services
+from manager.access.rights import Rights
+from manager.access.servicelist import CLUSTER_OBJECTS
+from manager.store import Transaction, View
+from proto.collections import COLLECTION_LABEL, ROOT, ancestors
+from proto.errors import InvariantViolationError, NameConflictError
+from proto.names import NAMESPACE_LABEL
+from proto.objects import (
+    Collection,
+    Config,
+    File,
+    FileSpec,
+    Network,
+    NetworkSpec,
+    Secret,
+    Service,
+    contents_of,
+    with_contents,
+)
+from proto.text import quoted
+
+R = TypeVar("R", Network, Secret, Config)
+replace = msgspec.structs.replace
+
+
+def collection_of_new(view: View, caller: Caller, kind: str, labels: Mapping[str, str]) -> str:
+    """Return the collection of a new object: the one asked for, its stack's, or the default."""
+    stack = _joined_stack(view, caller.rights, kind, labels, {})
+    asked = asked_collection(view, caller.requested, labels)
+    if not asked and len(stack) == 1:
+        asked = stack[0]
+    return checked_collection(view, caller.rights, asked, f"{kind}.create")
+
+
+def collection_of_changed(
+    view: View,
+    caller: Caller,
+    kind: str,
+    present: str,
+    *,
+    old: Mapping[str, str],
+    new: Mapping[str, str],
+) -> str:
+    """Return the collection of an object whose labels change from `old` to `new`.
+
+    It moves if the request names another collection, or changes the label. A label that it has had
+    all along moves nothing. A move takes the rights to remove it here and to create it there.
+    """
+    rights = caller.rights
+    _joined_stack(view, rights, kind, new, old)
+    is_relabelled = new.get(COLLECTION_LABEL) != old.get(COLLECTION_LABEL)
+    asked = asked_collection(view, caller.requested, new if is_relabelled else {})
+    if asked in {"", present}:
+        return present
+    rights.require(f"{kind}.remove", present)
+    return checked_collection(view, rights, asked, f"{kind}.create")
+
+
+def _joined_stack(
+    view: View, rights: Rights, kind: str, labels: Mapping[str, str], former: Mapping[str, str]
+) -> tuple[str, ...]:
+    """Return the collections of the stack that an object joins, if the caller may add to it."""
+    stack = labels.get(NAMESPACE_LABEL, "")
+    if not stack or stack == former.get(NAMESPACE_LABEL):
+        return ()
+    collections = stack_collections(view, stack)
+    if not all(rights.allows(f"{kind}.create", path) for path in collections):
+        raise NameConflictError("stack", stack)
+    return collections
+
+
+def placed(view: View, kind: str, spec: NetworkSpec | FileSpec) -> str:
+    """Check a new network, secret or config, and return its collection."""
+    caller = caller_of(view)
+    if caller is None:
+        return ROOT
+    collection = collection_of_new(view, caller, kind, spec.labels)
+    _check_spec(caller.rights, collection, spec)
+    return collection
+
+
+def with_spec(view: View, kind: str, row: R, spec: NetworkSpec | FileSpec) -> R:
+    """Check a change of a network, secret or config; return it with the spec, in its collection."""
+    caller, collection = caller_of(view), row.collection
+    if caller is not None:
+        collection = collection_of_changed(
+            view, caller, kind, collection, old=row.spec.labels, new=spec.labels
+        )
+        if spec != row.spec or collection != row.collection:
+            _check_spec(caller.rights, collection, spec)
+    return replace(row, spec=spec, collection=collection)
+
+
+def _check_spec(rights: Rights, collection: str, spec: NetworkSpec | FileSpec) -> None:
+    if rights.is_admin:
+        return
+    # The ingress network serves all collections.
+    is_shared = isinstance(spec, NetworkSpec) and spec.is_ingress
+    require_host_access(rights, ROOT if is_shared else collection, CLUSTER_OBJECTS.violations(spec))
+
+
+def require_on_named(view: View, row: Service | Network | File, verb: str) -> None:
+    """Check that a deployment may change an object that it has found by its name.
+
+    Raises:
+        NameConflictError: the caller may not see it, and learns only that the name is taken.
+        DeniedError: the caller sees it, but lacks the action.
+    """
+    caller = caller_of(view)
+    assert isinstance(row, Service | Network | Secret | Config)
+    if caller is not None and (place := place_of(view, row)):
+        kind, collection = place
+        if not caller.rights.knows(kind, collection):
+            raise NameConflictError(kind, row.spec.name)
+        caller.rights.require(f"{kind}.{verb}", collection, f"{kind} {quoted(row.spec.name)}")
+
+
+def require_on_stack(view: View, stack: str, action: str) -> None:
+    """Check that the caller has an action on all collections in which a stack has objects.
+
+    Raises:
+        NameConflictError: the caller may not see the stack, and learns only that the name is taken.
+        DeniedError: the caller sees it, but lacks the action.
+    """
+    caller = caller_of(view)
+    if caller is None or (rights := caller.rights).is_admin:
+        return
+    collections = stack_collections(view, stack)
+    if not all(rights.knows("stack", path) for path in collections):
+        raise NameConflictError("stack", stack)
+    for path in collections:
+        rights.require(action, path, f"stack {quoted(stack)}")
+
+
+def finish_admission(tx: Transaction) -> None:
+    """Check a transaction as a whole, and create the private collections that it uses first.
+
+    Raises:
+        DeniedError: it exceeds a quota, or removes a service that the caller may not remove.
+    """
+    caller = caller_of(tx)
+    if caller is None:
+        return
+    services: list[tuple[Service | None, Service | None]] = []
+    for change in tx.to_changes():
+        old, new = change.old, change.new
+        if isinstance(old, Service | None) and isinstance(new, Service | None):
+            _check_service_change(caller, old, new)
+            services.append((old, new))
+        place = None if new is None else place_of(tx, new)
+        if place is not None and place[1] != ROOT:
+            note_use(tx, place[1], has_volumes=isinstance(new, Service) and _has_volumes(new))
+    if services and len(tx.collections):
+        check_services(tx, services)
+
+
+def _check_service_change(caller: Caller, old: Service | None, new: Service | None) -> None:
+    if new is None:
+        assert old is not None
+        what = f"service {quoted(old.spec.name)}"
+        caller.rights.require("service.remove", collection_of_service(old), what)
+    elif new.spec.name not in caller.authored and (
+        # New contents of a file reach all services that use it, whoever may change those.
+        old is None or with_contents(old.spec, contents_of(new.spec)) != new.spec
+    ):
+        raise InvariantViolationError(f"the spec of service {new.id} has bypassed its checks")
+
+
+def _has_volumes(service: Service) -> bool:
+    return any(
+        mount.source for mount in service.spec.task.container.mounts if mount.type == "volume"
+    )
+
+
+def note_use(tx: Transaction, collection: str, *, has_volumes: bool = False) -> None:
+    """Store the private collection that a path is in, if this is its first use."""
+    for path in ancestors(collection):
+        row = tx.collections.get(path)
+        if row is None and (owner_id := private_owner(tx, path)):
+            tx.create(Collection(id=path, owner_id=owner_id, has_had_volumes=has_volumes))
+        elif row is not None and row.owner_id and has_volumes and not row.has_had_volumes:
+            tx.update(replace(row, has_had_volumes=True))
