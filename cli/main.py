@@ -14,6 +14,7 @@ import sys
 
 import click
 
+from cli.accesstables import ACCESS_GROUPS, ACCESS_TABLES
 from cli.errors import CommandError, OutputClosedError
 from cli.program import Console, Entry, LazyGroup
 from proto.errors import SwarmError
@@ -41,7 +42,9 @@ _STACK = "commands.stack"
 _REVISIONS = "commands.stack_revisions"
 
 TABLES: dict[str, dict[str, Entry]] = {
+    **ACCESS_TABLES,
     "swarm": {
+        **ACCESS_GROUPS,
         "ca": Entry("commands.ca", "CA", "Display and rotate the root CA"),
         "init": Entry(_CLUSTER, "INIT", "Initialize a swarm"),
         "join": Entry(_CLUSTER, "JOIN", "Join a swarm as a node and/or manager"),

@@ -59,6 +59,7 @@ class Console:
         """Return another console for the same daemon, with a connection of its own."""
         other = type(self)()
         other._engine = Engine(self.engine.endpoint, other.warn)  # noqa: SLF001 -- the same class
+        other.engine.common_query = self.engine.common_query
         return other
 
     def close(self) -> None:

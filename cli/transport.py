@@ -94,6 +94,8 @@ class Engine:
         """
         self.endpoint = at if isinstance(at, DaemonAddress) else endpoint_of(at)
         self.host = self.endpoint.host
+        # Parameters that each request has besides its own.
+        self.common_query: Query = {}
         self._warn = warn
         self._connection: Connection | None = None
         version = os.environ.get("SWARM_API_VERSION") or os.environ.get("DOCKER_API_VERSION")
@@ -292,7 +294,8 @@ class Engine:
                 raise
 
     def _address(self, path: str, query: Query) -> str:
-        given = {key: str(value) for key, value in query.items() if value is not None}
+        merged = {**self.common_query, **query}
+        given = {key: str(value) for key, value in merged.items() if value is not None}
         return self._prefix + path + ("?" + encoded(given) if given else "")
 
     def _unreachable(self, error: Exception) -> CommandError:

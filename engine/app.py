@@ -35,6 +35,7 @@ from engine.requests import (
     STREAMS,
 )
 from engine.routes import (
+    access,
     attach,
     audit,
     backup,
@@ -106,6 +107,7 @@ _TABLES = (
     build.ROUTES,
     others.ROUTES,
     audit.ROUTES,
+    access.ROUTES,
     openapi.ROUTES,
     METRICS_ROUTES,
 )

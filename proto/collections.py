@@ -6,11 +6,11 @@ paths in the form that it returns. The client loads this module, so it imports n
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from proto.errors import InvalidError
+from proto.subjects import NAME_PATTERN
 from proto.text import quoted
 
 if TYPE_CHECKING:
@@ -32,7 +32,6 @@ BUILT_IN_COLLECTIONS = (ROOT, SHARED, PRIVATE, SYSTEM)
 
 COLLECTION_DEPTH_MAX = 16
 COLLECTION_CHARACTERS_MAX = 255
-_SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@+-]*")
 
 
 def parse_collection(text: str) -> str:
@@ -50,7 +49,7 @@ def parse_collection(text: str) -> str:
             f"{COLLECTION_CHARACTERS_MAX}"
         )
     first, *segments = path.removesuffix("/").split("/")
-    if first or not segments or not all(map(_SEGMENT.fullmatch, segments)):
+    if first or not segments or not all(map(NAME_PATTERN.fullmatch, segments)):
         raise InvalidError(
             f"invalid collection {quoted(text)}: use a path such as /Shared/shop, whose parts "
             "begin with a letter or digit and have only letters, digits and _ . @ + -"

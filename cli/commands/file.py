@@ -6,6 +6,7 @@ import base64
 import sys
 from collections.abc import Callable
 
+from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.contentfile import STDIN, read_content, read_stream
 from cli.errors import CommandError
@@ -103,7 +104,7 @@ def _update(noun: str) -> Run:
         spec = {key: value for key, value in file["Spec"].items() if key != "Data"}
         if sources:
             spec["Data"] = base64.b64encode(_content(noun, sources[0])).decode()
-        elif not flags.has_any("label-add", "label-rm", "keep-versions"):
+        elif not flags.has_any("label-add", "label-rm", "keep-versions", "collection"):
             raise CommandError(
                 f"specify the file that contains the {noun}, or - for standard input"
             )
@@ -147,7 +148,8 @@ _QUIET = Flag("quiet", "", "Only display IDs", "q")
 
 def _create_spec(noun: str, *flags: Flag) -> Spec:
     usage = f"[OPTIONS] {noun.upper()} [file|-]"
-    return Spec(_create(noun), (*flags, _KEEP, _LABEL, _TEMPLATE), usage, least=1, most=2)
+    spec = Spec(_create(noun), (*flags, _KEEP, _LABEL, _TEMPLATE), usage, least=1, most=2)
+    return with_collection(spec)
 
 
 def _list_spec(noun: str) -> Spec:
@@ -171,7 +173,8 @@ def _update_spec(noun: str) -> Spec:
         Flag("label-add", "list", "Add or update a label", "", label, many=True),
         Flag("label-rm", "list", "Remove a label if it exists", many=True),
     )
-    return Spec(_update(noun), flags, f"[OPTIONS] {noun.upper()} [file|-]", least=1, most=2)
+    usage = f"[OPTIONS] {noun.upper()} [file|-]"
+    return with_collection(Spec(_update(noun), flags, usage, least=1, most=2))
 
 
 def _roll_back_spec(noun: str) -> Spec:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.errors import CommandError
 from cli.flags import Flag, Flags, grouped, signed
@@ -167,35 +168,39 @@ INSPECT = Spec(
     least=1,
     most=None,
 )
-CREATE = Spec(
-    _create,
-    (
-        Flag("attachable", "", "Enable manual container attachment"),
-        Flag(
-            "aux-address",
-            "map",
-            "Auxiliary addresses that are not assigned to containers (name=address)",
-            many=True,
+CREATE = with_collection(
+    Spec(
+        _create,
+        (
+            Flag("attachable", "", "Enable manual container attachment"),
+            Flag(
+                "aux-address",
+                "map",
+                "Auxiliary addresses that are not assigned to containers (name=address)",
+                many=True,
+            ),
+            Flag("config-from", "string", "Local network from which to copy the configuration"),
+            Flag("config-only", "", "Create a configuration-only network"),
+            Flag("driver", "string", 'Driver to manage the Network (default "overlay")', "d"),
+            Flag("gateway", "strings", "IPv4 or IPv6 Gateway for the subnet", many=True),
+            Flag("ingress", "", "Create swarm routing-mesh network"),
+            Flag("internal", "", "Restrict external access to the network"),
+            Flag("ip-range", "strings", "Allocate container ip from a sub-range", many=True),
+            Flag("ipam-driver", "string", 'IP Address Management Driver (default "default")'),
+            Flag("ipam-opt", "map", "Set IPAM driver specific options", many=True),
+            Flag("ipv4", "", "Enable or disable IPv4 addresses (default true)"),
+            Flag("ipv6", "", "Enable IPv6 addresses too"),
+            Flag("label", "list", "Set metadata on a network", "", label, many=True),
+            Flag("opt", "map", "Set driver specific options", "o", many=True),
+            Flag("scope", "string", "Control the network's scope"),
+            Flag(
+                "subnet", "strings", "Subnet in CIDR format that represents the network", many=True
+            ),
         ),
-        Flag("config-from", "string", "Local network from which to copy the configuration"),
-        Flag("config-only", "", "Create a configuration-only network"),
-        Flag("driver", "string", 'Driver to manage the Network (default "overlay")', "d"),
-        Flag("gateway", "strings", "IPv4 or IPv6 Gateway for the subnet", many=True),
-        Flag("ingress", "", "Create swarm routing-mesh network"),
-        Flag("internal", "", "Restrict external access to the network"),
-        Flag("ip-range", "strings", "Allocate container ip from a sub-range", many=True),
-        Flag("ipam-driver", "string", 'IP Address Management Driver (default "default")'),
-        Flag("ipam-opt", "map", "Set IPAM driver specific options", many=True),
-        Flag("ipv4", "", "Enable or disable IPv4 addresses (default true)"),
-        Flag("ipv6", "", "Enable IPv6 addresses too"),
-        Flag("label", "list", "Set metadata on a network", "", label, many=True),
-        Flag("opt", "map", "Set driver specific options", "o", many=True),
-        Flag("scope", "string", "Control the network's scope"),
-        Flag("subnet", "strings", "Subnet in CIDR format that represents the network", many=True),
-    ),
-    "[OPTIONS] NETWORK",
-    least=1,
-    most=1,
+        "[OPTIONS] NETWORK",
+        least=1,
+        most=1,
+    )
 )
 CONNECT = Spec(
     _connect,

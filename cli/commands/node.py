@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.errors import CommandError, joined
 from cli.flags import Flag, Flags
@@ -216,17 +217,26 @@ TASKS = Spec(
     "[OPTIONS] [NODE...]",
     most=None,
 )
-UPDATE = Spec(
-    _update,
-    (
-        Flag("availability", "string", 'Availability of the node ("active", "pause", "drain")'),
-        Flag("label-add", "list", 'Add or update a node label ("key=value")', "", label, many=True),
-        Flag("label-rm", "list", "Remove a node label if exists", many=True),
-        Flag("role", "string", 'Role of the node ("worker", "manager")'),
-    ),
-    "[OPTIONS] NODE",
-    least=1,
-    most=1,
+UPDATE = with_collection(
+    Spec(
+        _update,
+        (
+            Flag("availability", "string", 'Availability of the node ("active", "pause", "drain")'),
+            Flag(
+                "label-add",
+                "list",
+                'Add or update a node label ("key=value")',
+                "",
+                label,
+                many=True,
+            ),
+            Flag("label-rm", "list", "Remove a node label if exists", many=True),
+            Flag("role", "string", 'Role of the node ("worker", "manager")'),
+        ),
+        "[OPTIONS] NODE",
+        least=1,
+        most=1,
+    )
 )
 DRAIN = Spec(
     _drain,

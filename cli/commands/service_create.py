@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from cli.collectionflag import with_collection
 from cli.commands import common, service_flags
 from cli.commands.service import fetch, order_update, put_service, roll_back
 from cli.errors import CommandError, DaemonError
@@ -179,15 +180,17 @@ def _identifiers(console: Console, path: str, references: list[Any]) -> dict[str
     return {item["Spec"]["Name"]: item["ID"] for item in found}
 
 
-CREATE = Spec(
-    _create,
-    service_flags.CREATE,
-    "[OPTIONS] IMAGE [COMMAND] [ARG...]",
-    least=1,
-    most=None,
-    interspersed=False,
+CREATE = with_collection(
+    Spec(
+        _create,
+        service_flags.CREATE,
+        "[OPTIONS] IMAGE [COMMAND] [ARG...]",
+        least=1,
+        most=None,
+        interspersed=False,
+    )
 )
-UPDATE = Spec(_update, service_flags.UPDATE, "[OPTIONS] SERVICE", least=1, most=1)
+UPDATE = with_collection(Spec(_update, service_flags.UPDATE, "[OPTIONS] SERVICE", least=1, most=1))
 RESTART = Spec(
     _restart,
     (common.DETACH, common.QUIET_PROGRESS),

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.commands.stack_objects import checked_name, remove_one, stack_filter
 from cli.errors import CommandError
@@ -142,21 +143,23 @@ DEPLOYING = (
 WITH_REGISTRY_AUTH = Flag(
     "with-registry-auth", "", "Send registry authentication details to Swarm agents"
 )
-DEPLOY = Spec(
-    _deploy,
-    (
-        _FILES,
-        _ENV_FILE,
-        _PROFILE,
-        *DEPLOYING,
-        Flag("build", "", "Also build the services that have both build and image"),
-        Flag("watch", "", "Build and deploy again whenever a source file changes"),
-        Flag("prune", "", "Prune services that are no longer referenced"),
-        Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
-        WITH_REGISTRY_AUTH,
-    ),
-    "[OPTIONS] [STACK]",
-    most=1,
+DEPLOY = with_collection(
+    Spec(
+        _deploy,
+        (
+            _FILES,
+            _ENV_FILE,
+            _PROFILE,
+            *DEPLOYING,
+            Flag("build", "", "Also build the services that have both build and image"),
+            Flag("watch", "", "Build and deploy again whenever a source file changes"),
+            Flag("prune", "", "Prune services that are no longer referenced"),
+            Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
+            WITH_REGISTRY_AUTH,
+        ),
+        "[OPTIONS] [STACK]",
+        most=1,
+    )
 )
 CONFIG = Spec(
     _config,

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 _PUBLIC_VERBS = ("list", "inspect", "connect", "disconnect")
 _NOBODY = Rights(name="anonymous")
+# Their lookups find only what `View.shows` lets the caller see.
+_FILTERED_BY_LOOKUP = frozenset({"grant", "collection"})
 _OWNED_KINDS = frozenset({"client", "token"})
 
 
@@ -110,6 +112,8 @@ class ClusterPolicy:
 
     def knows(self, principal: Principal, resource: Resource) -> bool:
         """Tell whether an object exists for a caller that names it."""
+        if resource.kind in _FILTERED_BY_LOOKUP:
+            return True
         if resource.kind == "stack" and not self.collections_of(resource):
             return True  # The name is free.
         return self._has(

@@ -31,10 +31,12 @@ OPEN = _actions(
     org="list inspect",
     team="list inspect",
     role="list inspect",
+    grant="inspect",
 )
 """Every authenticated caller has these. Their handlers show only what the caller may see."""
 
 SELF_SERVICE = _actions(
+    user="set-default",
     client="list create revoke",
 )
 """Users have these for their own credentials; their handlers see to that."""
@@ -88,7 +90,7 @@ _CONTROL = _actions(
     network="diagnose",
     node="update remove schedule",
     collection="create update remove",
-    grant="list inspect create remove",
+    grant="list create remove",
 )
 GRANTABLE = _VIEW | _WORKLOADS | _CONTROL
 """Roles give these on collections."""
@@ -102,7 +104,7 @@ HANDLER_CHECKED = _actions(
     network="create validate prune",
     secret="create",
     config="create",
-    collection="create update remove",
+    collection="create",
     grant="create",
     registry="login inspect",
 )

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from manager.access.places import place_of
-from manager.access.rights import Rights
+from manager.access.rights import ADMINISTRATOR, Rights
 from manager.store import View
-from proto.objects import Object
+from proto.objects import Account, Collection, Grant, Group, Object
 
 
 class Caller:
@@ -32,11 +32,27 @@ class Caller:
     def knows(self, view: View, row: Object) -> bool:
         """Tell whether an object exists for this caller; one without a collection does."""
         rights = self.rights
-        place = None if rights.is_admin else place_of(view, row)
-        return place is None or rights.knows(*place)
+        if rights.is_admin:
+            return True
+        match row:
+            case Account() | Group():
+                return row.id in rights.subjects
+            case Collection():
+                return bool(rights.actions_on(row.id))
+            case Grant():
+                return row.subject_id in rights.subjects or rights.knows("grant", row.collection)
+            case _:
+                place = place_of(view, row)
+                return place is None or rights.knows(*place)
 
 
 def caller_of(view: View) -> Caller | None:
     """Return for whom a state is read; None for the cluster itself, or without access control."""
     assert view.caller is None or isinstance(view.caller, Caller)
     return view.caller
+
+
+def rights_in(view: View) -> Rights:
+    """Return the rights of the caller for whom a state is read."""
+    caller = caller_of(view)
+    return ADMINISTRATOR if caller is None else caller.rights

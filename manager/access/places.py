@@ -16,9 +16,11 @@ from proto.collections import (
     collection_of_node,
     parent_of,
     parse_collection,
+    private_collection,
 )
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import (
+    Account,
     Config,
     ImageTag,
     Network,
@@ -62,11 +64,16 @@ def collection_exists(view: View, path: str) -> bool:
     return private_owner(view, path) != ""
 
 
+def own_collection(account: Account) -> str:
+    """Return the path of a user's private collection; "" for a service account."""
+    return "" if account.is_service else account.own_collection or private_collection(account.name)
+
+
 def private_owner(view: View, path: str) -> str:
     """Return the ID of the user after whom a path is named; "" if there is none."""
     name = path.rpartition("/")[2]
     named = view.accounts.find("name", name) if parent_of(path) == PRIVATE else ()
-    return next((row.id for row in named if row.name == name and not row.is_service), "")
+    return next((row.id for row in named if own_collection(row) == path), "")
 
 
 def missing_collection(path: str) -> NotFoundError:

@@ -11,10 +11,10 @@ from manager.access.actions import (
     RESTRICTED_ACTIONS,
     SCHEDULER_ACTIONS,
 )
-from manager.access.places import default_node_collections
+from manager.access.places import default_node_collections, own_collection
 from manager.access.rights import Rights
 from manager.store import View
-from proto.collections import ROOT, is_within, is_within_any, private_collection
+from proto.collections import ROOT, is_within, is_within_any
 from proto.errors import DeniedError
 from proto.objects import Account, ApiToken, Grant, Role, ownership_of, spec_version_id
 from proto.states import TaskState
@@ -62,20 +62,11 @@ def grants_of(view: View, account_id: str) -> Iterator[Grant]:
         yield from view.grants.find("subject_id", subject_id)
 
 
-def own_collection(view: View, account: Account) -> str:
-    """Return a user's private collection; "" if it still belongs to a removed user of that name."""
-    if account.is_service:
-        return ""
-    path = private_collection(account.name)
-    row = view.collections.get(path)
-    return path if row is None or row.owner_id == account.id else ""
-
-
 def rights_of_account(
     view: View, account: Account, narrowing: Narrowing | None = None, *, is_task: bool = False
 ) -> Rights:
     """Return the rights of an account, or of its narrowed token, or of a task that has it."""
-    own = own_collection(view, account)
+    own = own_collection(account)
     is_self_service = narrowing is None and not is_task and not account.is_service
     if account.is_admin and narrowing is None:
         return Rights(
@@ -104,6 +95,7 @@ def rights_of_account(
     return Rights(
         account_id=account.id,
         name=account.name,
+        subjects=frozenset(subjects_of(view, account.id)),
         is_self_service=is_self_service,
         default_collection=_default_collection(account, own, narrowing),
         inherited=_merged(granted),

@@ -25,6 +25,7 @@ class Rights:
 
     Attributes:
         account_id: the caller's account; "" for an administrator without one.
+        subjects: the IDs of that account and of its teams and organizations.
         is_self_service: whether the caller may manage the credentials of their account.
         default_collection: where new objects go; "" if each request has to say that.
         inherited: the actions that hold on a collection and on all below it.
@@ -37,6 +38,7 @@ class Rights:
         *,
         account_id: str = "",
         name: str = "",
+        subjects: frozenset[str] = _NOTHING,
         is_admin: bool = False,
         is_self_service: bool = False,
         default_collection: str = "",
@@ -47,6 +49,7 @@ class Rights:
         """Take the attributes; an administrator needs no actions."""
         self.account_id = account_id
         self.name = name
+        self.subjects = subjects
         self.is_admin = is_admin
         self.is_self_service = is_self_service
         self.default_collection = default_collection

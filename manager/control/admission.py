@@ -174,7 +174,7 @@ def finish_admission(tx: Transaction) -> None:
             services.append((old, new))
         place = None if new is None else place_of(tx, new)
         if place is not None and place[1] != ROOT:
-            note_use(tx, place[1], has_volumes=isinstance(new, Service) and _has_volumes(new))
+            note_use(tx, place[1])
     if services and len(tx.collections):
         check_services(tx, services)
 
@@ -191,17 +191,8 @@ def _check_service_change(caller: Caller, old: Service | None, new: Service | No
         raise InvariantViolationError(f"the spec of service {new.id} has bypassed its checks")
 
 
-def _has_volumes(service: Service) -> bool:
-    return any(
-        mount.source for mount in service.spec.task.container.mounts if mount.type == "volume"
-    )
-
-
-def note_use(tx: Transaction, collection: str, *, has_volumes: bool = False) -> None:
+def note_use(tx: Transaction, collection: str) -> None:
     """Store the private collection that a path is in, if this is its first use."""
     for path in ancestors(collection):
-        row = tx.collections.get(path)
-        if row is None and (owner_id := private_owner(tx, path)):
-            tx.create(Collection(id=path, owner_id=owner_id, has_had_volumes=has_volumes))
-        elif row is not None and row.owner_id and has_volumes and not row.has_had_volumes:
-            tx.update(replace(row, has_had_volumes=True))
+        if path not in tx.collections and (owner_id := private_owner(tx, path)):
+            tx.create(Collection(id=path, owner_id=owner_id))

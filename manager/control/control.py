@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from manager.access.caller import Caller
 from manager.control.callerstore import CallerStore
@@ -23,7 +23,7 @@ from manager.control.nodes import NodeControl, ObserveManagers
 from manager.control.services import ServiceControl
 from manager.control.supposing import Supposition, supposed
 from manager.control.tasks import TaskControl
-from manager.store import Store, View
+from manager.store import Store, Transaction, View
 from pki.identity import CredentialsSource
 from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
@@ -32,6 +32,8 @@ from proto.objects import Config, Secret
 if TYPE_CHECKING:
     from manager.control.images.control import ImageControl
     from manager.control.stacks.control import StackControl
+
+R = TypeVar("R")
 
 
 class Control:
@@ -99,6 +101,10 @@ class Control:
     def acting_for(self, caller: Caller) -> Control:
         """Return a control API that hides what a caller may not see, and checks its changes."""
         return self._with_store(cast("Store", CallerStore(self._store, caller)))
+
+    async def transact(self, change: Callable[[Transaction], R]) -> R:
+        """Run a transaction; see `Store.update`."""
+        return await self._store.update(change)
 
     def view(self) -> View:
         """Return the committed state."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
+from manager.control.access.collections import changed_node
 from manager.control.placement import explain_node
 from manager.control.references import find_node
 from manager.control.validation import check_node_spec, check_version
@@ -83,13 +84,14 @@ class NodeControl:
         def change(tx: Transaction) -> None:
             node = find_node(tx, ref)
             check_version("node", node, version)
+            changed = changed_node(tx, node, spec)
             if node.spec.role is NodeRole.MANAGER and spec.role is NodeRole.WORKER:
                 _refuse_last_demotion(tx)
             engine = node.description.engine
             # A node that has not described itself yet is checked when it joins the managers.
             if spec.role > node.spec.role and engine.version:
                 check_node_level(node.name, engine.feature_level, tx.feature_level, is_manager=True)
-            tx.update(msgspec.structs.replace(node, spec=spec), is_asked_for=True)
+            tx.update(changed, is_asked_for=True)
 
         await self._store.update(change)
 

@@ -16,6 +16,8 @@ class Account(Stored, frozen=True):
         is_service: whether it is a service account, which has no password and no collection.
         description: a user's full name, or what a service account is for.
         default_collection: where its new objects go; "" means a user's private collection.
+        own_collection: a user's private collection if a removed user has left one with the usual
+            path; otherwise "".
         password_hash: in PHC string format; "" if the user cannot sign in with a password.
         totp_secret: the key of its second factor; "" if it has none.
         provider_id: the identity provider that knows the user; "" for a local account.
@@ -34,6 +36,7 @@ class Account(Stored, frozen=True):
     is_disabled: bool = False
     description: str = ""
     default_collection: str = ""
+    own_collection: str = ""
     password_hash: str = ""
     totp_secret: str = ""
     provider_id: str = ""
@@ -97,7 +100,6 @@ class Collection(Stored, frozen=True):
 
     Attributes:
         owner_id: for a private collection, the ID of its user, who may have been removed.
-        has_had_volumes: whether a service in it has had a named volume, which may still exist.
     """
 
     id: str
@@ -107,7 +109,6 @@ class Collection(Stored, frozen=True):
     description: str = ""
     quota: Quota = Quota()
     owner_id: str = ""
-    has_had_volumes: bool = False
 
 
 class Role(Stored, frozen=True):

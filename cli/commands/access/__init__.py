@@ -1,0 +1,1 @@
+"""The commands for users, teams, collections, roles and grants."""

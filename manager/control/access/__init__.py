@@ -1,0 +1,1 @@
+"""The operations on subjects, collections, roles and grants."""
