@@ -65,6 +65,7 @@ from engine.routes import (
     stacks,
     swarm,
     system,
+    taskapi,
     tasks,
     volumes,
 )
@@ -108,6 +109,7 @@ _TABLES = (
     others.ROUTES,
     audit.ROUTES,
     access.ROUTES,
+    taskapi.ROUTES,
     openapi.ROUTES,
     METRICS_ROUTES,
 )

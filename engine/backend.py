@@ -52,6 +52,7 @@ from worker.summary import ContainerSummary
 from worker.volumes import VolumeStore
 
 if TYPE_CHECKING:
+    from engine.taskapi.server import TaskApi
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
 
@@ -448,6 +449,9 @@ class Backend(Protocol):
             PreconditionError: that node or the cluster is below feature level 6.
             UnavailableError: the node cannot be reached.
         """
+
+    def task_api(self) -> TaskApi:
+        """Return the listener for the connections of tasks with a service account."""
 
     async def swarm_init(self, request: InitRequest) -> str:
         """Create a cluster; return this node's ID in it."""

@@ -77,6 +77,7 @@ class CommandRecord:
         execution: the running command; None before and after.
         exit_code: None until it has ended.
         pid: its PID in the daemon's PID namespace; 0 before it has begun.
+        account_id: the account that has created it; "" for a caller without one.
     """
 
     def __init__(
@@ -96,6 +97,7 @@ class CommandRecord:
         self.execution: Execution | None = None
         self.exit_code: int | None = None
         self.pid = 0
+        self.account_id = ""
         self.detach_keys = detach_keys
         self.outputs = outputs
         self._is_started = False

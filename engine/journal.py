@@ -14,13 +14,15 @@ from collections.abc import AsyncGenerator, Iterable, Mapping
 from aiohttp import web
 
 from engine.backend import Backend
-from engine.convert.common import Json
+from engine.convert.common import Json, collection_member
 from engine.convert.event import container_event, event_of, network_event, volume_event
 from manager.store.watch import Change, Created, Resync, Watch
 from proto.clock import Clock
+from proto.collections import ROOT
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import ContainerID
 from proto.objects import NODE_NETWORKS, OVERLAY, Config, Network, Node, Object, Secret, Service
+from worker.standalone.networks import BRIDGE_ID
 from worker.summary import ContainerSummary, NetworkMembership
 
 KEPT_MAX = 256
@@ -117,10 +119,10 @@ class Journal:
             seconds = max(int((container.ended_at or self._clock.wall()) - container.started_at), 0)
             attributes = {**attributes, "execDuration": str(seconds if container.started_at else 0)}
         if action == "start":
-            self.memberships_changed(container.id, (), container.memberships)
+            self.memberships_changed(container.id, (), container.memberships, container.collection)
         self.add(container_event(action, container, attributes, now=self._clock.wall()))
         if action == "die":
-            self.memberships_changed(container.id, container.memberships, ())
+            self.memberships_changed(container.id, container.memberships, (), container.collection)
 
     def container_used(self, action: str, container_id: ContainerID, **attributes: str) -> None:
         """Add an event for what a client has done with a container, unless that is gone."""
@@ -128,33 +130,52 @@ class Journal:
         if container is not None:
             self._container_changed(action, container, attributes)
 
-    def volume_changed(self, action: str, name: str, driver: str) -> None:
+    def volume_changed(self, action: str, name: str, driver: str, collection: str = ROOT) -> None:
         """Add an event for a volume that a client has created or removed."""
-        self.add(volume_event(action, name, driver, now=self._clock.wall()))
+        self.add(
+            volume_event(action, name, driver, now=self._clock.wall())
+            | collection_member(collection)
+        )
 
     def memberships_changed(
         self,
         container_id: ContainerID,
         before: Iterable[NetworkMembership],
         after: Iterable[NetworkMembership],
+        collection: str = ROOT,
     ) -> None:
         """Add events for the networks that a running container has left and joined."""
         left = {one.network_id: one.name for one in before}
         joined = {one.network_id: one.name for one in after}
         for action, found, others in (("disconnect", left, joined), ("connect", joined, left)):
             for network_id in sorted(found.keys() - others.keys()):
-                self.add(
-                    network_event(
-                        *(action, network_id, found[network_id], self._driver_of(network_id)),
-                        container=container_id,
-                        now=self._clock.wall(),
-                    )
+                event = network_event(
+                    *(action, network_id, found[network_id], self._driver_of(network_id)),
+                    container=container_id,
+                    now=self._clock.wall(),
                 )
+                if collection != ROOT:
+                    event["ContainerCollection"] = collection
+                    event |= collection_member(self._collection_of(network_id) or collection)
+                self.add(event)
 
     def network_changed(self, action: str, network: Network) -> None:
         """Add an event for a network of this node that was created or removed."""
         found = (network.id, network.spec.name, network.spec.driver)
-        self.add(network_event(action, *found, now=self._clock.wall()))
+        self.add(
+            network_event(action, *found, now=self._clock.wall())
+            | collection_member(network.collection)
+        )
+
+    def _collection_of(self, network_id: str) -> str:
+        """Return a network's collection; "" for those that everybody sees."""
+        if network_id in {BRIDGE_ID, *NODE_NETWORKS}:
+            return ""
+        with contextlib.suppress(NotFoundError):
+            return self._backend.standalone.networks.find(network_id).collection
+        with contextlib.suppress(NotFoundError, UnavailableError):
+            return self._backend.control().networks.get(network_id).collection
+        return ROOT
 
     def _driver_of(self, network_id: str) -> str:
         if network_id in NODE_NETWORKS:

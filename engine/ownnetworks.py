@@ -10,9 +10,10 @@ from aiohttp import web
 
 from engine.convert.network import network_spec_of
 from engine.gate.call import declared
+from engine.local.lookup import known_own_network
 from engine.requests import backend_of, json_body, once_per_request
 from overlay.parents import MODES
-from proto.errors import NotFoundError, UnavailableError
+from proto.errors import UnavailableError
 from proto.objects import NetworkSpec
 from worker.standalone.addressing import BRIDGE_NAME
 from worker.standalone.containers import StandaloneContainers
@@ -28,11 +29,7 @@ def standalone_of(request: web.Request) -> StandaloneContainers | None:
 
 def has_own(request: web.Request, name: str) -> bool:
     """Tell whether this node has a network of its own with this name or ID."""
-    standalone = standalone_of(request)
-    try:
-        return standalone is not None and bool(standalone.networks.find(name))
-    except NotFoundError:
-        return False
+    return standalone_of(request) is not None and known_own_network(request, name) is not None
 
 
 def is_own(spec: NetworkSpec) -> bool:

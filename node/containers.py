@@ -13,6 +13,7 @@ from node.supervisor import Supervisor
 from proto.clock import Clock
 from proto.objects import NodeDescription
 from worker.agent import Agent
+from worker.apisockets import ApiSockets
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
 from worker.runtime.api import Runtime
@@ -35,9 +36,11 @@ class Containers:
         clock: Clock,
         rng: random.Random,
         fetch_stored: FetchStored | None = None,
+        api_sockets: ApiSockets | None = None,
     ) -> None:
         """Begin without an agent; `resources` refers to the agent while there is one."""
         self._config = config
+        self._api_sockets = api_sockets
         self._fetch_stored = fetch_stored
         self._resources = resources
         self._images = images
@@ -79,6 +82,7 @@ class Containers:
             changed=self._resources.task_changed,
             measure=self._resources.measure,
             fetch_stored=self._fetch_stored,
+            api_sockets=self._api_sockets,
         )
 
     async def remove(self) -> None:

@@ -177,6 +177,7 @@ async def _serve_node(
     # The manager that relays a request has authorized it; a worker has no state to do that by.
     relayed = RelayListener(make_node_app)
     node.relay_by(relayed.accept)
+    node.serve_tasks_by(make_manager_app)
     node.protection.use(firewall, is_open_to_containers=config.opens_ports_to_containers)
     # An address that is in use must be known before the containers are touched.
     metrics = (

@@ -12,7 +12,7 @@ import contextlib
 import os
 import random
 import socket
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
@@ -91,6 +91,9 @@ from worker.volumeplugins import plugin_names
 from worker.volumes import VolumeStore
 
 if TYPE_CHECKING:
+    from aiohttp import web
+
+    from engine.taskapi.server import TaskApi
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
 
@@ -177,6 +180,7 @@ class SwarmNode:
         """Continue the stored membership. If that fails, the daemon runs on and shows the error."""
         if self._parts.resources.standalone is not None:
             await self._parts.resources.standalone.start()
+            self._parts.watch_ports(self._parts.resources.standalone_containers())
         self._parts.builds.start()
         if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
             self._parts.cluster_images()  # It removes what is not needed any more.
@@ -218,6 +222,14 @@ class SwarmNode:
     def serve_by(self, serve_tls: ServeTls) -> None:
         """Set the function that serves the API to other nodes; the simulator has none."""
         self._parts.managing.serve_tls = serve_tls
+
+    def serve_tasks_by(self, make_app: Callable[[], web.Application]) -> None:
+        """Set the function that makes the API's application for tasks with a service account."""
+        self._parts.make_app = make_app
+
+    def task_api(self) -> TaskApi:
+        """Return the listener for the connections of tasks."""
+        return self._parts.task_calls().api()
 
     def relay_by(self, accept: Accept) -> None:
         """Set the function that serves the API to the clients of managers."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from disk.files import Files
@@ -24,10 +24,12 @@ from node.resources import NodeResources
 from node.steps import Steps
 from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
+from proto.collections import ROOT
 from proto.ids import new_id
 from proto.managers import ManagerPeer
 from proto.objects import ClusterImage, Departure, NodeDescription, NodeRole
 from raft.core import NOBODY
+from worker.apisockets import ApiSockets
 from worker.build.supervisor import BuildSupervisor
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
@@ -37,8 +39,12 @@ from worker.standalone.containers import StandaloneContainers
 from worker.summary import ContainerSummary
 
 if TYPE_CHECKING:
+    from aiohttp import web
+
     from node.images.service import ClusterImages
     from node.manager import Manager
+    from node.portwatch import PortWatch
+    from node.taskapi import TaskCalls
 
 
 class Parts:
@@ -55,6 +61,7 @@ class Parts:
         link: the connection to the leader.
         managing: the node's manager, if it is one.
         departure: what the node announces to the managers, once it is about to stop.
+        make_app: makes the API's application for tasks; the simulator has none.
     """
 
     def __init__(
@@ -79,6 +86,9 @@ class Parts:
         self._clock = clock
         self._rng = rng
         self._cluster_images: ClusterImages | None = None
+        self._task_calls: TaskCalls | None = None
+        self._port_watch: PortWatch | None = None
+        self.make_app: Callable[[], web.Application] | None = None
         self.life = Lifecycle()
         self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
@@ -115,6 +125,11 @@ class Parts:
             clock=clock,
             rng=rng,
             fetch_stored=lambda reference: self.cluster_images().fetch_pinned(reference),
+            api_sockets=ApiSockets(
+                config.run_dir / "tasks",
+                config.containers_dir,
+                lambda task_id, client: self.task_calls().serve(task_id, client),
+            ),
         )
         self.managing = Managing(
             config,
@@ -163,6 +178,9 @@ class Parts:
 
     async def _stop(self) -> None:
         await self.builds.close()
+        for part in (self._port_watch, self._task_calls):
+            if part is not None:
+                await part.close()
         await self.managing.stop()
         await self.link.stop()
         await self.certificate.drop()
@@ -183,6 +201,24 @@ class Parts:
 
             self._cluster_images = ClusterImages(self, self._images, self._clock, self._rng)
         return self._cluster_images
+
+    def task_calls(self) -> TaskCalls:
+        """Return what serves the API sockets of tasks; its code is loaded at the first call."""
+        if self._task_calls is None:
+            from node.taskapi import TaskCalls  # noqa: PLC0415 -- see above
+
+            assert self.make_app is not None
+            self._task_calls = TaskCalls(self, self.view, self.make_app, self._rng)
+        return self._task_calls
+
+    def watch_ports(self, containers: Iterable[ContainerSummary]) -> None:
+        """Let standalone containers give way to services, if some of these are a team's."""
+        standalone = self.resources.standalone
+        if standalone is not None and any(c.is_up and c.collection != ROOT for c in containers):
+            from node.portwatch import PortWatch  # noqa: PLC0415 -- only with collections
+
+            self._port_watch = self._port_watch or PortWatch(standalone, self.view)
+            self._port_watch.start()
 
     async def _keep_images(self, manager: Manager) -> None:
         """Keep a manager's copies of the cluster's images, as soon as there are any."""
@@ -215,10 +251,12 @@ class Parts:
     # --- calls between the parts ---
 
     def _container_changed(
-        self, action: str, _container: ContainerSummary, _attributes: Mapping[str, str]
+        self, action: str, container: ContainerSummary, _attributes: Mapping[str, str]
     ) -> None:
         if action == "destroy":
             self.resources.release_images()
+        elif action == "start":
+            self.watch_ports([container])
 
     def _agent_state(self) -> AgentState:
         agent = self.resources.agent

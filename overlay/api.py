@@ -95,6 +95,12 @@ class NodeNetwork(Protocol):
     def repairs(self) -> int:
         """How often something was restored here that another program had changed."""
 
+    def confine(self, container_id: ContainerID, collection: str) -> None:
+        """Keep a container apart from those of other collections, from `start` or `attach` on.
+
+        This holds until it is detached. Containers of the root collection need no call.
+        """
+
     async def start(
         self, live: frozenset[ContainerID], avoided: Sequence[ipaddress.IPv4Network] = ()
     ) -> dict[ContainerID, Attachment]:

@@ -188,7 +188,8 @@ def is_node_link(name: str) -> bool:
 
 def is_own_table(name: str) -> bool:
     """Tell whether an nftables table belongs to any Swarm daemon."""
-    return _TABLE.fullmatch(name.removesuffix("_ranges").removesuffix("_kept")) is not None
+    base = name.removesuffix("_ranges").removesuffix("_kept").removesuffix("_zones")
+    return _TABLE.fullmatch(base) is not None
 
 
 def others_of(own: Instance, tables: Iterable[str]) -> tuple[Instance, ...]:

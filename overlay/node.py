@@ -27,6 +27,7 @@ from disk.concurrency import ConcurrencyLimit
 from overlay import diff, ipv6_rules, isolation_rules, links, names, rules
 from overlay.api import Attachment, NodeNetwork, PortKey, PublishedPort
 from overlay.bridges.subnets import KeptSubnet
+from overlay.bridges.zones import Zones
 from overlay.conntrack import NETLINK_NETFILTER
 from overlay.desired import Desired
 from overlay.hostfirewall.host import FirewallOpenings
@@ -127,6 +128,7 @@ class BridgeNetwork(NodeNetwork):
         self._localhost = LocalhostRelay(instance.table)
         self._fallback = Ipv4Fallback(instance.table)
         self._kept = KeptPorts(instance.table)
+        self._zones = Zones(instance)
         # The ranges of ports in force; `_table` has the single ones.
         self._ranges: tuple[ranges.PortRange, ...] = ()
         # What was told for IPv6 last (see `ipv6_rules.changes`); "" when nobody knows what holds.
@@ -159,6 +161,11 @@ class BridgeNetwork(NodeNetwork):
         return self._repairs
 
     @override
+    def confine(self, container_id: ContainerID, collection: str) -> None:
+        """Separate a container from those of other collections; see `overlay.bridges.zones`."""
+        self._zones.assign(container_id, collection)
+
+    @override
     async def start(
         self, live: frozenset[ContainerID], avoided: Sequence[ipaddress.IPv4Network] = ()
     ) -> dict[ContainerID, Attachment]:
@@ -181,6 +188,7 @@ class BridgeNetwork(NodeNetwork):
         self._nft = open_nft()
         try:
             plan, gateway = await self._kernel("start", lambda: self._start(live, tuple(avoided)))
+            await self._zones.start(gateway, plan.adopted.values())
         except BaseException:
             self._nft.close()
             self._nft = None
@@ -256,6 +264,7 @@ class BridgeNetwork(NodeNetwork):
             if namespace:
                 build = functools.partial(links.take_in, wiring, Path(namespace))
             try:
+                await self._zones.add(owner)
                 async with self._slots.acquired():
                     await self._kernel(f"attach container {container_id[:12]}", build)
                 self._check_still_open(pool)
@@ -364,6 +373,7 @@ class BridgeNetwork(NodeNetwork):
         await self._localhost.destroy()
         await self._fallback.destroy()
         await self._kernel("remove the node's network", self._destroy)
+        await self._zones.start(None, ())
         await self.close()
         log.info("node_network_destroyed")
 
@@ -571,6 +581,9 @@ class BridgeNetwork(NodeNetwork):
                     await self._relay(self._in_force())
                     await self._localhost.check()
                     await self._fallback.check()
+                if await self._zones.check():
+                    log.warning("isolation_of_collections_repaired")
+                    self._repairs += 1
                 for container_id in switched:
                     await self._rewire(container_id, "isolate", links.change_isolation)
                 for container_id in lost:
@@ -690,6 +703,7 @@ class BridgeNetwork(NodeNetwork):
                 f"detach container {batch[0][:12]}",
                 functools.partial(links.tear_down, self._run, batch),
             )
+            await self._zones.remove(batch)
             await self._released(batch)
 
     async def _released(self, batch: tuple[ContainerID, ...]) -> None:

@@ -98,10 +98,12 @@ class EndpointSettings(msgspec.Struct, frozen=True, rename="pascal"):
     driver_opts: Mapping[str, str] | None = None
     links: tuple[str, ...] | None = None
     gw_priority: int | None = None
-    ipam_config: _Addresses | None = msgspec.field(name="IPAMConfig", default=None)
+    ipam_config: EndpointAddresses | None = msgspec.field(name="IPAMConfig", default=None)
 
 
-class _Addresses(msgspec.Struct, frozen=True):
+class EndpointAddresses(msgspec.Struct, frozen=True):
+    """The addresses that a request asks for on one network."""
+
     address: str | None = msgspec.field(name="IPv4Address", default="")
     address6: str | None = msgspec.field(name="IPv6Address", default="")
     link_local: tuple[str, ...] | None = msgspec.field(name="LinkLocalIPs", default=None)
@@ -231,7 +233,7 @@ def place_request(name: str, settings: object) -> PlaceRequest:
         InvalidError: it is malformed.
     """
     found = endpoint_settings(name, settings)
-    wanted, options = found.ipam_config or _Addresses(), found.driver_opts or {}
+    wanted, options = found.ipam_config or EndpointAddresses(), found.driver_opts or {}
     if (wanted.address or wanted.address6) and name == BRIDGE_NAME:
         raise InvalidError("user specified IP address is supported on user defined networks only")
     # An earlier version has stored these without looking at them: what is not valid has no effect.

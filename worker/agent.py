@@ -26,6 +26,7 @@ from disk import jobthread
 from overlay.api import Attachment
 from proto.assignments import Assignment, FileUpdate
 from proto.clock import Clock
+from proto.collections import ROOT
 from proto.errors import (
     DeniedError,
     DuplicateNodeError,
@@ -37,10 +38,11 @@ from proto.errors import (
 from proto.ids import ContainerID, ImageID, NodeID, TaskID, container_id_of
 from proto.logs import LogOptions, LogRecord
 from proto.networks import NetworkUpdate
-from proto.objects import Driver, Node, NodeDescription
+from proto.objects import Driver, Node, NodeDescription, ownership_of
 from proto.text import time_of_day
 from proto.waiting import Changes, closing
 from worker.api import AssignmentMessage, CompleteAssignments, DispatcherAccess, StatusUpdate
+from worker.apisockets import ApiSockets
 from worker.backoff import Backoff
 from worker.container import (
     PREPARED_LABEL,
@@ -124,6 +126,7 @@ class Agent:
         measure: Measure = unknown,
         changed: Callable[[TaskID], None] = lambda _: None,
         fetch_stored: FetchStored | None = None,
+        api_sockets: ApiSockets | None = None,
     ) -> None:
         """Create the agent; `run` starts it.
 
@@ -131,8 +134,10 @@ class Agent:
         `changed` is called when a task has another state, or is gone.
         `guests` returns the containers without a task that are on networks of the cluster.
         `log_driver` is that of containers whose service names none. `measure` returns what a
-        container uses. `fetch_stored` brings an image from the cluster's store.
+        container uses. `fetch_stored` brings an image from the cluster's store. `api_sockets` has
+        those of tasks with a service account.
         """
+        self._api_sockets = api_sockets
         self._guests = guests
         self._removed = removed
         self._tell_changed = changed
@@ -167,6 +172,7 @@ class Agent:
             runtime=runtime,
             images=images,
             fetch_stored=fetch_stored,
+            api_sockets=api_sockets,
             network=self._network,
             volumes=self.volumes,
             node=self._facts,
@@ -263,6 +269,8 @@ class Agent:
         await asyncio.gather(*self._loops, return_exceptions=True)
         await self._networks.settle(SHOWN_SECONDS)
         await self._runner.close()
+        if self._api_sockets is not None:
+            await self._api_sockets.close()
         log.info("agent_halted", node_id=self._node_id)
 
     async def _open_db(self) -> WorkerDB:
@@ -485,6 +493,10 @@ class Agent:
         containers = await self._runtime.list_containers()
         await self._remove_orphaned_volumes({container.id for container in containers})
         live = frozenset(c.id for c in containers if c.state in {"created", "running"})
+        stored = db.load()
+        await self._adopt_ownerships(
+            [entry for entry, _ in stored if container_id_of(entry.task.id) in live]
+        )
         with self._runner.waits.on(NO_TASK, "the kernel to list the containers' networks"):
             attachments = await self._network.start(live, self._node_id, await self._guests())
         remains: dict[ContainerID, Remains] = {}
@@ -494,7 +506,6 @@ class Agent:
                 address = "" if attachment is None else attachment.address
                 prepared = prepared_from(container.labels, address)
                 remains[container.id] = Remains(container=container, prepared=prepared)
-        stored = db.load()
         log.info("agent_started", node_id=self._node_id, tasks=len(stored), containers=len(remains))
         self._plan_saving()
         for assignment, _ in stored:
@@ -504,6 +515,18 @@ class Agent:
         instructions = self._table.adopt(stored, remains, self._clock.monotonic())
         self._has_adopted = True
         self._follow(instructions)
+
+    async def _adopt_ownerships(self, running: Iterable[Assignment]) -> None:
+        """Restore the isolation and the API sockets of running tasks."""
+        callers = []
+        for assignment in running:
+            ownership = ownership_of(assignment.spec.task)
+            if ownership.collection != ROOT:
+                self._network.confine(container_id_of(assignment.task.id), ownership.collection)
+            if ownership.api_account:
+                callers.append(assignment.task.id)
+        if self._api_sockets is not None:
+            await self._api_sockets.adopt(callers)
 
     async def _remove_orphaned_volumes(self, existing: Collection[ContainerID]) -> None:
         """Remove anonymous volumes without a container, which a killed daemon has left.

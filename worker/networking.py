@@ -88,6 +88,9 @@ class ContainerNetworks(Protocol):
     def bridged(self) -> Sequence[Attachment]:
         """Return the places of containers on the node's bridge."""
 
+    def confine(self, container_id: ContainerID, collection: str) -> None:
+        """Name the collection of a container, before `start` or `attach`; see `NodeNetwork`."""
+
     async def start(
         self,
         live: frozenset[ContainerID],
@@ -233,6 +236,10 @@ class Networking(ContainerNetworks):
     @override
     def bridged(self) -> Sequence[Attachment]:
         return tuple(self._bridged.values())
+
+    @override
+    def confine(self, container_id: ContainerID, collection: str) -> None:
+        self._bridge.confine(container_id, collection)
 
     @override
     async def start(

@@ -22,6 +22,7 @@ from overlay.api import PublishedPort
 from proto.assignments import FileContent
 from proto.choices import FILE_SIGNAL
 from proto.clock import Clock
+from proto.collections import ROOT
 from proto.errors import (
     InvalidError,
     NotFoundError,
@@ -30,7 +31,9 @@ from proto.errors import (
 )
 from proto.hostaccess import host_access_of
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
+from proto.objects import Ownership, ownership_of
 from worker.api import Assignment
+from worker.apisockets import ApiSockets
 from worker.container import (
     NodeFacts,
     PlannedMount,
@@ -130,11 +133,13 @@ class Runner:
         contents: FileContents,
         networks: NetworkFollower,
         fetch_stored: FetchStored | None = None,
+        api_sockets: ApiSockets | None = None,
     ) -> None:
         """Begin without running instructions.
 
         `networks` applies what the managers say of networks, for which new containers wait.
         """
+        self._api_sockets = api_sockets
         self._networks = networks
         self._runtime = runtime
         self._network = network
@@ -346,7 +351,10 @@ class Runner:
             self._node,
             prepared,
             netns_path=netns_path,
-            mounts=await self._mounts(planned, container_id),
+            mounts=(
+                *await self._mounts(planned, container_id, ownership_of(assignment.spec.task)),
+                *self._api_mounts(assignment),
+            ),
             node_address=str(gateway.ip) if netns_path and gateway is not None else "127.0.0.1",
             user_namespace=own,
         )
@@ -377,6 +385,8 @@ class Runner:
         wanted = frozenset(key for key in numbers if key[1])
         if wanted:
             await self._network.refuse_taken(wanted)
+        if (collection := ownership_of(assignment.spec.task).collection) != ROOT:
+            self._network.confine(container_id, collection)
         attachment = await self._network.attach(
             container_id, namespace=own.network_path if own is not None else ""
         )
@@ -392,23 +402,38 @@ class Runner:
             names = NameSettings(dns.nameservers, dns.search)
             await self._network.attach(container_id, places, names)
 
+    def _api_mounts(self, assignment: Assignment) -> tuple[ContainerMount, ...]:
+        if not ownership_of(assignment.spec.task).api_account:
+            return ()
+        if self._api_sockets is None:
+            raise InvalidError("this node cannot give tasks an API socket")
+        return (self._api_sockets.open(assignment),)
+
+    async def _close_api_socket(self, task_id: TaskID) -> None:
+        if self._api_sockets is not None:
+            await self._api_sockets.remove(task_id)
+
     async def _mounts(
-        self, planned: Sequence[PlannedMount], container_id: ContainerID
+        self, planned: Sequence[PlannedMount], container_id: ContainerID, ownership: Ownership
     ) -> tuple[ContainerMount, ...]:
         """Return a container's mounts with their sources; volumes are created if necessary."""
 
         def mounts() -> tuple[ContainerMount, ...]:
-            return tuple(self._mounted(one, container_id) for one in planned)
+            return tuple(self._mounted(one, container_id, ownership) for one in planned)
 
         if any(one.volume is not None and self._volumes.is_slow(one.volume) for one in planned):
             # A plugin or a file server may not answer: nobody else waits for this thread.
             return await jobthread.begin(mounts)
         return mounts()
 
-    def _mounted(self, planned: PlannedMount, container_id: ContainerID) -> ContainerMount:
+    def _mounted(
+        self, planned: PlannedMount, container_id: ContainerID, ownership: Ownership
+    ) -> ContainerMount:
         path = None
         if planned.volume is not None:
-            path = self._volumes.resolve(planned.volume, container_id, self._clock.wall())
+            path = self._volumes.resolve(
+                planned.volume, container_id, self._clock.wall(), ownership=ownership
+            )
         return self._volumes.kept_inside(container_mount(planned, path))
 
     def _cancel_preparation(self, task_id: TaskID) -> None:
@@ -519,6 +544,7 @@ class Runner:
     async def _detach(self, instruction: Detach) -> None:
         task_id = instruction.task_id
         container_id = container_id_of(task_id)
+        await self._close_api_socket(task_id)
         what = f"the kernel to disconnect container {container_id[:12]}"
         try:
             with self.waits.on(NO_TASK, what):
@@ -530,6 +556,7 @@ class Runner:
 
     async def _remove(self, instruction: Remove) -> None:
         task_id = instruction.task_id
+        await self._close_api_socket(task_id)
         try:
             await _attempt(self.purge(container_id_of(task_id)), "removing it")
         except _WorkFailedError as failure:

@@ -8,6 +8,7 @@ from typing import Literal
 import msgspec
 
 from proto.choices import PUBLISH_ADDRESS
+from proto.collections import ROOT
 from proto.errors import InvalidError
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
 from proto.objects import (
@@ -18,6 +19,7 @@ from proto.objects import (
     PortConfig,
     StandaloneSpec,
     TaskSpec,
+    ownership_of,
 )
 from worker.container import (
     INTERNAL_LABEL_PREFIX,
@@ -92,6 +94,7 @@ class ContainerSummary(msgspec.Struct, frozen=True, kw_only=True):
         memberships: its networks; none for a task's container.
         spec: what its user asked for; None for a task's container.
         task_spec: the template of its task; None for a standalone container.
+        collection: the one that it, or its task, belongs to.
     """
 
     id: ContainerID
@@ -120,6 +123,7 @@ class ContainerSummary(msgspec.Struct, frozen=True, kw_only=True):
     memberships: tuple[NetworkMembership, ...] = ()
     spec: StandaloneSpec | None = None
     task_spec: TaskSpec | None = None
+    collection: str = ROOT
 
     @property
     def is_up(self) -> bool:
@@ -163,6 +167,7 @@ def summary_of(
             "default",
         ),
         task_spec=assignment.spec.task,
+        collection=ownership_of(assignment.spec.task).collection,
         labels={k: v for k, v in labels.items() if not k.startswith(INTERNAL_LABEL_PREFIX)},
         state=state,
         argv=_argv_of(asked, image),

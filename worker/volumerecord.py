@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from proto.collections import ROOT
 from proto.ids import ContainerID
 from worker.volumeoptions import directory_of
 
@@ -26,6 +27,12 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     options: Mapping[str, str] = {}
     created_at: float = 0.0
     owner: ContainerID = NOBODY
+    collection: str = ROOT
+
+    @property
+    def reaches_host(self) -> bool:
+        """Whether it is more than a directory that the daemon has created for it."""
+        return not self.is_local or bool(self.options)
 
     @property
     def is_local(self) -> bool:

@@ -1,7 +1,7 @@
 """Manages the volumes of this node, which are directories in the state directory.
 
     <state>/volumes/<name>/_data         what containers see
-    <state>/volumes/<name>/volume.json   labels, options, owner; written last
+    <state>/volumes/<name>/volume.json   labels, options, collection; written last
     <state>/volumes/<name>/filling       a mark: its first content is not complete (worker.files)
 
 As in Docker, the options `type=none,o=bind,device=/path` make a volume another name for a directory
@@ -17,7 +17,9 @@ import contextlib
 import os
 import posixpath
 import secrets
-from collections.abc import Collection, Iterable, Mapping
+import threading
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
 from pathlib import Path, PurePosixPath
 
 import msgspec
@@ -25,6 +27,7 @@ import structlog
 
 from disk.files import sync_directory
 from disk.replace import replace_file
+from proto.collections import ROOT
 from proto.errors import (
     ConflictError,
     InvalidError,
@@ -34,9 +37,11 @@ from proto.errors import (
 )
 from proto.ids import ContainerID
 from proto.names import check_volume_name, is_volume_name
+from proto.objects import Ownership
 from worker.files import tree
 from worker.options.mounts import VolumePath, VolumeRequest
 from worker.runtime.api import ContainerConfig, ContainerMount
+from worker.volumeaccess import check_mount, name_taken
 from worker.volumemounts import VolumeMounts
 from worker.volumeoptions import directory_of, filesystem_of
 from worker.volumeplugins import LIST_SECONDS_MAX, VolumePlugin, plugin_names
@@ -48,6 +53,9 @@ _RECORD = "volume.json"
 DATA = "_data"
 # No volume's name begins with a dot.
 _DELETING = ".gone-"
+# Held from reading a record until it is written: two collections may want one new name at once,
+# through different stores of one directory.
+_RECORDS_LOCK = threading.Lock()
 
 
 class VolumeStore:
@@ -72,8 +80,13 @@ class VolumeStore:
         labels: Mapping[str, str] | None = None,
         options: Mapping[str, str] | None = None,
         owner: ContainerID = NOBODY,
+        collection: str = ROOT,
+        check: Callable[[Volume], None] = lambda _: None,
     ) -> Volume:
         """Return a volume; create it if it does not exist. With a plugin as driver, this blocks.
+
+        A new one belongs to `collection`. `check` may reject an existing one, before any error
+        tells something about it.
 
         Raises:
             InvalidError: the name is not valid, or an option is not supported.
@@ -83,14 +96,7 @@ class VolumeStore:
         """
         check_volume_name(name)
         driver, options = driver or LOCAL_DRIVER, options or {}
-        existing = self._read(name)
-        if existing is not None:
-            if existing.driver != driver and (driver != LOCAL_DRIVER or options):
-                message = f"volume {name} already exists with driver {existing.driver}"
-                raise ConflictError(message)
-            if options and dict(options) != dict(existing.options):
-                message = f"volume {name} already exists with different options: remove it first"
-                raise ConflictError(message)
+        if (existing := self._existing(name, driver, options, check)) is not None:
             return existing
         if driver != LOCAL_DRIVER:
             VolumePlugin(driver).create(name, options)
@@ -108,9 +114,44 @@ class VolumeStore:
             options=options,
             created_at=now,
             owner=owner,
+            collection=collection,
         )
-        self._write(volume)
+        with _RECORDS_LOCK:
+            if (existing := self._existing(name, driver, options, check)) is not None:
+                return existing
+            if collection != ROOT and any((self._root / name / DATA).glob("*")):
+                raise name_taken(name)  # Its record is lost, or an operator has copied it here.
+            self._write(volume)
         return volume
+
+    def _existing(
+        self, name: str, driver: str, options: Mapping[str, str], check: Callable[[Volume], None]
+    ) -> Volume | None:
+        existing = self._read(name)
+        if existing is None:
+            return None
+        check(existing)
+        if existing.driver != driver and (driver != LOCAL_DRIVER or options):
+            raise ConflictError(f"volume {name} already exists with driver {existing.driver}")
+        if options and dict(options) != dict(existing.options):
+            message = f"volume {name} already exists with different options: remove it first"
+            raise ConflictError(message)
+        return existing
+
+    def move(self, volume: Volume, collection: str) -> Volume:
+        """Put a volume that `find` has returned into another collection.
+
+        Raises:
+            NotFoundError: it was removed meanwhile.
+            RuntimeFailedError: the operating system has reported an error.
+        """
+        with _RECORDS_LOCK:
+            stored = self._read(volume.name) or (None if volume.created_at else volume)
+            if stored is None or stored.created_at != volume.created_at:
+                raise _no_volume(volume.name)
+            moved = msgspec.structs.replace(stored, collection=collection)
+            self._write(moved)
+        return moved
 
     def is_slow(self, request: VolumeRequest) -> bool:
         """Tell whether `resolve` may wait for a plugin or a file system."""
@@ -122,7 +163,13 @@ class VolumeStore:
         return known.is_mounted
 
     def resolve(
-        self, request: VolumeRequest, owner: ContainerID, now: float, user: ContainerID = NOBODY
+        self,
+        request: VolumeRequest,
+        owner: ContainerID,
+        now: float,
+        user: ContainerID = NOBODY,
+        *,
+        ownership: Ownership = Ownership(),  # noqa: B008 -- frozen
     ) -> VolumePath:
         """Create the volume for a container's mount if it is missing, and return its paths.
 
@@ -133,23 +180,31 @@ class VolumeStore:
             owner: the container with which an anonymous volume is removed.
             now: seconds since the epoch.
             user: the container, which gives the volume back by `release`; by default the owner.
+            ownership: the container's collection, which a new volume gets, and what it may mount.
 
         Raises:
             SwarmError: see `create`; or the volume cannot be mounted.
         """
+        driver = request.driver or self._driver_of(request)
+        if driver not in {request.driver, LOCAL_DRIVER} and not ownership.has_host_access:
+            raise name_taken(request.name)
         volume = self.create(
             request.name,
             now=now,
-            driver=request.driver or self._driver_of(request),
+            driver=driver,
             labels=request.labels,
             options=request.options,
             owner=owner if request.is_anonymous else NOBODY,
+            collection=ownership.collection,
+            check=partial(check_mount, request, ownership),
         )
         directory = self._root / volume.name
         if volume.is_mounted:
             path = self._mounts.acquire(volume, directory, user or owner)
             if path != volume.mountpoint:
-                self._write(msgspec.structs.replace(volume, mountpoint=path))
+                with _RECORDS_LOCK:
+                    stored = self._read(volume.name) or volume
+                    self._write(msgspec.structs.replace(stored, mountpoint=path))
             return VolumePath(path=path, record=str(directory))
         return VolumePath(path=volume.path, record=str(directory))
 

@@ -7,8 +7,9 @@ from typing import Any
 
 from engine.schema.exceptions import Json
 from engine.timestamps import rfc3339
+from proto.collections import ROOT
 
-__all__ = ["Json", "compact", "meta"]
+__all__ = ["Json", "collection_member", "compact", "meta"]
 
 
 def compact(members: Mapping[str, Any]) -> Json:
@@ -23,3 +24,8 @@ def meta(version: int, created_at: float, updated_at: float) -> Json:
         "CreatedAt": rfc3339(created_at),
         "UpdatedAt": rfc3339(updated_at),
     }
+
+
+def collection_member(collection: str) -> Json:
+    """Return the member `Collection`, which objects of the root collection do not have."""
+    return {} if collection == ROOT else {"Collection": collection}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from engine.convert.common import Json
+from engine.convert.common import Json, collection_member
 from engine.convert.container_summary import mount_to_json, ports_of
 from engine.convert.taskoptions import with_task_options
 from engine.schema.exceptions import int64
@@ -90,6 +90,7 @@ def container_to_json(
             for member, name in files.items()
         },
         "Name": f"/{container.name}",
+        **collection_member(container.collection),
         "RestartCount": container.restarts,
         "Driver": "overlay2",
         "Platform": "linux",

@@ -9,7 +9,7 @@ from typing import TypeGuard
 import msgspec
 
 from engine.backend import ContainerPlace, NodeBridge
-from engine.convert.common import Json, compact
+from engine.convert.common import Json, collection_member, compact
 from engine.timestamps import elapsed_seconds
 from proto.ids import ContainerID, NetworkID, default_hostname, endpoint_id_of
 from proto.objects import (
@@ -71,6 +71,7 @@ def summary_to_json(
         "Id": container.id,
         "Names": [f"/{container.name}"],
         "Image": container.image,
+        **collection_member(container.collection),
         "ImageID": container.image_id,
         "Command": _command_text(container.argv),
         "Created": int(container.created_at),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from engine.convert.common import Json
+from engine.convert.common import Json, collection_member
 from engine.filters import Filters, matches_labels
 from engine.schema.words import word_of
 from engine.timestamps import nanoseconds
@@ -74,7 +74,7 @@ def container_event(
     """Return the event for an action on a container of this node, with its labels."""
     members = {**container.labels, "image": container.image, "name": container.name, **attributes}
     event = _event("container", action, container.id, members, now)
-    return {**event, "scope": "local"}
+    return {**event, "scope": "local", **collection_member(container.collection)}
 
 
 def volume_event(action: str, name: str, driver: str, *, now: float) -> Json:

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from engine.backend import ContainerPlace, NodeBridge
-from engine.convert.common import Json, meta
+from engine.convert.common import Json, collection_member, meta
 from engine.convert.wire import decoded
 from engine.schema.exceptions import IPAM_DRIVER, LOCAL_SCOPE
 from engine.schema.write import to_json
@@ -67,7 +67,7 @@ def network_to_json(network: Network, containers: Iterable[ContainerPlace] = ())
         ),
         created_at=network.created_at,
         containers={one.container_id: _place_to_json(one) for one in containers},
-    )
+    ) | collection_member(network.collection)
 
 
 def _driver_state(network: Network) -> dict[str, str]:
@@ -207,7 +207,9 @@ def own_network_to_json(network: Network, containers: Iterable[ContainerSummary]
         for place in one.memberships
         if place.network_id == network.id and (place.address or place.address6)
     }
-    return _network(network.id, LOCAL_SCOPE, spec, created_at=network.created_at, containers=places)
+    return _network(
+        network.id, LOCAL_SCOPE, spec, created_at=network.created_at, containers=places
+    ) | collection_member(network.collection)
 
 
 def _network(

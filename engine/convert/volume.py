@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from engine.convert.common import Json
+from engine.convert.common import Json, collection_member
 from engine.timestamps import rfc3339
 from worker.container import ANONYMOUS_LABEL
 from worker.volumerecord import NOBODY, Volume
@@ -26,6 +26,7 @@ def volume_to_json(volume: Volume) -> Json:
         "Name": volume.name,
         "Options": dict(volume.options) or None,
         "Scope": "local",
+        **collection_member(volume.collection),
     }
 
 

@@ -56,6 +56,8 @@ async def check_objects(request: web.Request, route: Route, found: Resource | No
             access = Access(call.principal, route.action, resource, body, request.query)
             if not policy.allows(access):
                 raise _denied(call, route.action, _described(policy, call, resource))
+            if target.check is not None:
+                await target.check(request, resource, body)
             call.allowed += (Access(call.principal, route.action, resource),)
             if target.pinned and resource.id:
                 request.match_info[target.pinned] = resource.id

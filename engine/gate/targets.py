@@ -38,6 +38,7 @@ class Target(msgspec.Struct, frozen=True):
             the handler cannot find another object under the same name.
         is_exact: whether a reference is always the object's full name, so that the audit log needs
             no lookup.
+        check: may deny a restricted caller that has the action on a resource; gets the body, too.
     """
 
     kind: str
@@ -46,6 +47,7 @@ class Target(msgspec.Struct, frozen=True):
     lookup: Lookup | None = None
     pinned: str = ""
     is_exact: bool = False
+    check: Callable[[web.Request, Resource, Any], Awaitable[None]] | None = None
 
 
 def in_path(

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import msgspec
 import structlog
 from aiohttp import web
 
 from engine.consoles import ConsoleStreams, while_connected
 from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
+from engine.gate.policy import Resource
 from engine.gate.route import Place, Route
 from engine.requests import STREAMS, backend_of, body_bytes, flag
-from engine.routes.containers import CONTAINER, found_container
+from engine.routes.containers import CONTAINER, check_entry, found_container
 from engine.takeover import Answered, Conversation, taken_over
 from engine.websocket import opened
 from proto.errors import ConflictError, SwarmError
@@ -96,13 +98,21 @@ async def _replay(
             await user.output.drain()
 
 
+async def _check_input(request: web.Request, container: Resource, _body: object) -> None:
+    if flag(request, "stdin"):
+        await check_entry(request, container)
+
+
+_ATTACHED = msgspec.structs.replace(CONTAINER, check=_check_input)
+
+
 ROUTES = (
     Route(
         "POST",
         "/containers/{name:.+}/attach",
         attach,
         "container.attach",
-        CONTAINER,
+        _ATTACHED,
         place=Place.TASK_NODE,
     ),
     Route(
@@ -110,7 +120,7 @@ ROUTES = (
         "/containers/{name:.+}/attach/ws",
         attach_by_websocket,
         "container.attach",
-        CONTAINER,
+        _ATTACHED,
         place=Place.TASK_NODE,
         is_audited=True,
     ),

@@ -13,6 +13,7 @@ from engine.commands import COMMANDS, CommandRecord, CommandUser, new_command_id
 from engine.convert.common import Json
 from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
+from engine.gate.call import principal_of
 from engine.gate.policy import Resource
 from engine.gate.route import JSON, Body, Place, Route
 from engine.gate.targets import (
@@ -30,9 +31,10 @@ from engine.requests import (
     once_per_request,
     to_the_end,
 )
-from engine.routes.containers import CONTAINER, found_container, lookup_container
+from engine.routes.containers import CONTAINER, check_entry, found_container, lookup_container
 from engine.takeover import Answered, taken_over
-from proto.errors import ConflictError, InvalidError, SwarmError
+from proto.collections import ROOT
+from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError
 from proto.text import printable, whole_number
 from proto.validation import texts
 from proto.validation.fields import Field, check_fields
@@ -96,6 +98,25 @@ async def _container_of(request: web.Request, command_id: str) -> Resource:
     return await lookup_container(request, request.app[COMMANDS].get(command_id).container_id)
 
 
+async def _check_command(
+    request: web.Request, container: Resource, asked: _CommandRequest | None
+) -> None:
+    from engine.local.hostaccess import check_exec  # noqa: PLC0415 -- only with users
+
+    await check_entry(request, container)
+    if asked is not None:
+        check_exec(request, container.collection or ROOT, asked)
+
+
+def _own_command(request: web.Request) -> CommandRecord:
+    """Return the command in the path. A user has only their own: another's may be privileged."""
+    command_id, principal = request.match_info["id"], principal_of(request)
+    record = request.app[COMMANDS].get(command_id)
+    if principal.kind == "user" and record.account_id != principal.id:
+        raise NotFoundError("exec instance", command_id, f"No such exec instance: {command_id}")
+    return record
+
+
 async def create(request: web.Request) -> web.StreamResponse:
     """Prepare a command; it begins with `start`."""
     container = found_container(backend_of(request), request.match_info["name"])
@@ -135,6 +156,8 @@ async def create(request: web.Request) -> web.StreamResponse:
     )
     if asked.console_size is not None:
         record.resize(*_checked_size(*asked.console_size))
+    principal = principal_of(request)
+    record.account_id = principal.id if principal.kind == "user" else ""
     request.app[COMMANDS].add(record)
     _tell(request, "exec_create", record)
     return json_response({"Id": record.id}, 201)
@@ -142,7 +165,7 @@ async def create(request: web.Request) -> web.StreamResponse:
 
 async def start(request: web.Request) -> web.StreamResponse:
     """Run a command, connected with the client unless that is to be detached."""
-    backend, record = backend_of(request), request.app[COMMANDS].get(request.match_info["id"])
+    backend, record = backend_of(request), _own_command(request)
     asked = await asked_of(request, _StartRequest)
     if asked.console_size is not None:
         record.resize(*_checked_size(*asked.console_size))
@@ -201,7 +224,7 @@ def _tell(request: web.Request, action: str, record: CommandRecord) -> None:
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a command, for its exit code."""
-    record = request.app[COMMANDS].get(request.match_info["id"])
+    record = _own_command(request)
     command = record.command
     answer: Json = {
         "ID": record.id,
@@ -227,7 +250,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 
 async def resize(request: web.Request) -> web.StreamResponse:
     """Change the size of a command's terminal."""
-    record = request.app[COMMANDS].get(request.match_info["id"])
+    record = _own_command(request)
     numbers = [whole_number(request.query.get(name, "")) for name in ("h", "w")]
     rows, columns = numbers
     if rows is None or columns is None:
@@ -251,7 +274,7 @@ ROUTES = (
         "/containers/{name:.+}/exec",
         create,
         "container.exec",
-        CONTAINER,
+        msgspec.structs.replace(CONTAINER, check=_check_command),
         place=Place.TASK_NODE,
         body=Body(_command_in),
         audit_details=_audit_details,

@@ -10,6 +10,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
+import msgspec
 from aiohttp import web
 
 from engine.backend import Backend
@@ -26,12 +27,14 @@ from engine.convert.container_summary import (
 )
 from engine.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
 from engine.gate.policy import Resource
+from engine.gate.rights import rights_of
 from engine.gate.route import Consistency, Place, Route
 from engine.gate.targets import (
     in_path,
     listed,
 )
 from engine.gate.visibility import visibility_of
+from engine.local.lookup import container_resource, known_container
 from engine.requests import (
     CLOCK,
     api_version_of,
@@ -175,11 +178,6 @@ def containers_of(backend: Backend) -> list[ContainerSummary]:
     return sorted(backend.containers(), key=lambda one: (-one.created_at, one.id))
 
 
-def container_resource(container: ContainerSummary) -> Resource:
-    """Describe a container for the policy."""
-    return Resource("container", container.id, container.name, container.labels)
-
-
 def visible_containers(request: web.Request) -> list[ContainerSummary]:
     """Return this node's containers that the caller may see, the newest first."""
     return list(visibility_of(request).rows(containers_of(backend_of(request)), container_resource))
@@ -187,7 +185,21 @@ def visible_containers(request: web.Request) -> list[ContainerSummary]:
 
 async def lookup_container(request: web.Request, reference: str) -> Resource:
     """Find a container of this node for the gate."""
-    return container_resource(found_container(backend_of(request), reference))
+    try:
+        return container_resource(known_container(request, reference))
+    except NotFoundError:
+        hidden = backend_of(request).container(reference.removeprefix("/"))
+        if hidden is None:
+            raise
+        return container_resource(hidden)  # The gate hides it, and tells the audit log why.
+
+
+async def check_entry(request: web.Request, container: Resource, _body: object = None) -> None:
+    """Deny a user who starts, changes or enters a container that has access to the host."""
+    if not rights_of(request).is_admin:
+        from engine.local import hostaccess  # noqa: PLC0415 -- only with users
+
+        await hostaccess.check_entry(request, container)
 
 
 def users_of_images(backend: Backend) -> Counter[ImageID]:
@@ -247,6 +259,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 
 
 CONTAINER = in_path("container", "name", lookup_container)
+ENTERED = msgspec.structs.replace(CONTAINER, check=check_entry)
+"""A container that a request starts or changes, or to whose processes or mounts it gives access."""
 
 
 ROUTES = (

@@ -14,7 +14,7 @@ from engine.consoles import while_connected
 from engine.frames import RAW_TYPE
 from engine.gate.route import Doc, Place, Route
 from engine.requests import PACE, STREAMS, backend_of, body_bytes
-from engine.routes.containers import CONTAINER, found_container
+from engine.routes.containers import ENTERED, found_container
 from engine.takeover import Answered, taken_over
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
@@ -63,7 +63,7 @@ ROUTES = (
         "/containers/{name:.+}/connect",
         connect,
         "container.port-forward",
-        CONTAINER,
+        ENTERED,
         place=Place.TASK_NODE,
         audited_query=("port",),
         doc=Doc(

@@ -13,11 +13,13 @@ from engine.convert.pathstatus import header_of
 from engine.convert.stats import stats_to_json
 from engine.convert.wire import decoded
 from engine.directsocket import direct_answer
+from engine.gate.policy import Resource
 from engine.gate.route import JSON, Body, Place, Route
 from engine.gate.targets import (
     in_query,
 )
 from engine.journal import JOURNAL
+from engine.local.lookup import known_container
 from engine.requests import (
     CLOCK,
     STREAMS,
@@ -27,8 +29,9 @@ from engine.requests import (
     json_response,
     to_the_end,
 )
-from engine.routes.containers import CONTAINER, found_container, lookup_container
+from engine.routes.containers import CONTAINER, ENTERED, found_container, lookup_container
 from engine.uploads import upload_reader
+from proto.collections import ROOT
 from proto.errors import ConflictError, InvalidError
 from proto.objects import StandaloneSpec
 from proto.text import well_formed
@@ -50,6 +53,12 @@ def _used(request: web.Request, action: str) -> ContainerSummary:
     container = _found(request)
     request.app[JOURNAL].container_used(action, container.id)
     return container
+
+
+async def _check_top(request: web.Request, container: Resource, _body: object) -> None:
+    from engine.local.hostaccess import check_top  # noqa: PLC0415 -- only with users
+
+    check_top(request, container.collection or ROOT)
 
 
 async def top(request: web.Request) -> web.StreamResponse:
@@ -186,7 +195,7 @@ def _refuse_task(container: ContainerSummary) -> None:
 async def commit(request: web.Request) -> web.StreamResponse:
     """Make an image of what a container has changed."""
     backend, query = backend_of(request), request.query
-    container = found_container(backend, query.get("container", ""))
+    container = known_container(request, query.get("container", ""))
     _refuse_task(container)
     assert container.spec is not None
     repository, tag = query.get("repo", ""), query.get("tag", "")
@@ -224,7 +233,12 @@ ROUTES = (
         audited_query=("repo", "tag"),
     ),
     Route(
-        "GET", "/containers/{name:.+}/top", top, "container.top", CONTAINER, place=Place.TASK_NODE
+        "GET",
+        "/containers/{name:.+}/top",
+        top,
+        "container.top",
+        msgspec.structs.replace(CONTAINER, check=_check_top),
+        place=Place.TASK_NODE,
     ),
     Route(
         "GET",
@@ -239,7 +253,7 @@ ROUTES = (
         "/containers/{name:.+}/archive",
         path_status,
         "container.copy-from",
-        CONTAINER,
+        ENTERED,
         place=Place.TASK_NODE,
     ),
     Route(
@@ -247,7 +261,7 @@ ROUTES = (
         "/containers/{name:.+}/archive",
         get_archive,
         "container.copy-from",
-        CONTAINER,
+        ENTERED,
         place=Place.TASK_NODE,
         is_audited=True,
         audited_query=("path",),
@@ -257,7 +271,7 @@ ROUTES = (
         "/containers/{name:.+}/archive",
         put_archive,
         "container.copy-to",
-        CONTAINER,
+        ENTERED,
         place=Place.TASK_NODE,
         body=Body(bytes_max=None, is_streamed=True, is_direct=True),
         audited_query=("path",),

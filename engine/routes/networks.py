@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -30,7 +31,8 @@ from engine.filters import (
     select_networks,
     until_of,
 )
-from engine.gate.policy import Resource
+from engine.gate.policy import PUBLIC, Resource
+from engine.gate.rights import rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import (
     Scope,
@@ -38,14 +40,20 @@ from engine.gate.targets import (
     created,
     in_path,
     listed,
-    resource_of,
     whole,
 )
 from engine.gate.visibility import visibility_of
 from engine.journal import JOURNAL
+from engine.local.lookup import (
+    PUBLIC_NETWORK_IDS,
+    known_container,
+    known_own_network,
+    knows,
+    network_resource,
+    new_collection,
+)
 from engine.ownnetworks import (
     creates_own,
-    has_own,
     is_alone,
     is_own,
     network_spec_in,
@@ -69,13 +77,20 @@ from engine.requests import (
     struct_of,
     to_the_end,
 )
-from engine.routes.containers import found_container, lookup_container
+from engine.routes.containers import (
+    check_entry,
+    found_container,
+    lookup_container,
+    visible_containers,
+)
 from engine.schema.exceptions import LOCAL_SCOPE
 from manager.control.networks import check_network_spec, note_on
 from overlay.parents import MODES
+from proto.collections import ROOT
 from proto.errors import (
     ConflictError,
     DeniedError,
+    InvalidError,
     NotFoundError,
     UnavailableError,
 )
@@ -83,9 +98,10 @@ from proto.ids import NetworkID
 from proto.names import check_own_network_name
 from proto.objects import GWBRIDGE_NAME, NODE_NETWORKS, OVERLAY, PREDEFINED_NETWORKS, Network
 from proto.states import TaskState
-from worker.standalone.addressing import BRIDGE_NAME, place_request
+from worker.standalone.addressing import BRIDGE_NAME, endpoints_of, place_request
 from worker.standalone.netchecks import warning_of
 from worker.standalone.networks import BRIDGE_ID
+from worker.summary import ContainerSummary
 
 if TYPE_CHECKING:
     from manager.control import Control
@@ -141,7 +157,9 @@ def _in_use(request: web.Request) -> set[str]:
 
 
 def _resource_in(network: Json) -> Resource:
-    return Resource("network", network["Id"], network["Name"], network.get("Labels") or {})
+    collection = PUBLIC if network["Id"] in PUBLIC_NETWORK_IDS else network.get("Collection", ROOT)
+    labels = network.get("Labels") or {}
+    return Resource("network", network["Id"], network["Name"], labels, collection)
 
 
 def _cluster_network(request: web.Request, name: str) -> Network:
@@ -165,12 +183,13 @@ def _local_network(request: web.Request, name: str) -> Json | None:
     if request.query.get("scope", "") not in {"", LOCAL_SCOPE}:
         return None
     networks = _local_networks(request, has_containers=name in NODE_NETWORKS)
-    return next((n for n in networks if name == n["Name"] or n["Id"].startswith(name)), None)
+    matching = (n for n in networks if name == n["Name"] or n["Id"].startswith(name))
+    return next((n for n in matching if knows(request, _resource_in(n))), None)
 
 
 async def lookup_cluster_network(request: web.Request, name: str) -> Resource:
     """Find a network of the cluster for the gate."""
-    return resource_of("network", PREDEFINED_NETWORKS.get(name) or _cluster_network(request, name))
+    return network_resource(PREDEFINED_NETWORKS.get(name) or _cluster_network(request, name))
 
 
 async def _lookup_inspected(request: web.Request, name: str) -> Resource:
@@ -179,20 +198,33 @@ async def _lookup_inspected(request: web.Request, name: str) -> Resource:
 
 
 async def _lookup_changed(request: web.Request, name: str) -> Resource:
-    if has_own(request, name):
-        return resource_of("network", backend_of(request).standalone.networks.find(name))
-    return await lookup_cluster_network(request, name)
+    own = _own_network(request, name)
+    return await lookup_cluster_network(request, name) if own is None else network_resource(own)
 
 
-def _without_hidden(request: web.Request, network: Json) -> Json:
+def _own_network(request: web.Request, name: str) -> Network | None:
+    return None if standalone_of(request) is None else known_own_network(request, name)
+
+
+def _shown_containers(request: web.Request) -> set[str]:
+    """Return the IDs of the containers that a restricted caller may see."""
+    if visibility_of(request).is_complete:
+        return set()
+    return {container.id for container in visible_containers(request)}
+
+
+def _without_hidden(request: web.Request, network: Json, shown: set[str] | None = None) -> Json:
     """Leave out the containers and services of a network that the caller may not see."""
     visibility = visibility_of(request)
     if not visibility.is_complete:
+        shown = _shown_containers(request) if shown is None else shown
         network["Containers"] = {
             container_id: place
             for container_id, place in (network.get("Containers") or {}).items()
-            if visibility.shows(Resource("container", container_id, place.get("Name", "")))
+            if container_id in shown
         }
+        if network["Id"] in PUBLIC_NETWORK_IDS:
+            network.pop("Status", None)  # It counts the containers of others.
         network.pop("Peers", None)
         for name in list(network.get("Services", ())):
             if not visibility.shows(Resource("service", name=name)):
@@ -206,9 +238,12 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     found = [*_local_networks(request), *_cluster_networks(request)]
     visible = visibility_of(request).rows(found, _resource_in)
     selected = select_networks(list(visible), filters, _in_use(request))
-    version = api_version_of(request)
+    version, shown = api_version_of(request), _shown_containers(request)
     return json_response(
-        [older.network_summary(_without_hidden(request, network), version) for network in selected]
+        [
+            older.network_summary(_without_hidden(request, network, shown), version)
+            for network in selected
+        ]
     )
 
 
@@ -297,7 +332,13 @@ async def create(request: web.Request) -> web.StreamResponse:
             raise DeniedError(f"operation is not permitted on predefined {spec.name} network")
         check_own_network_name(spec.name)
         own_id = NetworkID(f"{request.app[RNG].getrandbits(256):064x}")
-        await to_the_end(request, standalone.networks.create(spec, own_id))
+        collection, avoided = new_collection(request, "network.create", spec.labels), []
+        if not rights_of(request).is_admin:
+            from engine.local.admission import admit_network  # noqa: PLC0415 -- only with users
+
+            avoided = admit_network(request, spec, collection)
+        creation = standalone.networks.create(spec, own_id, collection=collection, avoided=avoided)
+        await to_the_end(request, creation)
         request.app[JOURNAL].network_changed("create", standalone.networks.find(own_id))
         return json_response({"Id": own_id, "Warning": warning_of(spec)}, 201)
     if spec.driver != OVERLAY and is_alone(request):
@@ -317,10 +358,8 @@ async def remove(request: web.Request) -> web.StreamResponse:
     name = request.match_info["name"]
     if name in _PREDEFINED:
         raise DeniedError(f"{name} is a pre-defined network and cannot be removed")
-    if has_own(request, name):
-        own = backend_of(request).standalone.networks
-        found = own.find(name)
-        await to_the_end(request, own.remove(name))
+    if (found := _own_network(request, name)) is not None:
+        await to_the_end(request, backend_of(request).standalone.networks.remove(found.id))
         request.app[JOURNAL].network_changed("destroy", found)
         return web.Response(status=204)
     if is_alone(request):
@@ -352,22 +391,39 @@ async def connect(request: web.Request) -> web.StreamResponse:
     """Let a single container join or leave a network."""
     backend, name = backend_of(request), request.match_info["name"]
     asked = await _connection_in(request)
-    container = found_container(backend, asked.container)
+    container = known_container(request, asked.container)
     if container.task_id:
         raise ConflictError(
             f"container {container.name} belongs to a task: change the networks of its service"
         )
     if request.match_info["verb"] == "connect":
-        settings = asked.endpoint_config
-        work = backend.standalone.connect(container.id, place_request(name, settings), settings)
+        settings, pinned = asked.endpoint_config, None
+        if not rights_of(request).is_admin:
+            from engine.local.admission import admit_endpoint  # noqa: PLC0415 -- only with users
+
+            name, pinned = admit_endpoint(request, container, name, settings)
+        place = place_request(name, settings)
+        work = backend.standalone.connect(container.id, place, settings, pinned)
     else:
-        work = backend.standalone.disconnect(container.id, name)
+        work = backend.standalone.disconnect(container.id, _joined_as(request, container, name))
     await to_the_end(request, work)
     now = found_container(backend, container.id)
     if now.is_up:
         journal = request.app[JOURNAL]
-        journal.memberships_changed(container.id, container.memberships, now.memberships)
+        journal.memberships_changed(
+            container.id, container.memberships, now.memberships, container.collection
+        )
     return web.Response()
+
+
+def _joined_as(request: web.Request, container: ContainerSummary, name: str) -> str:
+    """Return what a container calls a network: a user's has the ID of one of the cluster."""
+    joined = {} if container.spec is None else endpoints_of(container.spec)
+    if name not in joined:
+        with contextlib.suppress(NotFoundError, InvalidError):
+            if (network_id := _cluster_network(request, name).id) in joined:
+                return network_id
+    return name
 
 
 async def prune(request: web.Request) -> web.StreamResponse:
@@ -377,7 +433,7 @@ async def prune(request: web.Request) -> web.StreamResponse:
 
 
 async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
-    removed = []
+    removed, rights = [], rights_of(request)
     until = until_of(filters, request.app[CLOCK].wall())
     standalone = standalone_of(request)
     # Another manager that forwards this means the cluster's networks only.
@@ -386,6 +442,7 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
         for own in standalone.networks.all():
             is_old = until is None or own.created_at < until
             is_free = is_old and own.id not in used and not own.spec.is_config_only
+            is_free = is_free and rights.allows("network.prune", own.collection)
             if is_free and select_networks([own_network_to_json(own)], filters, frozenset()):
                 await standalone.networks.remove(own.id)
                 request.app[JOURNAL].network_changed("destroy", own)
@@ -399,7 +456,12 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
         return {"NetworksDeleted": removed or None}
     for network in networks.unused():
         is_old = until is None or network.created_at < until
-        if is_old and select_networks([network_to_json(network)], filters, frozenset()):
+        is_allowed = rights.allows("network.prune", network.collection)
+        if (
+            is_old
+            and is_allowed
+            and select_networks([network_to_json(network)], filters, frozenset())
+        ):
             await networks.remove(network.id)
             removed.append(network.spec.name)
             tell(network.spec.name)
@@ -464,7 +526,7 @@ ROUTES = (
         connect,
         "network.connect",
         _JOINED,
-        related=(_JOINING,),
+        related=(msgspec.structs.replace(_JOINING, check=check_entry),),
         body=Body(_connection_in),
         audit_details=lambda _request, asked: {"container": asked.container},
     ),

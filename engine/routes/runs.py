@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple, get_args
 
 import msgspec
@@ -25,12 +26,16 @@ from engine.filters import (
     parse_filters,
     until_of,
 )
+from engine.gate.call import CALL
+from engine.gate.policy import Resource
+from engine.gate.rights import require_this_node, rights_of
 from engine.gate.route import Body, Place, Route
 from engine.gate.targets import (
     created,
     whole,
 )
 from engine.journal import JOURNAL
+from engine.local.lookup import has_access_control, new_collection
 from engine.names import new_name
 from engine.reports import Removed, with_report
 from engine.requests import (
@@ -45,14 +50,22 @@ from engine.requests import (
     once_per_request,
     to_the_end,
 )
-from engine.routes.containers import CONTAINER, containers_of, found_container
+from engine.routes.containers import (
+    CONTAINER,
+    ENTERED,
+    containers_of,
+    found_container,
+    lookup_container,
+)
 from gotext.logtag import check_log_option
+from proto.collections import ROOT
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ContainerID
-from proto.objects import HostSettings, StandaloneSpec
+from proto.objects import HostSettings, Ownership, StandaloneSpec
 from proto.text import quoted, whole_number
 from proto.validation.containers import CONTAINER_FIELDS
 from proto.validation.fields import Field, check_fields
+from worker.standalone.admission import Admission
 from worker.standalone.containers import WaitCondition
 from worker.standalone.planning import bind_warnings_of
 from worker.standalone.sharing import joined_by, warnings_of
@@ -94,6 +107,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     if not spec.image:
         raise InvalidError("no image specified: a container requires an image")
     check_fields(_FIELDS, spec)
+    spec, admission = _admitted(request, spec)
     if request.query.get("platform"):
         backend_of(request).images.check_platform(spec.image, request.query["platform"])
     rng = request.app[RNG]
@@ -104,13 +118,43 @@ async def create(request: web.Request) -> web.StreamResponse:
         chosen = new_name(rng, is_numbered=bool(taken))
         name = "" if chosen in taken else chosen
     _refuse_name_of_task(request, name)
-    await to_the_end(
-        request, containers.create(_with_joined_ids(request, spec), name, container_id)
-    )
+    await to_the_end(request, containers.create(spec, name, container_id, admission))
     found = warnings_of(spec.host, containers.runtime.missing_limits)
     if containers.runtime.has_user_ranges:
         found += bind_warnings_of(spec)
     return json_response({"Id": container_id, "Warnings": [*warnings, *found]}, 201)
+
+
+def _admitted(request: web.Request, spec: StandaloneSpec) -> tuple[StandaloneSpec, Admission]:
+    """Choose a new container's collection, and check what it asks for."""
+    collection = new_collection(request, "container.create", spec.labels)
+    if rights_of(request).is_admin:
+        spec = _with_joined_ids(request, spec)
+        admission = Admission(ownership=Ownership(collection=collection))
+    else:
+        from engine.local.admission import admit_container  # noqa: PLC0415 -- only with users
+
+        spec, admission = admit_container(request, spec, collection)
+    return spec, msgspec.structs.replace(admission, check=_quota_check(request, collection))
+
+
+def _quota_check(
+    request: web.Request, collection: str, container_id: str = ""
+) -> Callable[[StandaloneSpec], None]:
+    if not has_access_control(request):
+        return lambda _spec: None
+    from engine.local.limits import check_quota  # noqa: PLC0415 -- only with collections
+
+    return partial(check_quota, backend_of(request), collection, container_id=container_id)
+
+
+def _check_start(request: web.Request, container: ContainerSummary) -> None:
+    """Reject a start on a node that the caller may not use, or with a port of others' services."""
+    require_this_node(request)
+    if container.collection != ROOT and container.spec is not None and has_access_control(request):
+        from engine.local.limits import check_ports  # noqa: PLC0415 -- only with collections
+
+        check_ports(backend_of(request).control().view(), container.collection, container.spec)
 
 
 def _with_joined_ids(request: web.Request, spec: StandaloneSpec) -> StandaloneSpec:
@@ -124,6 +168,10 @@ def _with_joined_ids(request: web.Request, spec: StandaloneSpec) -> StandaloneSp
 
 
 def _refuse_name_of_task(request: web.Request, name: str) -> None:
+    if not rights_of(request).is_admin:
+        from engine.local.admission import check_container_name  # noqa: PLC0415 -- only with users
+
+        check_container_name(name)
     other = backend_of(request).container(name) if "." in name else None
     if other is not None and other.task_id:
         raise ConflictError(
@@ -148,6 +196,7 @@ async def start(request: web.Request) -> web.StreamResponse:
     """Start a container."""
     container = _found(request)
     _refuse_task(container, "started")
+    _check_start(request, container)
     containers = backend_of(request).standalone
     is_new = await to_the_end(request, containers.start_one(container.id))
     return web.Response(status=204 if is_new else 304)
@@ -182,6 +231,7 @@ async def restart(request: web.Request) -> web.StreamResponse:
     """Stop a container, and start it again."""
     container = _found(request)
     _refuse_task(container, "restarted")
+    _check_start(request, container)
     again = backend_of(request).standalone.restart(
         container.id, seconds=_seconds_of(request), signal=request.query.get("signal", "")
     )
@@ -228,6 +278,8 @@ async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a container, or only its link; that of a task ends, and its manager removes it."""
     if flag(request, "link"):
         link = request.match_info["name"]
+        if request[CALL].is_restricted:  # The gate has left only the ID of the link's owner.
+            link += "/" + request.path.rstrip("/").rpartition("/")[2]
         await to_the_end(request, backend_of(request).standalone.unlink(link))
         return web.Response(status=204)
     container, backend = _found(request), backend_of(request)
@@ -309,7 +361,12 @@ async def update(request: web.Request) -> web.StreamResponse:
     changes = {name: value for name, value in given.items() if name in _CHANGEABLE and value}
     if "restart" in changes:
         changes["restarts_max"] = given.get("restarts_max", 0)
-    await to_the_end(request, backend_of(request).standalone.update(container.id, changes))
+    if not (rights := rights_of(request)).is_admin:
+        from engine.local.hostaccess import check_update  # noqa: PLC0415 -- only with users
+
+        check_update(rights, container.collection, changes)
+    check = _quota_check(request, container.collection, container.id)
+    await to_the_end(request, backend_of(request).standalone.update(container.id, changes, check))
     return json_response({"Warnings": None})
 
 
@@ -331,7 +388,7 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
         )
         if one.task_id or one.state not in {"created", "exited", "dead"}:
             continue
-        if is_old and is_chosen:
+        if is_old and is_chosen and rights_of(request).allows("container.prune", one.collection):
             try:
                 await to_the_end(request, backend.standalone.remove(one.id))
             except (NotFoundError, ConflictError):
@@ -340,6 +397,12 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
             tell(one.id)
     space = sum(sizes.get(container_id, 0) for container_id in removed)
     return {"ContainersDeleted": removed, "SpaceReclaimed": space}
+
+
+async def _lookup_removed(request: web.Request, name: str) -> Resource:
+    """Find a container, or the one that has a link `CONTAINER/ALIAS`."""
+    owner = name.strip("/").rpartition("/")[0] if flag(request, "link") else name
+    return await lookup_container(request, owner)
 
 
 ROUTES = (
@@ -354,9 +417,9 @@ ROUTES = (
         body=Body(_creation_in),
     ),
     Route("POST", "/containers/prune", prune, "container.prune", whole("container")),
-    Route("POST", "/containers/{name:.+}/start", start, "container.start", CONTAINER),
+    Route("POST", "/containers/{name:.+}/start", start, "container.start", ENTERED),
     Route("POST", "/containers/{name:.+}/stop", stop, "container.stop", CONTAINER),
-    Route("POST", "/containers/{name:.+}/restart", restart, "container.restart", CONTAINER),
+    Route("POST", "/containers/{name:.+}/restart", restart, "container.restart", ENTERED),
     Route(
         "POST",
         "/containers/{name:.+}/kill",
@@ -380,7 +443,7 @@ ROUTES = (
         "/containers/{name:.+}/update",
         update,
         "container.update",
-        CONTAINER,
+        ENTERED,
         body=Body(_settings_in),
     ),
     Route(
@@ -405,7 +468,7 @@ ROUTES = (
         "/containers/{name:.+}",
         remove,
         "container.remove",
-        CONTAINER,
+        msgspec.structs.replace(CONTAINER, lookup=_lookup_removed),
         audited_query=("force", "v", "link"),
     ),
 )

@@ -6,16 +6,17 @@ Before a volume is removed, the node's agent is asked whether a container uses i
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import secrets
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from aiohttp import web
 
 from disk import jobthread
-from engine.backend import Backend
 from engine.convert.common import Json
 from engine.convert.volume import is_anonymous, volume_to_json
 from engine.filters import (
@@ -26,8 +27,10 @@ from engine.filters import (
     parse_filters,
     select_volumes,
 )
+from engine.gate.call import CALL
 from engine.gate.policy import Resource
-from engine.gate.route import Body, Consistency, Route
+from engine.gate.rights import require_this_node, rights_of, state_of
+from engine.gate.route import Body, Consistency, Doc, Route
 from engine.gate.targets import (
     created,
     in_path,
@@ -36,6 +39,7 @@ from engine.gate.targets import (
 )
 from engine.gate.visibility import visibility_of
 from engine.journal import JOURNAL
+from engine.local.lookup import container_resource, knows, new_collection
 from engine.reports import Removed, with_report
 from engine.requests import (
     CLOCK,
@@ -46,8 +50,11 @@ from engine.requests import (
     json_response,
     once_per_request,
 )
+from manager.access.places import asked_collection
+from proto.collections import COLLECTION_PARAMETER, ROOT
 from proto.errors import (
     InUseError,
+    InvalidError,
     NotFoundError,
     NotImplementedYetError,
     RuntimeFailedError,
@@ -56,6 +63,7 @@ from proto.validation.fields import Field, check_fields
 from proto.validation.mounts import check_volume_driver, check_volume_options
 from worker.container import ANONYMOUS_LABEL
 from worker.files import tree
+from worker.volumeaccess import name_taken
 from worker.volumerecord import LOCAL_DRIVER, Volume
 from worker.volumes import DATA, VolumeStore
 
@@ -87,11 +95,14 @@ async def _wanted_in(request: web.Request) -> _Wanted:
 
 def volume_resource(volume: Volume) -> Resource:
     """Describe a volume for the policy; its name is its ID."""
-    return Resource("volume", volume.name, volume.name, volume.labels)
+    return Resource("volume", volume.name, volume.name, volume.labels, volume.collection)
 
 
-async def _lookup(request: web.Request, _name: str) -> Resource:
-    return volume_resource(await _found(request))
+async def _lookup(request: web.Request, name: str) -> Resource:
+    try:
+        return volume_resource(await _found(request))
+    except RuntimeFailedError:
+        return Resource("volume", name, name, collection=ROOT)  # Its record is damaged.
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:
@@ -136,6 +147,15 @@ async def create(request: web.Request) -> web.StreamResponse:
     check_fields(_FIELDS, wanted)
     check_volume_options(wanted.Driver, wanted.DriverOpts or {})
     labels = wanted.Labels or {}
+    collection = new_collection(request, "volume.create", labels)
+    check = _existing_check(request, collection, labels)
+    if not rights_of(request).is_admin:
+        from engine.local.hostaccess import check_volume  # noqa: PLC0415 -- only with users
+
+        require_this_node(request)
+        check_volume(request, collection, wanted)
+        with contextlib.suppress(NotFoundError):  # A plugin may have it, without a record here.
+            check(await jobthread.begin(partial(backend_of(request).volumes.find, wanted.Name)))
     create_volume = partial(
         backend_of(request).volumes.create,
         wanted.Name or secrets.token_hex(32),
@@ -143,43 +163,79 @@ async def create(request: web.Request) -> web.StreamResponse:
         driver=wanted.Driver,
         labels=labels if wanted.Name else {ANONYMOUS_LABEL: "", **labels},
         options=wanted.DriverOpts,
+        collection=collection,
+        check=check,
     )
     is_local = wanted.Driver in {"", LOCAL_DRIVER}
     volume = create_volume() if is_local else await jobthread.begin(create_volume)
-    request.app[JOURNAL].volume_changed("create", volume.name, volume.driver)
+    request.app[JOURNAL].volume_changed("create", volume.name, volume.driver, volume.collection)
     return json_response(volume_to_json(volume), 201)
+
+
+def _existing_check(
+    request: web.Request, collection: str, labels: Mapping[str, str]
+) -> Callable[[Volume], None]:
+    """Return what rejects an existing volume that is not the one that a request means to create."""
+    rights = rights_of(request)
+    is_named = asked_collection(
+        state_of(request), request.query.get(COLLECTION_PARAMETER, ""), labels
+    )
+
+    def check(volume: Volume) -> None:
+        is_usable = not is_named and rights.allows("volume.create", volume.collection)
+        if volume.collection != collection and not is_usable:
+            raise name_taken(volume.name)
+
+    return check
+
+
+async def move(request: web.Request) -> web.StreamResponse:
+    """Put a volume into another collection. Containers that have mounted it keep it."""
+    if not request.query.get(COLLECTION_PARAMETER):
+        raise InvalidError(f"moving a volume requires the parameter {COLLECTION_PARAMETER}")
+    collection, volume = new_collection(request, "volume.create"), await _found(request)
+    rights_of(request).require("volume.move", volume.collection)
+    moved = backend_of(request).volumes.move(volume, collection)
+    request.app[JOURNAL].volume_changed("update", moved.name, moved.driver, collection)
+    return json_response(volume_to_json(moved))
 
 
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a volume that no container uses."""
     backend, name = backend_of(request), request.match_info["name"]
     try:
-        driver = (await _found(request)).driver
+        volume = await _found(request)
     except NotFoundError:
         if flag(request, "force"):
             return web.Response(status=204)
         raise
     except RuntimeFailedError:
         # The volume's record is damaged. The error tells the user to remove it, so that works.
-        driver = LOCAL_DRIVER
-    _refuse_used(backend, name)
+        volume = Volume(name=name)
+    rights_of(request).require("volume.remove", volume.collection)
+    _refuse_used(request, name)
     remove_by_plugin = partial(
         backend.volumes.remove_by_plugin, name, is_forced=flag(request, "force")
     )
     await jobthread.begin(remove_by_plugin)
-    _refuse_used(backend, name)
+    _refuse_used(request, name)
     # There is no `await` between the check and this removal, so no container can begin to use the
     # volume in between.
     aside = backend.volumes.set_aside(name)
-    request.app[JOURNAL].volume_changed("destroy", name, driver)
+    request.app[JOURNAL].volume_changed("destroy", name, volume.driver, volume.collection)
     await asyncio.to_thread(backend.volumes.delete, aside)
     return web.Response(status=204)
 
 
-def _refuse_used(backend: Backend, name: str) -> None:
+def _refuse_used(request: web.Request, name: str) -> None:
+    backend = backend_of(request)
     users = backend.volumes_in_use().get(name, ())
-    if users:
-        raise InUseError(f"remove {name}: volume is in use - [{', '.join(users)}]")
+    if not users:
+        return
+    if request[CALL].is_restricted:
+        known = {c.id for c in backend.containers() if knows(request, container_resource(c))}
+        users = [user for user in users if user in known]
+    raise InUseError(f"remove {name}: volume is in use - [{', '.join(users)}]")
 
 
 async def prune(request: web.Request) -> web.StreamResponse:
@@ -197,11 +253,16 @@ async def prune(request: web.Request) -> web.StreamResponse:
 async def _prune(request: web.Request, filters: Filters, tell: Removed, *, takes_all: bool) -> Json:
     backend = backend_of(request)
     others = {name: values for name, values in filters.items() if name != "all"}
-    chosen = [
-        volume.name
+    rights = rights_of(request)
+    collections = {
+        volume.name: volume.collection
         for volume in select_volumes(backend.volumes.all(), others, {})
-        if (takes_all or is_anonymous(volume)) and volume.is_local and not volume.options
-    ]
+        if (takes_all or is_anonymous(volume))
+        and volume.is_local
+        and not volume.options
+        and rights.allows("volume.prune", volume.collection)
+    }
+    chosen = list(collections)
     removed: list[str] = []
     freed_bytes = 0
     for start in range(0, len(chosen), _PRUNED_AT_ONCE):
@@ -212,7 +273,7 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed, *, takes
         freed_bytes += await asyncio.to_thread(_delete, backend.volumes, aside)
         removed += names
         for name in names:
-            request.app[JOURNAL].volume_changed("destroy", name, LOCAL_DRIVER)
+            request.app[JOURNAL].volume_changed("destroy", name, LOCAL_DRIVER, collections[name])
             tell(name)
     return {"VolumesDeleted": removed or None, "SpaceReclaimed": freed_bytes}
 
@@ -244,6 +305,19 @@ ROUTES = (
     Route("POST", "/volumes/prune", prune, "volume.prune", whole("volume")),
     Route(
         "GET", "/volumes/{name}", inspect, "volume.inspect", _VOLUME, consistency=Consistency.LOCAL
+    ),
+    Route(
+        "POST",
+        "/volumes/v1/{name}/move",
+        move,
+        "volume.move",
+        _VOLUME,
+        audited_query=(COLLECTION_PARAMETER,),
+        doc=Doc(
+            "Move a volume of this node to another collection.",
+            query={COLLECTION_PARAMETER: "The path of that collection."},
+            response=dict[str, Any],
+        ),
     ),
     Route("DELETE", "/volumes/{name}", remove, "volume.remove", _VOLUME, audited_query=("force",)),
 )

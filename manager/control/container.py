@@ -30,6 +30,7 @@ from proto.objects import (
 )
 from proto.references import is_hex_id, parse_reference
 from proto.signals import is_signal
+from proto.taskapi import check_api_labels
 from proto.ulimits import check_ulimit
 from proto.validation.mounts import PROPAGATIONS
 
@@ -55,6 +56,7 @@ def check_container(spec: ServiceSpec) -> None:
     """
     container = spec.task.container
     host_access_of(container.labels)
+    check_api_labels(container.labels, (mount.target for mount in container.mounts))
     _check_image(container.image)
     templates = _Templates(spec)
     _check_environment(container, templates)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -35,10 +36,17 @@ def remount_socket(root: Path, api_socket: Path) -> None:
 
     A failure is logged, and affects only that container.
     """
-    real, boot_id = os.path.realpath(api_socket), procfs.boot_id()
+    remount_sockets(root, [api_socket])
+
+
+def remount_sockets(root: Path, sockets: Iterable[Path]) -> None:
+    """Do `remount_socket` for several sockets, with one look at the containers."""
+    present, boot_id = set(map(os.path.realpath, sockets)), procfs.boot_id()
     for config in stored_configs(root):
         for mount in config.mounts:
-            if mount.type != "bind" or mount.subpath or os.path.realpath(mount.source) != real:
+            if mount.type != "bind" or mount.subpath:
+                continue
+            if (real := os.path.realpath(mount.source)) not in present:
                 continue
             record = ContainerDirectory(root / config.id, root / config.id).record()
             if record is None or record.boot_id != boot_id:

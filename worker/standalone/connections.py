@@ -23,6 +23,7 @@ from overlay.bridges import sandbox
 from overlay.bridges.devices import BridgePort
 from overlay.bridges.driver import UserBridges, in_kernel
 from overlay.bridges.rules import ExposedPorts
+from proto.collections import ROOT
 from proto.ids import ContainerID
 from proto.networks import NetworkPlace, NetworkUpdate
 from proto.objects import ALL_ADDRESSES6, NodePort
@@ -57,6 +58,7 @@ class _Connected(msgspec.Struct):
     is_on_bridge: bool = False
     has_gateway: bool = False
     has_local: bool = False
+    collection: str = ROOT
 
 
 class Connections:
@@ -116,6 +118,7 @@ class Connections:
             state.interfaces, state.is_on_bridge = interfaces, record.is_on_bridge
             state.has_gateway = bool(record.address) and not record.is_on_bridge
             state.has_local = any(map(_is_local, interfaces))
+            state.collection = record.collection
             state.nat = state.nat or _recorded(record)
         await self.step("was being adopted", partial(self._adopt_namespaces, live, directories))
         if live or _has_files(directories[0]):
@@ -164,10 +167,18 @@ class Connections:
                 live = frozenset(
                     key for key, state in self._connected.items() if state.is_on_bridge
                 )
+                self._confine(self._bridge, live)
                 start = partial(self._bridge.start, live, self._avoided())
                 attached = await self.step("was being created", start)
                 for container_id in live:
                     self._connected[container_id].nat = attached.get(container_id)
+
+    def _confine(
+        self, bridge: NodeNetwork | ContainerNetworks, container_ids: Iterable[ContainerID]
+    ) -> None:
+        for container_id in container_ids:
+            if (collection := self._connected[container_id].collection) != ROOT:
+                bridge.confine(container_id, collection)
 
     async def remove_unused_bridge(self) -> None:
         """Remove the network `bridge` from the kernel, unless it was used since the daemon's start.
@@ -189,6 +200,7 @@ class Connections:
                     for key, state in states
                     if state.has_local
                 }
+                self._confine(self._others, own)
                 attached = await self._others.start(own, HERE, guests, self._avoided())
                 self._has_others = True
                 for container_id in own:
@@ -251,6 +263,7 @@ class Connections:
         *,
         namespace: str,
         has_ports: bool,
+        collection: str = ROOT,
     ) -> Attachment:
         """Give a container exactly the interfaces of its networks; those that it has stay.
 
@@ -259,6 +272,7 @@ class Connections:
             wanted: returns them. More is known of the swarm's networks once it has joined them.
             namespace: the network namespace that it has already; "" if it has none.
             has_ports: whether it publishes ports.
+            collection: the container's.
 
         Returns:
             Its namespace, with its place on the default bridge or that of its gateway interface.
@@ -275,6 +289,7 @@ class Connections:
         if has_gateway or any(map(_is_local, interfaces)):
             await self._start_others()
         state = self._connected.setdefault(container_id, _Connected())
+        state.collection = collection
         await self._leave(container_id, state, interfaces, has_gateway=has_gateway)
         path = self.namespace_of(container_id)
         present = await self._in_kernel(
@@ -311,11 +326,13 @@ class Connections:
         for link in state.interfaces:
             if link.kind == "default":
                 state.is_on_bridge = True
+                self._confine(self._bridge, [container_id])
                 join = partial(
                     self._bridge.attach, container_id, str(path), link.request.mac, link.name
                 )
                 state.nat = await self.step("was being connected", join, what)
             elif link.kind == "gateway":
+                self._confine(self._others, [container_id])
                 state.nat = await self._others.attach(
                     container_id, namespace=str(path), interface=link.name
                 )

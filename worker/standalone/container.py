@@ -241,4 +241,5 @@ class StandaloneContainer:
             has_terminal=spec.tty,
             network_mode=spec.host.network_mode or "default",
             spec=spec,
+            collection=record.collection,
         )

@@ -22,6 +22,7 @@ import structlog
 
 from overlay.api import Attachment
 from proto.clock import Clock
+from proto.collections import is_within
 from proto.errors import (
     ConflictError,
     InvalidError,
@@ -30,7 +31,7 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
-from proto.ids import ContainerID, ImageID
+from proto.ids import ContainerID, ImageID, NetworkID
 from proto.logdrivers import log_settings_of
 from proto.logs import LogOptions, LogRecord
 from proto.objects import Driver, Mount, NodePort, StandaloneSpec
@@ -60,6 +61,7 @@ from worker.runtime.api import (
     ExitStatus,
 )
 from worker.runtime.logservers.connections import refuse_missing
+from worker.standalone.admission import Admission, without_task_labels
 from worker.standalone.changes import ChangeKind, changes_of
 from worker.standalone.container import StandaloneContainer
 from worker.standalone.files import ContainerFiles
@@ -395,7 +397,13 @@ class StandaloneContainers:
 
     # --- what users do ---
 
-    async def create(self, spec: StandaloneSpec, name: str, container_id: ContainerID) -> None:
+    async def create(
+        self,
+        spec: StandaloneSpec,
+        name: str,
+        container_id: ContainerID,
+        admission: Admission = Admission(),  # noqa: B008 -- frozen
+    ) -> None:
         """Create a container, which does not run yet.
 
         Raises:
@@ -413,7 +421,7 @@ class StandaloneContainers:
             check_own_ids(spec.host)
         if spec.stop_signal:
             signal_number(spec.stop_signal)
-        image = self._images.resolve(spec.image)
+        image = admission.image or self._images.resolve(spec.image)
         check_endpoints(spec)
         spec = with_main_mac(spec)
         try:
@@ -421,16 +429,22 @@ class StandaloneContainers:
             # Users may have written IDs, or beginnings of them.
             names = {name: self.networks.canonical_name(name) for name in endpoints_of(spec)}
             spec = with_network_names(spec, names)
-            shared = self._shared_mounts(spec)
-            linked = {text: named(self._all, text).id for text in linked_names(spec.host.links)}
+            shared = self._shared_mounts(spec, admission.containers)
+            linked = {
+                text: named(self._all, admission.containers.get(text, text)).id
+                for text in linked_names(spec.host.links)
+            }
         except NotFoundError as error:
             # Clients take "not found" for a missing image, and pull it.
             raise InvalidError(error.message) from error
-        self._refuse_taken(name)
+        collection = admission.ownership.collection
+        self._refuse_taken(name, collection)
         record = Record(
             id=container_id,
             name=name,
-            spec=with_image(spec, image.config),
+            spec=without_task_labels(with_image(spec, image.config), collection),
+            ownership=admission.ownership,
+            pinned=admission.networks,
             image_id=image.id,
             layers=image.layer_dirs,
             shared_mounts=shared,
@@ -438,6 +452,7 @@ class StandaloneContainers:
             created_at=self._clock.wall(),
         )
         planned_mounts(record)  # This raises if two mounts have one target.
+        admission.check(record.spec)
         one = self._all[container_id] = StandaloneContainer(record)
         async with one.lock:
             try:
@@ -448,18 +463,22 @@ class StandaloneContainers:
                 raise
         self._tell("create", one)
 
-    def _shared_mounts(self, spec: StandaloneSpec) -> tuple[Mount, ...]:
+    def _shared_mounts(
+        self, spec: StandaloneSpec, ids: Mapping[str, ContainerID]
+    ) -> tuple[Mount, ...]:
         """Return the mounts that a container has from others (`--volumes-from`)."""
         others = []
         for text in spec.host.volumes_from:
             name, _, mode = text.partition(":")
             if mode not in {"", "ro", "rw", "z", "Z"}:
                 raise InvalidError(f"invalid mode for volumes-from: {mode}")
-            others.append((planned_mounts(named(self._all, name).record), mode))
+            others.append((planned_mounts(named(self._all, ids.get(name, name)).record), mode))
         return with_volumes_from(mounts_of(spec), others)
 
-    def _refuse_taken(self, name: str) -> None:
+    def _refuse_taken(self, name: str, collection: str) -> None:
         for one in self._all.values():
+            if one.record.name == name and not is_within(one.record.collection, collection):
+                raise name_in_use(name)
             if one.record.name == name:
                 raise ConflictError(
                     f'Conflict. The container name "/{name}" is already in use by container '
@@ -632,7 +651,7 @@ class StandaloneContainers:
             self._get(container_id)
             if one.record.name == name:
                 raise InvalidError("Renaming a container with the same name as its current name")
-            self._refuse_taken(name)
+            self._refuse_taken(name, one.record.collection)
             record, former = one.record, one.record.name
             one.change(name=name, places=renamed(record.places, former, name))
             try:
@@ -672,8 +691,15 @@ class StandaloneContainers:
             if one.pid:
                 await self._runs.write_names(one)
 
-    async def update(self, container_id: ContainerID, changes: Mapping[str, object]) -> None:
+    async def update(
+        self,
+        container_id: ContainerID,
+        changes: Mapping[str, object],
+        check: Callable[[StandaloneSpec], None] = lambda _: None,
+    ) -> None:
         """Change fields of a container's `HostSettings`: its restart policy and its limits.
+
+        `check` may reject the result.
 
         Raises:
             ConflictError, InvalidError: they exclude each other, or others.
@@ -687,9 +713,14 @@ class StandaloneContainers:
                 former, host=msgspec.structs.replace(former.host, **changes)
             )
             check_spec(spec, self.runtime.processors)
-            if one.pid and limits_of(spec.host) != limits_of(former.host):
-                await self.runtime.update(one.id, limits_of(spec.host))
-            one.change(spec=spec)
+            check(spec)
+            one.change(spec=spec)  # From now on it counts for the checks of other containers.
+            try:
+                if one.pid and limits_of(spec.host) != limits_of(former.host):
+                    await self.runtime.update(one.id, limits_of(spec.host))
+            except BaseException:
+                one.change(spec=former)
+                raise
             await self._runs.try_to_save(one)
         self._tell("update", one)
 
@@ -744,7 +775,11 @@ class StandaloneContainers:
     # --- networks ---
 
     async def connect(
-        self, container_id: ContainerID, request: PlaceRequest, settings: object
+        self,
+        container_id: ContainerID,
+        request: PlaceRequest,
+        settings: object,
+        pinned: Mapping[str, NetworkID] | None = None,
     ) -> None:
         """Let a container join a network, which may be `bridge`.
 
@@ -752,6 +787,7 @@ class StandaloneContainers:
             container_id: the container.
             request: the network.
             settings: what the client has said about it, to be shown again.
+            pinned: see `Admission.networks`.
 
         Raises:
             ConflictError: it runs on that network, or has no network namespace of its own.
@@ -777,7 +813,8 @@ class StandaloneContainers:
             check_endpoint(name, settings)
             spec = with_network(former.spec, name, settings)
             check_together(spec)
-            await self._reconnect(one, spec)
+            kept = {key: value for key, value in former.pinned.items() if key != name}
+            await self._reconnect(one, spec, {**kept, **(pinned or {})})
 
     async def disconnect(self, container_id: ContainerID, name: str) -> None:
         """Let a container leave a network; without any other it stays alone.
@@ -794,16 +831,18 @@ class StandaloneContainers:
             if names.isdisjoint(endpoints_of(former.spec)):
                 self.networks.canonical_name(name)  # This raises if there is no such network.
                 raise ConflictError(f"container {one.id} is not connected to network {name}")
-            await self._reconnect(one, without_network(former.spec, names))
+            await self._reconnect(one, without_network(former.spec, names), former.pinned)
 
-    async def _reconnect(self, one: StandaloneContainer, spec: StandaloneSpec) -> None:
+    async def _reconnect(
+        self, one: StandaloneContainer, spec: StandaloneSpec, pinned: Mapping[str, NetworkID]
+    ) -> None:
         """Use other networks, at once if the container runs; the caller holds the lock."""
         former = one.record
         if one.pid:
             # A daemon that finds this connects the container anew, whatever the kernel has.
             one.change(is_reconnecting=True)
             await self._runs.save(one)
-        one.change(spec=spec, is_reconnecting=False)
+        one.change(spec=spec, pinned=pinned, is_reconnecting=False)
         try:
             if one.pid:
                 await self._runs.reattach(one)
@@ -947,6 +986,13 @@ class StandaloneContainers:
         if one.state != "running":
             raise ConflictError(f"container {one.id} is not running")
         await self.runtime.resize(one.id, rows, columns)
+
+
+def name_in_use(name: str) -> ConflictError:
+    """Return the error for a container's name that says nothing about who has it."""
+    return ConflictError(
+        f'Conflict. The container name "/{name}" is already in use: choose another name'
+    )
 
 
 def _stop_signal(one: StandaloneContainer) -> str:

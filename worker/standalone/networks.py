@@ -34,6 +34,7 @@ from overlay.ipam import AddressPools, first_free
 from overlay.macvlan import ParentLinks, own_addresses
 from overlay.parents import MODES, OPTION_PARENT
 from proto.clock import Clock
+from proto.collections import ROOT
 from proto.errors import (
     ConflictError,
     DeniedError,
@@ -213,8 +214,15 @@ class StandaloneNetworks:
             raise NotFoundError("network", name, f"network {name} not found")
         return found[0]
 
-    async def create(self, spec: NetworkSpec, network_id: NetworkID) -> None:
-        """Create a network.
+    async def create(
+        self,
+        spec: NetworkSpec,
+        network_id: NetworkID,
+        *,
+        collection: str = ROOT,
+        avoided: Sequence[ipaddress.IPv4Network] = (),
+    ) -> None:
+        """Create a network in a collection; its subnet overlaps with none of `avoided`.
 
         Raises:
             ConflictError, InvalidError, ResourceExhaustedError: see `new_network`; or the network
@@ -234,13 +242,13 @@ class StandaloneNetworks:
             # A network with a parent link is usually one to which the node has routes.
             has_parent = spec.driver in MODES
             nat = (bridge for bridge in (self.gateway, self._others.gateway) if bridge is not None)
-            occupied = [bridge.network for bridge in nat]
+            occupied = [*avoided, *(bridge.network for bridge in nat)]
             if not has_parent:
                 occupied += _without_wider(await asyncio.to_thread(self._occupied), spec)
             network = new_network(
                 *(spec, network_id, known, occupied), now=self._clock.wall(), pools=self._pools
             )
-            network = as_linux_bridge(network)
+            network = msgspec.structs.replace(as_linux_bridge(network), collection=collection)
             if has_parent:
                 await self._change_parents(
                     lambda: self._parents.claim_for(network.spec, network_id)
@@ -528,9 +536,15 @@ class StandaloneNetworks:
         return sorted(found, key=lambda link: order.get(link.request.network, len(order)))
 
     async def place_all(
-        self, container_id: ContainerID, requests: Sequence[PlaceRequest], names: tuple[str, ...]
+        self,
+        container_id: ContainerID,
+        requests: Sequence[PlaceRequest],
+        names: tuple[str, ...],
+        pinned: Mapping[str, NetworkID] | None = None,
     ) -> tuple[tuple[JoinedNetwork, ...], tuple[AttachedContainer, ...]]:
         """Choose a container's addresses on its networks, or have the managers choose them.
+
+        The names in `pinned` stand only for the networks with these IDs.
 
         Returns:
             Its places on networks of this node, and those on networks of the cluster.
@@ -540,6 +554,7 @@ class StandaloneNetworks:
             ConflictError: it is refused.
             SwarmError: see `placed` and `ClusterNetworks.place`.
         """
+        self._check_pinned(requests, pinned or {})
         own = [one for one in requests if self._has(one.network)]
         others = [one for one in requests if one not in own]
         if others and (self.cluster is None or not self.cluster.is_member):
@@ -548,10 +563,23 @@ class StandaloneNetworks:
         if own:
             async with self._lock:
                 await self._convert([self.find(request.network) for request in own])
+            self._check_pinned(requests, pinned or {})
         places = await self._choose(container_id, own, names)
         if self.cluster is None:
             return places, ()
         return places, await self.cluster.place(container_id, others, names)
+
+    def _check_pinned(
+        self, requests: Iterable[PlaceRequest], pinned: Mapping[str, NetworkID]
+    ) -> None:
+        for name in (request.network for request in requests):
+            if name in pinned and pinned[name] not in self._networks:
+                raise NotFoundError(
+                    "network",
+                    name,
+                    f"network {name} not found: it was removed; connect the container to a network "
+                    "again, or recreate it",
+                )
 
     async def _choose(
         self, container_id: ContainerID, requests: Sequence[PlaceRequest], names: tuple[str, ...]
@@ -637,6 +665,7 @@ class StandaloneNetworks:
         asked: PlaceRequest = PlaceRequest(BRIDGE_NAME),  # noqa: B008 -- frozen
         requests: Sequence[PlaceRequest] = (),
         has_ports: bool = False,
+        collection: str = ROOT,
     ) -> Attachment | None:
         """Connect a container with the networks of its places, and perhaps `bridge`; idempotent.
 
@@ -650,6 +679,7 @@ class StandaloneNetworks:
             asked: what its user has said about `bridge`, unless `requests` has that.
             requests: what its user has said about each network, in order.
             has_ports: whether it publishes ports.
+            collection: its own; on `bridge` it reaches only containers of the same.
 
         Returns:
             Its namespace, with its place on `bridge` or that of its gateway interface if it has
@@ -667,7 +697,7 @@ class StandaloneNetworks:
             await self.detach(container_id)
             return None
         attachment = await self._connections.attach(
-            container_id, wanted, namespace=namespace, has_ports=has_ports
+            container_id, wanted, namespace=namespace, has_ports=has_ports, collection=collection
         )
         await self._resolve(container_id, wanted(), names)
         return attachment

@@ -18,8 +18,8 @@ import structlog
 
 from disk.replace import TEMPORARY, replace_file
 from proto.errors import ResourceExhaustedError, RuntimeFailedError, reason_of
-from proto.ids import ContainerID, ImageID
-from proto.objects import AttachedContainer, Mount, NodePort, StandaloneSpec
+from proto.ids import ContainerID, ImageID, NetworkID
+from proto.objects import AttachedContainer, Mount, NodePort, Ownership, StandaloneSpec
 from worker.addressing import JoinedNetwork
 from worker.diskspace import FULL_ERRNOS
 
@@ -55,6 +55,9 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         address: its address on the network `bridge`, or that of its gateway interface, with prefix
             length; "" if it has neither.
         mac: the MAC address of its link there.
+        ownership: its collection, and the volumes that its creator may use.
+        pinned: the IDs of the node's networks that a user was allowed to name. A later network with
+            such a name may be somebody else's.
     """
 
     id: ContainerID
@@ -81,6 +84,13 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     address: str = ""
     mac: str = ""
     last_finished_at: float = 0.0
+    ownership: Ownership = Ownership()
+    pinned: Mapping[str, NetworkID] = {}
+
+    @property
+    def collection(self) -> str:
+        """The collection that it belongs to."""
+        return self.ownership.collection
 
     @property
     def short_id(self) -> str:

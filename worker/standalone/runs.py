@@ -18,6 +18,7 @@ import structlog
 from disk import jobthread
 from overlay.api import Attachment
 from proto.clock import Clock
+from proto.collections import ROOT, is_within
 from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError, UnavailableError
 from proto.ids import ContainerID
 from proto.waiting import Changes
@@ -52,7 +53,7 @@ from worker.standalone.planning import (
     ports_of,
     resting_config,
 )
-from worker.standalone.record import RecordStore
+from worker.standalone.record import Record, RecordStore
 from worker.standalone.restarting import is_restarted, next_delay
 from worker.standalone.sharing import has_host_ids, joined_by, network_of, with_names_of
 from worker.volumerecord import NOBODY
@@ -313,9 +314,8 @@ class ContainerRuns:
         links = []
         for text in dict.fromkeys(texts):
             name, alias = read_link(text)
-            try:
-                container = named(self._all, record.linked.get(name, name))
-            except NotFoundError:
+            container = self._linked(record, name)
+            if container is None:
                 # It was removed, or does not exist yet.
                 links.append(ContainerLink(alias, name.removeprefix("/")))
                 continue
@@ -327,6 +327,15 @@ class ContainerRuns:
                 )
             links.append(ContainerLink(alias, other.short_id, other if container.pid else None))
         return links
+
+    def _linked(self, record: Record, name: str) -> StandaloneContainer | None:
+        """Find the other end of a link, which shows its environment; never a stranger's."""
+        try:
+            other = named(self._all, record.linked.get(name, name))
+        except NotFoundError:
+            return None
+        is_own = is_within(other.record.collection, record.collection)
+        return other if is_own or name in record.linked else None
 
     async def _tell_linked(self, one: StandaloneContainer) -> None:
         """Write the address of a container anew where others are linked to it."""
@@ -396,7 +405,9 @@ class ContainerRuns:
         record = one.record
         own = tuple(filter(None, (record.name, record.short_id, record.spec.hostname)))
         requests = place_requests(record.spec)
-        places, attachments = await self._networks.place_all(record.id, requests, own)
+        places, attachments = await self._networks.place_all(
+            record.id, requests, own, record.pinned
+        )
         one.change(places=places, attachments=attachments)
 
     async def _connect(self, one: StandaloneContainer, namespace: str = "") -> Attachment | None:
@@ -409,6 +420,7 @@ class ContainerRuns:
             namespace=namespace,
             requests=all_requests(record.spec),
             has_ports=bool(record.spec.host.port_bindings or record.spec.host.publish_all_ports),
+            collection=record.collection,
         )
         address = mac = ""
         if attachment is not None and attachment.address:
@@ -477,7 +489,7 @@ class ContainerRuns:
         Raises:
             SwarmError: a volume cannot be created or mounted.
         """
-        return tuple([await self._mounted(each, one.id) for each in planned_mounts(one.record)])
+        return tuple([await self._mounted(each, one.record) for each in planned_mounts(one.record)])
 
     async def make_volumes(self, one: StandaloneContainer) -> None:
         """Create and fill a new container's volumes; those that may take long wait for its start.
@@ -486,7 +498,7 @@ class ContainerRuns:
             SwarmError: a volume cannot be created or filled, or the source of a bind is missing.
         """
         mounts = [
-            await self._mounted(planned, one.id)
+            await self._mounted(planned, one.record)
             for planned in planned_mounts(one.record)
             if planned.volume is None or not self._volumes.is_slow(planned.volume)
         ]
@@ -498,7 +510,7 @@ class ContainerRuns:
         if self._volumes.has_mounts(one.id):
             await jobthread.begin(partial(self._volumes.release, one.id))
 
-    async def _mounted(self, planned: PlannedMount, container_id: ContainerID) -> ContainerMount:
+    async def _mounted(self, planned: PlannedMount, record: Record) -> ContainerMount:
         path, request = None, planned.volume
         if request is not None:
             if request.is_anonymous:
@@ -507,7 +519,14 @@ class ContainerRuns:
             now = self._clock.wall()
             # A plugin or a file server may not answer: nobody else waits for this thread.
             path = await jobthread.begin(
-                partial(self._volumes.resolve, request, NOBODY, now, container_id)
+                partial(
+                    self._volumes.resolve,
+                    request,
+                    NOBODY,
+                    now,
+                    record.id,
+                    ownership=record.ownership,
+                )
             )
         return self._volumes.kept_inside(container_mount(planned, path))
 
@@ -685,9 +704,17 @@ class ContainerRuns:
                 continue
             if volume.is_anonymous or ANONYMOUS_LABEL in volume.labels:
                 try:
-                    await jobthread.begin(partial(self._volumes.remove, volume.name))
+                    await jobthread.begin(partial(self._remove_volume, volume.name, one.record))
                 except NotFoundError:
                     continue  # The container never ran.
+
+    def _remove_volume(self, name: str, record: Record) -> None:
+        """Remove a volume, unless only the mount's labels say that it is this container's."""
+        if record.collection != ROOT:
+            stored = self._volumes.inspect(name)
+            if stored.collection != record.collection or ANONYMOUS_LABEL not in stored.labels:
+                return
+        self._volumes.remove(name)
 
 
 def _device_files() -> dict[str, bytes]:

@@ -1,0 +1,1 @@
+"""Access control for the containers, volumes and networks of one node."""

@@ -1,0 +1,87 @@
+"""Keeps standalone containers within quotas, and off the ports of other collections' services."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from engine.backend import Backend
+from manager.access.places import collection_of_service
+from manager.access.quotas import Usage, check_containers, usage_of_tasks
+from manager.store import View
+from manager.store.tables import MANY_PORTS
+from proto.collections import ROOT, is_within
+from proto.errors import ConflictError
+from proto.objects import StandaloneSpec
+from worker.standalone.planning import ports_of
+
+_PERIOD_DEFAULT = 100_000
+_NANO = 10**9
+
+Port = tuple[str, int]
+"""A protocol and a number."""
+
+
+def usage_of_container(spec: StandaloneSpec) -> Usage:
+    """Return what a container counts for in quotas, whether it runs or not."""
+    host = spec.host
+    by_quota = max(host.cpu_quota, 0) * _NANO // (host.cpu_period or _PERIOD_DEFAULT)
+    return usage_of_tasks(1, host.nano_cpus or by_quota, host.memory, len(ports_of(spec)))
+
+
+def check_quota(
+    backend: Backend,
+    collection: str,
+    spec: StandaloneSpec,
+    container_id: str = "",
+) -> None:
+    """Reject a new container, or the new settings of the one with an ID.
+
+    Raises:
+        DeniedError: a quota would be exceeded.
+    """
+    containers = backend.standalone.summaries()
+    own = (c.spec for c in containers if c.id == container_id and c.spec)
+    former = next(map(usage_of_container, own), Usage())
+    others = (
+        (c.collection, usage_of_container(c.spec))
+        for c in containers
+        if c.id != container_id and c.spec
+    )
+    view = backend.control().view()
+    check_containers(view, collection, usage_of_container(spec), former=former, others=others)
+
+
+def foreign_ports(view: View, collection: str, ports: Collection[Port]) -> list[Port]:
+    """Return those of some ports that a service outside a collection publishes, sorted."""
+    if collection == ROOT or not ports:
+        return []
+    keys = (
+        key for key in view.services.keys("published_port") if key in ports or key == MANY_PORTS
+    )
+    services = {row.id: row for key in keys for row in view.services.find("published_port", key)}
+    return sorted(
+        {
+            key
+            for service in services.values()
+            if not is_within(collection_of_service(service), collection)
+            for port in service.endpoint.ports
+            if (key := (port.protocol, port.published_port)) in ports
+        }
+    )
+
+
+def check_ports(view: View, collection: str, spec: StandaloneSpec) -> None:
+    """Reject a container that could get a port of another collection's service, at any address.
+
+    Raises:
+        ConflictError: it says only that the port is taken.
+    """
+    wanted: set[Port] = set()
+    reached: dict[str, int] = {}
+    # Each number is added once, however many ranges overlap.
+    for port in sorted(ports_of(spec), key=lambda port: port.numbers.start):
+        first = max(port.numbers.start, reached.get(port.protocol, 0))
+        wanted.update((port.protocol, number) for number in range(first, port.numbers.stop))
+        reached[port.protocol] = max(first, port.numbers.stop)
+    for protocol, number in foreign_ports(view, collection, wanted):
+        raise ConflictError(f"port {number}/{protocol} is already allocated: publish another port")
