@@ -16,6 +16,8 @@ from aiohttp import web
 from engine.backend import Backend
 from engine.convert.common import Json, collection_member
 from engine.convert.event import container_event, event_of, network_event, volume_event
+from manager.access.places import place_of
+from manager.store import View
 from manager.store.watch import Change, Created, Resync, Watch
 from proto.clock import Clock
 from proto.collections import ROOT
@@ -37,6 +39,7 @@ ABSENT_SECONDS = 1.0
 
 _KINDS: tuple[type[Object], ...] = (Node, Service, Network, Secret, Config)
 """The objects of the cluster whose changes are events."""
+_NO_STATE = View.empty()  # Each of these objects has its collection in its own row.
 
 
 class Journal:
@@ -188,7 +191,8 @@ class Journal:
     def _take(self, change: Change) -> None:
         event = event_of(change, now=self._clock.wall())
         if event is not None:
-            self.add(event)
+            place = place_of(_NO_STATE, change.old if change.new is None else change.new)
+            self.add(event if place is None else event | collection_member(place[1]))
 
 
 JOURNAL: web.AppKey[Journal] = web.AppKey("journal", Journal)

@@ -8,6 +8,7 @@ that address serves nothing else, and closes each connection after a while.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 
 import msgspec
 import structlog
@@ -18,9 +19,11 @@ from engine.audit.trail import Trail
 from engine.backend import Backend
 from engine.exposition import CONTENT_TYPE, text_of
 from engine.figures import ApiFigures
+from engine.gate.call import principal_of
 from engine.gate.entrances import admit_scraper
 from engine.gate.pipeline import install_gate
 from engine.gate.policy import Policy, Resource
+from engine.gate.rights import rights_of
 from engine.gate.route import Consistency, Doc, Route
 from engine.gate.targets import (
     listed,
@@ -28,7 +31,10 @@ from engine.gate.targets import (
 from engine.gate.visibility import Visibility, visibility_of
 from engine.listening import listen_on
 from engine.serverlog import SERVER_LOGGER
+from manager.access.places import collections_of_named
+from manager.access.rights import Rights
 from proto.address import join_port
+from proto.collections import ROOT
 from proto.metrics import Family, Sample
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -49,15 +55,50 @@ class MetricsPage:
         self._api = api
         self._present: asyncio.Task[tuple[list[Family], bytes]] | None = None
 
-    async def response(self, visibility: Visibility | None = None) -> web.Response:
-        """Answer with the page, which may be a second old, or with its visible part."""
+    async def response(
+        self, visibility: Visibility | None = None, rights: Rights | None = None
+    ) -> web.Response:
+        """Answer with the page, which may be a second old, or with its visible part.
+
+        For a user, that is the samples of the collections on which `rights` has `metrics.read`.
+        """
         if self._present is None:
             self._present = asyncio.create_task(self._read())
         families, body = await asyncio.shield(self._present)
         if visibility is not None and not visibility.is_complete:
-            shown = [_visible_part(family, visibility) for family in families]
+            shown = [
+                _visible_part(family, visibility)
+                if rights is None
+                else self._granted_part(family, rights)
+                for family in families
+            ]
             body = (await asyncio.to_thread(text_of, shown)).encode()
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
+
+    def _granted_part(self, family: Family, rights: Rights) -> Family:
+        view = self._backend.control().view()
+
+        def collections(labels: Mapping[str, str]) -> tuple[str, ...]:
+            if family.name.startswith("container_"):
+                container = self._backend.container(labels.get("id", ""))
+                return () if container is None else (container.collection,)
+            if "service" in labels:
+                return collections_of_named(view, "service", "", labels["service"])
+            return (
+                collections_of_named(view, "node", labels["node_id"], "")
+                if "node_id" in labels
+                else ()
+            )
+
+        samples = [
+            sample
+            for sample in family.samples
+            if all(
+                rights.allows("metrics.read", path)
+                for path in collections(sample.labels) or (ROOT,)
+            )
+        ]
+        return msgspec.structs.replace(family, samples=samples)
 
     async def _read(self) -> tuple[list[Family], bytes]:
         try:
@@ -90,7 +131,8 @@ PAGE: web.AppKey[MetricsPage] = web.AppKey("metrics_page", MetricsPage)
 
 async def metrics(request: web.Request) -> web.StreamResponse:
     """Return the figures of this daemon in Prometheus's text format."""
-    return await request.app[PAGE].response(visibility_of(request))
+    rights = rights_of(request) if principal_of(request).kind == "user" else None
+    return await request.app[PAGE].response(visibility_of(request), rights)
 
 
 ROUTES = (

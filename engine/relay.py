@@ -25,6 +25,7 @@ from engine.gate.policy import Resource
 from engine.relaylistener import is_relayed
 from engine.relayupload import ANSWER_BYTES_MAX, put, status_in
 from engine.requests import (
+    BACKEND,
     CALLER,
     PEERS,
     STALE,
@@ -35,9 +36,10 @@ from engine.requests import (
 )
 from engine.takeover import Answered, detached, keeping_early_input
 from engine.uploads import upload_of
-from proto.errors import NotFoundError, UnavailableError
+from proto.errors import NotFoundError, PreconditionError, UnavailableError
 from proto.ids import container_id_of
-from proto.objects import Task
+from proto.levels import ACCESS_LEVEL
+from proto.objects import Task, ownership_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -57,9 +59,21 @@ async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResp
     call, route = request[CALL], declared(request)
     if call.is_restricted:
         await check_objects(request, route, call.resource)
+    if call.principal.kind == "user":
+        _check_level(request, task)
     if route.body.is_streamed:
         return await _upload(request, task)
     return await _converse(request, task)
+
+
+def _check_level(request: web.Request, task: Task) -> None:
+    """Reject a node that knows no users: it may serve further requests of the connection."""
+    node = request.app[BACKEND].control().view().nodes.get(task.node_id)
+    if node is not None and node.description.engine.feature_level < ACCESS_LEVEL:
+        raise PreconditionError(
+            f"the task's node needs feature level {ACCESS_LEVEL} to serve users: upgrade "
+            "swarmd on it"
+        )
 
 
 @once_per_request
@@ -75,8 +89,11 @@ async def task_elsewhere(request: web.Request) -> Task | None:
     task = await _task_of(request)
     if task is not None:
         tasks = backend_of(request).control().tasks
-        name, labels = tasks.name(task), tasks.spec_of(task).task.container.labels
-        request[CALL].resource = Resource("container", container_id_of(task.id), name, labels)
+        spec = tasks.spec_of(task).task
+        request[CALL].resource = Resource(
+            *("container", container_id_of(task.id), tasks.name(task), spec.container.labels),
+            collection=ownership_of(spec).collection,
+        )
     return task
 
 

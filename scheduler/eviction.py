@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from proto.collections import ROOT
 from proto.ids import NodeID
 from proto.objects import Node, Task
 from proto.states import TaskState
@@ -31,6 +32,7 @@ class Resident(msgspec.Struct, frozen=True):
         priority: that of its service.
         drain_seconds: how long it runs on for its connections when it is to end.
         is_spared: whether it stays in any case, because nobody would start it again.
+        collection: that of its service.
     """
 
     task: Task
@@ -38,6 +40,7 @@ class Resident(msgspec.Struct, frozen=True):
     priority: int
     drain_seconds: float = 0.0
     is_spared: bool = False
+    collection: str = ROOT
 
     @property
     def is_leaving(self) -> bool:

@@ -62,6 +62,8 @@ def node_to_json(node: Node, cluster: Cluster | None = None) -> Json:
                 "Addr": printable(node.manager_status.addr),
             }
         )
+    if node.collection:
+        members["Collection"] = node.collection
     return members
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from engine.convert.common import Json, compact, meta
+from engine.convert.common import Json, collection_member, compact, meta
 from engine.convert.wire import decoded
 from engine.schema.sent import as_sent, left_out
 from engine.schema.words import word_of
@@ -21,6 +21,7 @@ from proto.objects import (
     UpdateConfig,
     UpdateStatus,
     is_job,
+    ownership_of,
 )
 from proto.schedules import schedule_of
 
@@ -97,6 +98,7 @@ def service_to_json(
     members: Json = {"ID": service.id}
     members.update(meta(service.version, service.created_at, service.updated_at))
     members["Spec"] = service_spec_to_json(service.spec, with_defaults=insert_defaults)
+    members.update(collection_member(ownership_of(service.spec.task).collection))
     if service.previous_spec is not None:
         members["PreviousSpec"] = service_spec_to_json(service.previous_spec)
     members["Endpoint"] = _endpoint_state(service, members["Spec"].get("EndpointSpec", {}))

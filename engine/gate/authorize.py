@@ -9,7 +9,6 @@ from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.policy import PUBLIC, Access, Policy, Resource
 from engine.gate.route import Route
 from engine.gate.targets import Scope, Target
-from engine.gate.visibility import visibility_of
 from manager.access.rights import denial
 from proto.collections import ROOT
 from proto.errors import DeniedError, NotFoundError, SwarmError
@@ -50,7 +49,14 @@ async def check_objects(request: web.Request, route: Route, found: Resource | No
     """
     call, policy = request[CALL], request.app[POLICY]
     body = await decoded_body(request, route)
+    # A report needs its action on what it is about; other objects only narrow it, like filters.
+    is_report = call.principal.kind == "user" and route.resource.scope is Scope.LISTED
     for target in (route.resource, *route.related):
+        if is_report and target.kind != route.action.partition(".")[0]:
+            await check_filter(request, target, tuple(target.references(request, body)))
+            continue
+        if call.principal.kind == "user" and _is_left_to_handler(request, route, target, body):
+            continue
         given = found if target is route.resource else None
         for resource in await _resources(request, target, body, given):
             access = Access(call.principal, route.action, resource, body, request.query)
@@ -61,6 +67,13 @@ async def check_objects(request: web.Request, route: Route, found: Resource | No
             call.allowed += (Access(call.principal, route.action, resource),)
             if target.pinned and resource.id:
                 request.match_info[target.pinned] = resource.id
+
+
+def _is_left_to_handler(request: web.Request, route: Route, target: Target, body: object) -> bool:
+    """Tell whether a list names no object, or a deployment a stack that need not exist yet."""
+    if route.resource.scope is Scope.LISTED:
+        return not target.references(request, body)
+    return route.action == "stack.deploy"
 
 
 async def _resources(
@@ -103,7 +116,7 @@ async def find_visible(
 
 async def check_filter(request: web.Request, target: Target, references: tuple[str, ...]) -> None:
     """Reject a list filter that names an object that the caller may not see, as if it were gone."""
-    if not visibility_of(request).is_complete:
+    if request[CALL].is_restricted:
         for reference in references:
             await find_visible(request, target, reference)
 

@@ -100,10 +100,7 @@ class ClusterPolicy:
         if resource.collection == PUBLIC:
             is_shared = action.partition(".")[2] in _PUBLIC_VERBS
             return rights.may_ask(action) if is_shared else rights.allows(action, ROOT)
-        places = self.collections_of(resource)
-        if not places:
-            return action in HANDLER_CHECKED or rights.allows(action, ROOT)
-        return all(rights.allows(action, path) for path in places)
+        return all(rights.allows(action, path) for path in self.collections_of(resource) or (ROOT,))
 
     def shows(self, principal: Principal, resource: Resource) -> bool:
         """Tell whether an object appears in a caller's lists and streams."""
@@ -114,8 +111,6 @@ class ClusterPolicy:
         """Tell whether an object exists for a caller that names it."""
         if resource.kind in _FILTERED_BY_LOOKUP:
             return True
-        if resource.kind == "stack" and not self.collections_of(resource):
-            return True  # The name is free.
         return self._has(
             principal, resource, lambda rights, path: rights.knows(resource.kind, path)
         )

@@ -39,6 +39,26 @@ class Visibility:
             return rows
         return [row for row in rows if self._policy.shows(self._principal, describe(row))]
 
+    def rows_in(
+        self,
+        rows: Iterable[T],
+        describe: Callable[[T], Resource],
+        collection_of: Callable[[T], str],
+    ) -> Iterable[T]:
+        """Do what `rows` does for objects of one kind, with one decision for each collection."""
+        if self.is_complete or self._principal.kind != "user":
+            return self.rows(rows, describe)
+        decided: dict[str, bool] = {}
+        shown = []
+        for row in rows:
+            collection = collection_of(row)
+            is_shown = decided.get(collection)
+            if is_shown is None:
+                is_shown = decided[collection] = self.shows(describe(row))
+            if is_shown:
+                shown.append(row)
+        return shown
+
     def reports(self, rows: Iterable[T], mentioned: Callable[[T], Iterable[Resource]]) -> list[T]:
         """Return the rows of a report that mention only objects that the caller may see."""
         return [row for row in rows if self.is_complete or self.shows(*mentioned(row))]

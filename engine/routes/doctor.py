@@ -12,6 +12,7 @@ from aiohttp import web
 
 from engine.attempts import Kind
 from engine.gate.policy import Resource
+from engine.gate.rights import rights_of
 from engine.gate.route import Consistency, Doc, Place, Route
 from engine.gate.targets import (
     in_query,
@@ -132,7 +133,11 @@ async def networks(request: web.Request) -> web.StreamResponse:
     chosen = (
         [control.get(name)]
         if name
-        else list(visibility.rows(control.all(), partial(resource_of, "network")))
+        else [
+            network
+            for network in visibility.rows(control.all(), partial(resource_of, "network"))
+            if rights_of(request).allows("network.diagnose", network.collection)
+        ]
     )
     tested = [one for one in chosen if one.spec.driver == OVERLAY]
     if name and not tested:

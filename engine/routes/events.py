@@ -27,9 +27,13 @@ from engine.gate.visibility import Visibility, visibility_of
 from engine.journal import JOURNAL
 from engine.requests import CLOCK, STREAMS, api_version_of
 from engine.timestamps import parse_moment
+from proto.collections import ROOT
 from proto.errors import InvalidError
 from proto.objects import NANOSECONDS
 from proto.waiting import closing
+
+# An event has the collections that its objects were in at the time, for the visibility filter.
+_COLLECTION_KEYS = frozenset({"Collection", "ContainerCollection"})
 
 
 async def stream(request: web.Request) -> web.StreamResponse:
@@ -56,7 +60,8 @@ async def stream(request: web.Request) -> web.StreamResponse:
     start = b"\x1e" if kind == JSON_SEQUENCE_TYPE else b""
 
     def line_of(event: Json) -> bytes:
-        return start + json_line(older.event(event, version))
+        shown = {key: value for key, value in event.items() if key not in _COLLECTION_KEYS}
+        return start + json_line(older.event(shown, version))
 
     events = request.app[JOURNAL].read(since_ns, end)
     lines = _lines(events, visibility_of(request), filters, until_ns, line_of)
@@ -67,9 +72,10 @@ def _mentioned(event: Json) -> list[Resource]:
     actor = event["Actor"]
     attributes = actor["Attributes"]
     name = actor["ID"] if event["Type"] == "volume" else attributes.get("name", "")
-    found = [Resource(event["Type"], actor["ID"], name)]
+    found = [Resource(event["Type"], actor["ID"], name, collection=event.get("Collection", ROOT))]
     if event["Type"] == "network" and "container" in attributes:
-        found.append(Resource("container", attributes["container"]))
+        collection = event.get("ContainerCollection", ROOT)
+        found.append(Resource("container", attributes["container"], collection=collection))
     return found
 
 

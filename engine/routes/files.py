@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 
 from engine.attempts import Kind
-from engine.convert.common import Json, meta
+from engine.convert.common import Json, collection_member, meta
 from engine.convert.wire import decoded
 from engine.filters import FILE_FILTERS, parse_filters, select_files
 from engine.gate.policy import Resource
@@ -53,6 +53,7 @@ def _to_json(files: FileControl[Any], row: File) -> Json:
         "Spec": to_json(spec),
         # This member is not in Docker's API: it counts the changes of the content.
         "ContentVersion": row.content,
+        **collection_member(row.collection),
     }
 
 

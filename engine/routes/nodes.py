@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from aiohttp import web
 
 from engine.attempts import Kind
@@ -13,6 +15,7 @@ from engine.gate.route import Body, Consistency, Place, Route
 from engine.gate.targets import (
     in_path,
     listed,
+    resource_of,
 )
 from engine.gate.visibility import visibility_of
 from engine.lists import list_response
@@ -27,6 +30,7 @@ from engine.requests import (
     version_of,
 )
 from manager.allocator.collisions import with_collisions
+from proto.collections import collection_of_node
 from proto.errors import NotFoundError, SequenceConflictError
 from proto.objects import Node, NodeSpec
 
@@ -40,7 +44,7 @@ def node_ref(request: web.Request, ref: str) -> str:
 
 def node_resource(node: Node) -> Resource:
     """Describe a node for the policy."""
-    return Resource("node", node.id, node.name, node.spec.labels)
+    return Resource("node", node.id, node.name, node.spec.labels, collection_of_node(node))
 
 
 async def lookup_node(request: web.Request, reference: str) -> Resource:
@@ -84,7 +88,9 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a node."""
     control = backend_of(request).control()
     node = control.nodes.get(node_ref(request, request.match_info["id"]))
-    shown = with_collisions(node, control.networks.all())
+    shown = with_collisions(
+        node, visibility_of(request).rows(control.networks.all(), partial(resource_of, "network"))
+    )
     return json_response(node_to_json(shown, control.cluster.get()))
 
 

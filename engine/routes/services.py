@@ -47,7 +47,9 @@ from engine.requests import (
     registry_auth,
     version_of,
 )
+from engine.routes.nodes import node_resource
 from engine.timestamps import rfc3339
+from manager.access.places import collection_of_service
 from manager.allocator.kept_ports import REMEDY, KeptPorts
 from manager.control import AuthSource, UpdateOrder, warnings_about
 from manager.control.images.pinning import source_notes
@@ -56,7 +58,7 @@ from proto.errors import InvalidError, NameConflictError, NotFoundError, Sequenc
 from proto.ids import ServiceID
 from proto.imagestore import stored_digest
 from proto.levels import STACK_LEVEL
-from proto.objects import RegistryAuth, ReplicatedMode, Service, ServiceSpec
+from proto.objects import RegistryAuth, ReplicatedMode, Service, ServiceSpec, with_ownership
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:
@@ -89,7 +91,9 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     """List services, with the counts of their tasks on request."""
     control = backend_of(request).control()
     filters = parse_filters(request.query.get("filters", ""), SERVICE_FILTERS)
-    visible = visibility_of(request).rows(control.services.all(), partial(resource_of, "service"))
+    visible = visibility_of(request).rows_in(
+        control.services.all(), partial(resource_of, "service"), collection_of_service
+    )
     services = select_services(visible, filters)
     has_status = flag(request, "status")
     if has_status or control.feature_level < STACK_LEVEL:
@@ -189,7 +193,8 @@ def _warnings(request: web.Request, spec: ServiceSpec, reference: str) -> list[s
         return found  # Somebody has removed it already.
     # This node's description may be a few seconds old.
     fresh = {} if facts.listeners is None else {facts.node_id: facts.listeners()}
-    kept = KeptPorts(control.nodes.all(), lambda _: service, fresh)
+    nodes = visibility_of(request).rows(control.nodes.all(), node_resource)
+    kept = KeptPorts(nodes, lambda _: service, fresh)
     return [*found, *(f"{text}; {REMEDY}" for text in kept.warnings(service))]
 
 
@@ -243,11 +248,12 @@ async def update(request: web.Request) -> web.StreamResponse:
         if not attempt_of(request).is_repeat:
             raise
         found = control.services.get(reference)
+        owned = with_ownership(spec, found.spec.task.ownership)
         settle_update(
             error,
             given=version,
             committed=found.asked_version,
-            is_wanted=(found.spec == spec or _has_pinned(control, found, spec))
+            is_wanted=(found.spec == owned or _has_pinned(control, found, owned))
             and (isinstance(auth, AuthSource) or found.registry_auth == auth),
         )
     warnings = _source_notes(control, reference, former) + _warnings(request, spec, reference)

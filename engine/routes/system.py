@@ -7,9 +7,10 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import get_args
 
+import msgspec
 from aiohttp import web
 
-from engine.backend import Backend
+from engine.backend import Backend, NodeInfo
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.diskusage import (
@@ -24,6 +25,7 @@ from engine.convert.diskusage import (
 from engine.convert.image import image_summary_to_json
 from engine.convert.info import info_to_json, ping_swarm_header, version_to_json
 from engine.convert.volume import volume_usage_to_json
+from engine.gate.rights import state_of
 from engine.gate.route import Consistency, Route
 from engine.gate.targets import (
     DAEMON,
@@ -41,11 +43,13 @@ from engine.requests import (
 from engine.routes.build import own_cache_records
 from engine.routes.containers import described, users_of_images, visible_containers
 from engine.routes.images import image_resource
+from engine.routes.nodes import node_resource
 from engine.routes.volumes import volume_resource
 from engine.timestamps import nanoseconds
 from engine.versions import Version
 from proto.errors import InvalidError
 from proto.ids import ContainerID
+from proto.objects import NodeRole
 from worker.files import tree
 from worker.images.api import Image
 from worker.volumerecord import Volume
@@ -76,8 +80,27 @@ async def info(request: web.Request) -> web.StreamResponse:
     now_ns = nanoseconds(request.app[CLOCK].wall())
     streams = request.app[STREAMS]
     facts = backend_of(request).facts()
+    if not visibility_of(request).is_complete:
+        facts = _visible_facts(request, facts)
     members = info_to_json(facts, now_ns=now_ns, listener_count=streams.count)
     return json_response(older.info(members, api_version_of(request)))
+
+
+def _visible_facts(request: web.Request, facts: NodeInfo) -> NodeInfo:
+    """Count only what the caller may see, and leave out the warnings, which may name anything."""
+    view, visibility = state_of(request), visibility_of(request)
+    states = Counter(container.state for container in visible_containers(request))
+    nodes = [] if view is None else list(visibility.rows(view.nodes, node_resource))
+    managers = sum(node.role is NodeRole.MANAGER for node in nodes)
+    return msgspec.structs.replace(
+        facts,
+        containers_running=states["running"],
+        containers_paused=states["paused"],
+        containers_stopped=states.total() - states["running"] - states["paused"],
+        images=len(list(visibility.rows(backend_of(request).images.images(), image_resource))),
+        swarm=msgspec.structs.replace(facts.swarm, nodes=len(nodes), managers=managers),
+        warnings=(),
+    )
 
 
 async def disk_usage(request: web.Request) -> web.StreamResponse:

@@ -33,7 +33,7 @@ from manager.allocator.collisions import TaskCollisions
 from manager.allocator.kept_ports import KeptPorts
 from proto.errors import NotFoundError
 from proto.ids import ServiceID
-from proto.objects import ReplicatedJobMode, Service, ServiceSpec, Task, is_job
+from proto.objects import ReplicatedJobMode, Service, ServiceSpec, Task, is_job, ownership_of
 from proto.states import TaskState
 
 if TYPE_CHECKING:
@@ -96,7 +96,11 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         candidates = (task for one in sorted(facts.node_ids) for task in control.tasks.on(one))
     else:
         candidates = control.tasks.all()
-    visible = visibility_of(request).rows(candidates, partial(_resource, control))
+    visible = visibility_of(request).rows_in(
+        candidates,
+        partial(_resource, control),
+        lambda task: ownership_of(control.tasks.spec_of(task).task).collection,
+    )
     tasks = select_tasks(visible, filters, facts)
     if "_up-to-date" in filters:
         tasks = [_as_awaited(task, control.tasks.spec_of(task)) for task in tasks]

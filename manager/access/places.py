@@ -151,7 +151,8 @@ def stack_collections(view: View, stack: str) -> tuple[str, ...]:
     found = {collection_of_service(row) for row in view.services.find("stack", stack)}
     for table in (view.networks, view.secrets, view.configs):
         found.update(row.collection for row in table.find("stack", stack))
-    return tuple(sorted(found))
+    # An earlier version may have left the revisions of a stack without its objects.
+    return tuple(sorted(found)) or ((ROOT,) if view.stack_revisions.count("stack", stack) else ())
 
 
 def collections_of_named(view: View, kind: str, row_id: str, name: str) -> tuple[str, ...]:

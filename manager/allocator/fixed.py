@@ -19,6 +19,8 @@ from proto.objects import (
 )
 from proto.states import TaskState
 
+_HIDDEN = "another service"
+
 
 def kept_addresses(view: View, network_id: NetworkID) -> dict[IPAddress, ServiceID]:
     """Return the addresses on a network that are kept for slots, each with its service."""
@@ -68,11 +70,14 @@ def holder_of(view: View, network_id: NetworkID, address: str) -> str:
     for task in view.tasks.find("address", key):
         service = view.services.get(task.service_id)
         name = task.service_id if service is None else service.spec.name
-        return f"task {task.slot or task.node_id} of service {name}"
+        return (
+            f"task {task.slot or task.node_id} of service {name}" if view.shows(task) else _HIDDEN
+        )
     for service in view.services.find("address", key):
-        return f"service {service.spec.name} as its VIP"
+        return f"service {service.spec.name} as its VIP" if view.shows(service) else _HIDDEN
     for node in view.nodes.find("address", key):
-        return f"a standalone container on node {node.description.hostname or node.id}"
+        where = f" on node {node.description.hostname or node.id}" if view.shows(node) else ""
+        return f"a standalone container{where}"
     return ""
 
 
@@ -111,9 +116,8 @@ def check_chosen(view: View, service_id: ServiceID, spec: ServiceSpec, network: 
             )
         owner = view.services.get(kept.get(address, service_id))
         if owner is not None and owner.id != service_id:
-            raise ConflictError(
-                f"{what} is reserved for service {owner.spec.name}: choose other addresses"
-            )
+            who = f"service {owner.spec.name}" if view.shows(owner) else _HIDDEN
+            raise ConflictError(f"{what} is reserved for {who}: choose other addresses")
         text = f"{address}/{subnet.prefixlen}"
         tasks = list(view.tasks.find("address", (network.id, text)))
         # A task that is being stopped gives its address up soon, such as one of a service that was

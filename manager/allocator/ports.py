@@ -58,7 +58,7 @@ def allocate_ports(
                 f"port {port.published_port}/{port.protocol} is {purpose}: publish a different port"
             )
         for owner, mode in owners.of(key):
-            _check_shared(port, owner, mode)
+            _check_shared(view, port, owner, mode)
     if all(port.published_port for port in wanted):
         return wanted
     dynamic = [port for port in old if _is_dynamic(port)]
@@ -133,7 +133,7 @@ class _Owners:
         return found
 
 
-def _check_shared(port: PortConfig, owner: Service, mode: PortMode) -> None:
+def _check_shared(view: View, port: PortConfig, owner: Service, mode: PortMode) -> None:
     """Refuse a port that another service has published, unless both ports are of mode host.
 
     Two services may have the same host port, because the scheduler keeps their tasks on different
@@ -141,7 +141,9 @@ def _check_shared(port: PortConfig, owner: Service, mode: PortMode) -> None:
     """
     if PortMode.INGRESS in {mode, port.publish_mode}:
         kind = "an ingress port" if mode is PortMode.INGRESS else "a host-published port"
+        who = (
+            f"service '{owner.spec.name}' ({owner.id})" if view.shows(owner) else "another service"
+        )
         raise PreconditionError(
-            f"port '{port.published_port}' is already in use by service "
-            f"'{owner.spec.name}' ({owner.id}) as {kind}"
+            f"port '{port.published_port}' is already in use by {who} as {kind}"
         )

@@ -242,12 +242,13 @@ def _occupied(view: View, *, counts_removed: bool) -> Iterator[tuple[IPNetwork, 
                 f" (removed, but still on {', '.join(lost[:3])}, which is down: remove the node if "
                 "it does not come back)"
             )
+        owner = f"network {network.spec.name}{state}" if view.shows(network) else "another network"
         for config in network.subnets:
-            yield ipaddress.ip_network(config.subnet), f"network {network.spec.name}{state}"
+            yield ipaddress.ip_network(config.subnet), owner
     for node in sorted(view.nodes, key=lambda row: row.id):
         if node.status.addr:
             name = node.description.hostname or node.id
-            yield _host(node.status.addr), f"node {name}"
+            yield _host(node.status.addr), f"node {name}" if view.shows(node) else "a node"
 
 
 def _holders(view: View, network: Network) -> list[Node]:

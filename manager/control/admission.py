@@ -27,6 +27,7 @@ from manager.access.quotas import check_services
 from manager.access.rights import Rights
 from manager.access.servicelist import CLUSTER_OBJECTS
 from manager.store import Transaction, View
+from manager.store.revisions import forget_removed_stack
 from proto.collections import COLLECTION_LABEL, ROOT, ancestors
 from proto.errors import InvariantViolationError, NameConflictError
 from proto.names import NAMESPACE_LABEL
@@ -172,6 +173,8 @@ def finish_admission(tx: Transaction) -> None:
         if isinstance(old, Service | None) and isinstance(new, Service | None):
             _check_service_change(caller, old, new)
             services.append((old, new))
+        if isinstance(old, Service | Network | Secret | Config):
+            forget_removed_stack(tx, old.spec.labels)  # It may have lost its stack's label.
         place = None if new is None else place_of(tx, new)
         if place is not None and place[1] != ROOT:
             note_use(tx, place[1])

@@ -33,6 +33,7 @@ from proto.objects import (
     ServiceSpec,
     TaskSpec,
     ownership_of,
+    with_ownership,
 )
 from proto.text import quoted
 
@@ -80,13 +81,6 @@ def authored(
         ownership = _by_user(view, rights, spec, collection)
     ownership = replace(ownership, api_account=_account_of(view, rights, spec.task))
     return with_ownership(spec, None if ownership == _UNRESTRICTED else ownership)
-
-
-def with_ownership(spec: ServiceSpec, ownership: Ownership | None) -> ServiceSpec:
-    """Return a spec whose template has this ownership."""
-    if spec.task.ownership == ownership:
-        return spec
-    return replace(spec, task=replace(spec.task, ownership=ownership))
 
 
 def _collection_of(

@@ -84,7 +84,10 @@ def _with_evictions(
     found = {one.node_id: one for one in answers}
     for eviction in search.evictions:
         one = found[eviction.node_id]
-        names = ", ".join(victim.name for victim in eviction.victims)
+        names = ", ".join(
+            victim.name if view.shows(victim.task) else "a task of another collection"
+            for victim in eviction.victims
+        )
         obstacle = f"{one.obstacle}; {names} would be preempted (lower priority)"
         if not eviction.victims:
             obstacle = f"{one.obstacle}; tasks that are being stopped will free capacity"

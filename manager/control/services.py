@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 
 from manager.control import service_changes as changes
-from manager.control.authoring import authored, with_ownership
+from manager.control.authoring import authored
 from manager.control.balance import PlannedMove, begun, obstacle_of, planned, refuse_bound
 from manager.control.history import KeptVersion, kept_versions, returned_to
 from manager.control.images.pinning import pinned
@@ -29,7 +29,7 @@ from manager.store.privileges import refuse_disallowed
 from manager.store.revisions import forget_removed_stack
 from proto.errors import InvalidError
 from proto.ids import ServiceID, new_id
-from proto.objects import Node, RegistryAuth, Service, ServiceSpec, spec_version_id
+from proto.objects import Node, RegistryAuth, Service, ServiceSpec, spec_version_id, with_ownership
 from proto.pacing import Breaks
 from scheduler import NodeAnswer
 

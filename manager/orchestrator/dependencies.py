@@ -32,6 +32,7 @@ import msgspec
 from manager.orchestrator.plan import is_over, is_wanted, slot_of
 from manager.store import View
 from manager.store.left_data import left_data_for
+from proto.collections import ROOT
 from proto.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
 from proto.ids import NodeID, ServiceID
 from proto.names import NAMESPACE_LABEL
@@ -47,6 +48,7 @@ from proto.objects import (
     ServiceMode,
     Task,
     is_job,
+    ownership_of,
 )
 from proto.restarts import is_ended_by_itself
 from proto.states import TaskState
@@ -121,7 +123,7 @@ def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None
     is_early = service.created_at <= now < until
     for name, condition in dependencies_of(service.spec.labels).items():
         names = _names(service, name)
-        other = _find(view, names)
+        other = _find(view, service, name)
         if other is None:
             reason, is_limited = f"waiting for service {name} to be created", True
         elif _is_met(view, other, condition):
@@ -197,7 +199,7 @@ def update_obstacle_of(view: View, service_id: ServiceID) -> Obstacle | None:
 def _conditions(view: View, service: Service) -> Iterator[tuple[str, Service, Condition]]:
     """Yield the services that have to have a condition, with the names that the label has."""
     for name, condition in dependencies_of(service.spec.labels).items():
-        other = _find(view, _names(service, name))
+        other = _find(view, service, name)
         if condition is not Condition.ORDER and other is not None and other.id != service.id:
             yield name, other, condition
 
@@ -223,8 +225,13 @@ def _names(service: Service, name: str) -> tuple[str, ...]:
     return (f"{stack}_{name}", name) if stack else (name,)
 
 
-def _find(view: View, names: tuple[str, ...]) -> Service | None:
-    return next((found for name in names for found in view.services.find("name", name)), None)
+def _find(view: View, service: Service, name: str) -> Service | None:
+    """Return a dependency. One of another collection counts as missing, to hide its state."""
+    own = ownership_of(service.spec.task).collection
+    found = (row for full in _names(service, name) for row in view.services.find("name", full))
+    return next(
+        (row for row in found if own in {ROOT, ownership_of(row.spec.task).collection}), None
+    )
 
 
 def _has_begun(view: View, service_id: ServiceID) -> bool:
@@ -301,7 +308,7 @@ def _is_waiting_for(view: View, start: Service, service_id: ServiceID) -> bool:
     def awaited(service: Service) -> Iterator[Service]:
         if not _has_begun(view, service.id):
             for name in dependencies_of(service.spec.labels):
-                other = _find(view, _names(service, name))
+                other = _find(view, service, name)
                 if other is not None:
                     yield other
 

@@ -21,7 +21,7 @@ from manager.orchestrator.plan import is_wanted, slot_of
 from proto.choices import PRIORITY
 from proto.ids import NodeID
 from proto.names import task_name
-from proto.objects import Node, Task
+from proto.objects import Node, Task, ownership_of
 from proto.states import TaskState
 from scheduler import (
     RESIDENTS_MAX,
@@ -40,6 +40,8 @@ TURN_SECONDS = 30.0
 
 _STRIDE = 7919
 _NAMES_SHOWN = 3
+
+_FOREIGN = "a task of another collection"
 
 
 def preempt(
@@ -139,14 +141,18 @@ def _claim(draft: Draft, task: Task, eviction: Eviction, usage: Usage) -> bool:
     draft.open(slot_of(task))
     priority = PRIORITY.of(draft.service.spec.labels)
     name = task_name(draft.service.spec.name, task.slot, task.node_id)
+    own = ownership_of(draft.service.spec.task).collection
     for victim in eviction.victims:
+        by = name if victim.collection == own else _FOREIGN
         reason = (
-            f"preempted by {name}, whose service has priority {priority}; this service has "
+            f"preempted by {by}, whose service has priority {priority}; this service has "
             f"priority {victim.priority}"
         )
         usage.apply(victim.task, draft.evict(victim, reason))
     hostname = draft.nodes.by_id[eviction.node_id].name
-    names = _listed([victim.name for victim in eviction.victims])
+    names = _listed(
+        [victim.name if victim.collection == own else _FOREIGN for victim in eviction.victims]
+    )
     draft.explain(task, f"waiting on node {hostname} for {names} to stop (lower priority)")
     usage.apply(None, draft.claim(task, eviction.node_id))
     return True

@@ -7,9 +7,10 @@ from functools import partial
 
 from manager.store.tables import View
 from proto.choices import DRAIN_DELAY, PREEMPTION, PRIORITY
+from proto.collections import ROOT
 from proto.ids import NodeID, ServiceID
 from proto.names import task_name
-from proto.objects import RestartCondition, Task, spec_version_id
+from proto.objects import RestartCondition, Task, ownership_of, spec_version_id
 from proto.states import TaskState
 from scheduler import Needs, Resident, Residents, Usage, needs_of
 
@@ -63,6 +64,7 @@ def _residents(view: View, node_id: NodeID) -> Iterator[Resident]:
             task=task,
             name=task_name(name, task.slot, task.node_id),
             priority=PRIORITY.of(labels),
+            collection=ROOT if row is None else ownership_of(row.spec.task).collection,
             drain_seconds=DRAIN_DELAY.of(labels),
             is_spared=is_spared,
         )

@@ -124,6 +124,7 @@ from proto.objects.spec import (
     is_global,
     is_job,
     ownership_of,
+    with_ownership,
 )
 from proto.objects.stacks import StackRevision
 from proto.objects.standalone import (
@@ -274,4 +275,5 @@ __all__ = [
     "root_certificates_pem",
     "spec_version_id",
     "with_contents",
+    "with_ownership",
 ]

@@ -418,6 +418,15 @@ class ServiceSpec(Stored, frozen=True):
     left_out: Annotated[tuple[str, ...] | None, At("")] = None
 
 
+def with_ownership(spec: ServiceSpec, ownership: Ownership | None) -> ServiceSpec:
+    """Return a spec whose template has this ownership."""
+    if spec.task.ownership == ownership:
+        return spec
+    return msgspec.structs.replace(
+        spec, task=msgspec.structs.replace(spec.task, ownership=ownership)
+    )
+
+
 class NodeSpec(Stored, frozen=True):
     """The spec of a node."""
 

@@ -21,13 +21,6 @@ from engine.routes.access.common import (
     transact,
     view_of,
 )
-from manager.control.access.collections import (
-    all_collections,
-    create_collection,
-    find_collection,
-    remove_collection,
-    update_collection,
-)
 from proto.collections import parse_collection
 from proto.errors import InvalidError, NameConflictError
 from proto.objects import Collection, Quota
@@ -35,6 +28,8 @@ from proto.objects.notes import INT64_MAX
 
 if TYPE_CHECKING:
     from manager.store import View
+
+# ruff: noqa: PLC0415 -- A worker loads none of the control API.
 
 NO_LIMIT = -1
 
@@ -70,7 +65,7 @@ _change_in = decoder(WireCollectionChange)
 
 
 def _to_json(view: View, row: Collection) -> WireCollection:
-    from manager.access.quotas import usage_in  # noqa: PLC0415 -- only managers need it
+    from manager.access.quotas import usage_in
 
     used = usage_in(view, row.id)._asdict() if row.quota != Quota() else {}
     return WireCollection(
@@ -98,12 +93,16 @@ def _details(_request: web.Request, asked: WireCollectionChange) -> dict[str, st
 
 
 async def _lookup(request: web.Request, reference: str) -> Resource:
+    from manager.control.access.collections import find_collection
+
     path = find_collection(view_of(request), reference).id
     return Resource("collection", path, path, collection=path)
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List the collections; a user's own is among them before its first use, too."""
+    from manager.control.access.collections import all_collections
+
     view, rights = view_of(request), rights_of(request)
     rows = {row.id: row for row in all_collections(view)}
     rows |= {path: Collection(id=path) for path in rights.inherited if path not in rows}
@@ -113,12 +112,16 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a collection."""
+    from manager.control.access.collections import find_collection
+
     view = view_of(request)
     return json_response(_to_json(view, find_collection(view, request.match_info["id"])))
 
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a collection."""
+    from manager.control.access.collections import create_collection
+
     asked = await _change_in(request)
     path, limits = parse_collection(asked.path), _limits(asked.quota)
     try:
@@ -133,6 +136,8 @@ async def create(request: web.Request) -> web.StreamResponse:
 
 async def update(request: web.Request) -> web.StreamResponse:
     """Change a collection's description or quota."""
+    from manager.control.access.collections import update_collection
+
     asked, path = await _change_in(request), request.match_info["id"]
     limits = _limits(asked.quota)
     await transact(request, lambda tx: update_collection(tx, path, asked.description, limits))
@@ -141,6 +146,8 @@ async def update(request: web.Request) -> web.StreamResponse:
 
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove an empty collection."""
+    from manager.control.access.collections import find_collection, remove_collection
+
     return await removed_by(request, remove_collection, find_collection)
 
 

@@ -18,7 +18,6 @@ from engine.requests import backend_of, json_response
 from engine.routes.access.common import PREFIX, Wire, decoder, transact, view_of
 from manager.access.actions import ADMIN_ONLY, GRANTABLE, OPEN, SELF_SERVICE
 from manager.access.places import collection_of_task, collections_of_named
-from manager.control.access.collections import find_collection
 from manager.control.access.lookup import find_account, missing
 from proto.collections import ROOT
 from proto.errors import InvalidError, NotFoundError
@@ -26,6 +25,8 @@ from proto.text import did_you_mean, quoted
 
 if TYPE_CHECKING:
     from manager.store import Transaction
+
+# ruff: noqa: PLC0415 -- A worker loads none of the control API.
 
 _OBJECT_KINDS = frozenset(
     {
@@ -66,7 +67,7 @@ _settings_in = decoder(WireSettings)
 
 async def check(request: web.Request) -> web.StreamResponse:
     """Say whether an account has an action on an object, and why."""
-    from manager.access.explain import explain  # noqa: PLC0415 -- only with users
+    from manager.access.explain import explain
 
     view, query = view_of(request), request.query
     account = find_account(view, query.get("user") or rights_of(request).account_id)
@@ -89,6 +90,8 @@ async def check(request: web.Request) -> web.StreamResponse:
 
 async def _collections_of(request: web.Request, action: str, text: str) -> tuple[str, ...]:
     """Find a collection, `KIND/NAME`, or the name of an object of the action's kind."""
+    from manager.control.access.collections import find_collection
+
     view = view_of(request)
     if text.startswith("/"):
         return (find_collection(view, text).id,)
