@@ -43,7 +43,10 @@ def _with_members(prefix: str, noun: str) -> dict[str, Entry]:
 
 
 ACCESS_TABLES = {
-    "user": _table(_SUBJECTS, "USER_", "user"),
+    "user": {
+        **_table(_SUBJECTS, "USER_", "user"),
+        "passwd": Entry("commands.factors", "PASSWD", "Change your own password"),
+    },
     "service-account": _table(_SUBJECTS, "ACCOUNT_", "service account"),
     "org": _with_members("ORG_", "organization"),
     "team": _with_members("TEAM_", "team"),

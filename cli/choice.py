@@ -56,7 +56,8 @@ def chosen_endpoint(host: str, context: str, warn: Callable[[str], None]) -> Dae
         raise CommandError("conflicting options: cannot specify both --host and --context")
     name = chosen_context(host, context, warn)
     if name == DEFAULT_CONTEXT:
-        return endpoint_of(host or host_in_environment() or DEFAULT_HOST)
+        endpoint = endpoint_of(host or host_in_environment() or DEFAULT_HOST)
+        return endpoint._replace(token=os.environ.get("SWARM_TOKEN", "").strip())
     from cli.contexts import endpoint_in  # noqa: PLC0415 -- only with a context
 
     return endpoint_in(name)

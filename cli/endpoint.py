@@ -36,12 +36,14 @@ class DaemonAddress(NamedTuple):
         certificates: the directory with `ca.pem`, `cert.pem` and `key.pem`; "" for none.
         has_tls: whether a TCP connection uses TLS.
         is_verified: whether the daemon has to prove that it is the right one.
+        token: a bearer token, which is sent only over verified TLS.
     """
 
     host: str
     certificates: str = ""
     has_tls: bool = False
     is_verified: bool = True
+    token: str = ""
 
 
 def endpoint_of(host: str) -> DaemonAddress:
@@ -137,7 +139,7 @@ def _tls_connection(address: str, endpoint: DaemonAddress) -> Connection:
             connection.close()
             raise
 
-    return Connection(connect, address)
+    return Connection(connect, address, endpoint.token if endpoint.is_verified else "")
 
 
 def _tls_context(endpoint: DaemonAddress) -> ssl.SSLContext:
@@ -152,6 +154,8 @@ def _tls_context(endpoint: DaemonAddress) -> ssl.SSLContext:
         # The default since Python 3.13. It rejects a CA made by `openssl req -x509`, as Docker's
         # manual does it.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        # As in Docker's client, an intermediate CA can be the trusted one.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if not endpoint.is_verified:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

@@ -12,12 +12,14 @@ VIEW = Listing(
     headers={
         "ID": "ID",
         "Name": "NAME",
+        "User": "USER",
         "CreatedAt": "CREATED",
         "ExpiresAt": "EXPIRES",
         "Status": "STATUS",
     },
     columns=("ID", "Name", "CreatedAt", "ExpiresAt", "Status"),
 )
+VIEW_WITH_USERS = VIEW._replace(columns=("ID", "Name", "User", "CreatedAt", "ExpiresAt", "Status"))
 
 
 def client_rows(clients: Iterable[Mapping[str, Any]], now: float) -> list[Row]:
@@ -26,8 +28,9 @@ def client_rows(clients: Iterable[Mapping[str, Any]], now: float) -> list[Row]:
         {
             "ID": client["ID"],
             "Name": client["Name"],
+            "User": client.get("User", ""),
             "CreatedAt": f"{human_duration(now - _moment(client, 'CreatedAt'))} ago",
-            "ExpiresAt": _expiry(_moment(client, "ExpiresAt") - now),
+            "ExpiresAt": expiry_text(_moment(client, "ExpiresAt") - now),
             "Status": _status(client, now),
         }
         for client in clients
@@ -38,7 +41,8 @@ def _moment(client: Mapping[str, Any], member: str) -> float:
     return parse_instant(client[member]) or 0.0
 
 
-def _expiry(seconds_left: float) -> str:
+def expiry_text(seconds_left: float) -> str:
+    """Say when a credential expires, or has expired."""
     if seconds_left <= 0:
         return f"{human_duration(-seconds_left)} ago"
     return f"in {human_duration(seconds_left).lower()}"

@@ -147,10 +147,14 @@ class Response:
 class Connection:
     """A connection that is made with the first request, and again when it was closed."""
 
-    def __init__(self, connect: Callable[[], socket.socket | TlsStream], host: str) -> None:
-        """Use `connect` to reach the other side, which is told the name `host`."""
+    def __init__(
+        self, connect: Callable[[], socket.socket | TlsStream], host: str, token: str = ""
+    ) -> None:
+        """Use `connect` to reach the other side, which is told the name `host` and a token."""
         self._connect = connect
-        self._host = host
+        self._headers = {"Host": host, "Accept-Encoding": "identity"}
+        if token:
+            self._headers["Authorization"] = f"Bearer {token}"
         self._socket: socket.socket | TlsStream | None = None
         self._file: BufferedReader | None = None
 
@@ -178,7 +182,7 @@ class Connection:
             HttpError: the address or a header cannot be sent.
             OSError: the connection cannot be made, or broke.
         """
-        sent = {"Host": self._host, "Accept-Encoding": "identity", **headers}
+        sent = {**self._headers, **headers}
         if isinstance(body, bytes):
             sent["Content-Length"] = str(len(body))
         elif body is not None:

@@ -28,6 +28,10 @@ _BUILD = Entry("commands.build", "BUILD", "Build an image from a Dockerfile")
 _CLIENT = "commands.client"
 _CLUSTER = "commands.cluster"
 _CONTEXT = "commands.context"
+_FACTORS = "commands.factors"
+_PROVIDER = "commands.auth_provider"
+_BEARER = "commands.token"
+_WEB = "commands.web"
 _NODE = "commands.node"
 _SERVICE = "commands.service"
 _IMAGE = "commands.image"
@@ -79,6 +83,10 @@ TABLES: dict[str, dict[str, Entry]] = {
         "client": Entry("", "client", "Manage client certificates for remote access"),
         "cluster": Entry("", "cluster", "Set up a swarm on remote machines"),
         "context": Entry("", "context", "Manage contexts"),
+        "web": Entry("", "web", "Manage the HTTPS port at which users sign in"),
+        "token": Entry("", "token", "Manage API tokens"),
+        "totp": Entry("", "totp", "Manage the second factor for signing in"),
+        "auth-provider": Entry("", "auth-provider", "Manage OIDC and LDAP identity providers"),
         "cp": Entry("commands.copy", "CP", "Copy files between this machine and a running task"),
         "exec": Entry(
             "commands.execute", "EXEC", "Execute a command in a running task on any node"
@@ -173,6 +181,8 @@ TABLES: dict[str, dict[str, Entry]] = {
         "export": Entry(_CONTEXT, "EXPORT", "Export a context to a tar archive"),
         "import": Entry(_CONTEXT, "IMPORT", "Import a context from a tar or zip file"),
         "inspect": Entry(_CONTEXT, "INSPECT", "Display detailed information on contexts"),
+        "login": Entry("commands.context_login", "LOGIN", "Sign in, and create a context"),
+        "logout": Entry("commands.context_login", "LOGOUT", "Sign out, and remove the context"),
         "ls": Entry(_CONTEXT, "LIST", "List contexts"),
         "list": Entry(_CONTEXT, "LIST", "List contexts", hidden=True),
         "rm": Entry(_CONTEXT, "REMOVE", "Remove one or more contexts"),
@@ -180,6 +190,33 @@ TABLES: dict[str, dict[str, Entry]] = {
         "show": Entry(_CONTEXT, "SHOW", "Print the name of the current context"),
         "update": Entry(_CONTEXT, "UPDATE", "Update a context"),
         "use": Entry(_CONTEXT, "USE", "Set the current context"),
+    },
+    "web": {
+        "disable": Entry(_WEB, "DISABLE", "Close the HTTPS port"),
+        "enable": Entry(_WEB, "ENABLE", "Open the HTTPS port on all managers, or change it"),
+        "inspect": Entry(_WEB, "INSPECT", "Show the HTTPS port and the fingerprint of its CA"),
+    },
+    "token": {
+        "create": Entry(_BEARER, "CREATE", "Create an API token"),
+        "ls": Entry(_BEARER, "LIST", "List API tokens"),
+        "list": Entry(_BEARER, "LIST", "List API tokens", hidden=True),
+        "rm": Entry(_BEARER, "REMOVE", "Revoke one or more API tokens"),
+        "remove": Entry(_BEARER, "REMOVE", "Revoke one or more API tokens", hidden=True),
+    },
+    "totp": {
+        "confirm": Entry(_FACTORS, "CONFIRM", "Confirm your new TOTP key with a code"),
+        "disable": Entry(_FACTORS, "DISABLE", "Remove your TOTP key"),
+        "enable": Entry(_FACTORS, "ENABLE", "Create a TOTP key for your authenticator app"),
+        "reset": Entry(_FACTORS, "RESET", "Remove the TOTP key of one or more users"),
+    },
+    "auth-provider": {
+        "create": Entry(_PROVIDER, "CREATE", "Add an identity provider"),
+        "inspect": Entry(_PROVIDER, "INSPECT", "Display detailed information on providers"),
+        "ls": Entry(_PROVIDER, "LIST", "List identity providers"),
+        "list": Entry(_PROVIDER, "LIST", "List identity providers", hidden=True),
+        "rm": Entry(_PROVIDER, "REMOVE", "Remove one or more identity providers"),
+        "remove": Entry(_PROVIDER, "REMOVE", "Remove one or more identity providers", hidden=True),
+        "update": Entry(_PROVIDER, "UPDATE", "Update an identity provider"),
     },
     "volume": {
         "create": Entry(_VOLUME, "CREATE", "Create a volume"),

@@ -1,8 +1,9 @@
 """Decides who may make which requests on the API port.
 
 On the unix socket, the mode of the socket's file decides who may connect. Over TLS, managers of
-this cluster and clients to which it has issued a certificate may make all requests; everybody else,
-workers included, only those for joining and for the blobs of their tasks. The caller's certificate
+this cluster and clients to which it has issued a certificate are admitted; a certificate that is
+bound to an account has that account's rights. Everybody else, workers included, may only make the
+requests for joining and for the blobs of their tasks. The caller's certificate
 proves its ID, and the cluster's state says whether that is still a manager, or a client that was
 not revoked. This is checked at the beginning of a request, and again while a long answer is being
 sent. `quorum.py` makes sure that this state is current.
@@ -13,6 +14,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from aiohttp import web
@@ -138,23 +141,42 @@ async def only_certified(request: web.Request, handler: Handler) -> web.StreamRe
     audience = (
         Audience.AUTHORIZED if route is None or "version" in request.match_info else route.audience
     )
-    request[CALL].is_joining = audience is not Audience.AUTHORIZED
+    is_sign_in = route is not None and route.audience is Audience.SIGN_IN
+    request[CALL].is_joining = is_sign_in or audience is not Audience.AUTHORIZED
     if audience is Audience.ANYONE:
         if PRINCIPAL_HEADER in request.headers:
-            await _checked_caller(request)
-        await _read_small_body(request)
+            await checked_caller(request)
+        await read_small_body(request)
         return await handler(request)
     if audience is Audience.OWN_NODE:
         await _check_own(request)
-        await _read_small_body(request)
+        await read_small_body(request)
         return await handler(request)
     if audience is Audience.NODES:
         _check_node(request)
-        await _read_small_body(request)
+        await read_small_body(request)
         return await handler(request)
-    caller = await _checked_caller(request)
+    return await serve_caller(request, handler, await checked_caller(request))
+
+
+async def serve_caller(
+    request: web.Request,
+    handler: Handler,
+    caller: CertificateIdentity,
+    check: Callable[[], None] | None = None,
+) -> web.StreamResponse:
+    """Serve an authenticated caller, as long as a quorum confirms that its credential counts.
+
+    Args:
+        request: the request, whose principal is set.
+        handler: the rest of the gate.
+        caller: its certificate's identity, or one that stands for its token.
+        check: raises if the credential does not count now; by default it checks a certificate.
+    """
+    check = check or partial(_check_now, request, caller)
     request[CLIENT if caller.role in CLIENTS else CALLER] = caller
-    await _check_current(request, caller)
+    await _check_current(request, caller, check)
+    route = request[CALL].route
     # The caller was allowed to make the request when it began, so a change that has begun is
     # finished. But clients also make requests that last, such as uploads and terminals. A client
     # that revokes or renews its own certificate gets the answer.
@@ -162,7 +184,7 @@ async def only_certified(request: web.Request, handler: Handler) -> web.StreamRe
     lasts = request.method != "DELETE" and not is_renewal and caller.role in CLIENTS
     if request.method not in _ONLY_READ and not lasts:
         return await handler(request)
-    with request.app[CALLERS].opened(request, caller) as call:
+    with request.app[CALLERS].opened(request, caller, check) as call:
         try:
             return await handler(request)
         finally:
@@ -172,7 +194,9 @@ async def only_certified(request: web.Request, handler: Handler) -> web.StreamRe
                 request.transport.abort()
 
 
-async def _check_current(request: web.Request, caller: CertificateIdentity) -> None:
+async def _check_current(
+    request: web.Request, caller: CertificateIdentity, check: Callable[[], None]
+) -> None:
     """Check a caller again by a state that a majority confirms, unless the request needs none."""
     peers, backend = request.app[PEERS], backend_of(request)
     if peers is None:
@@ -190,14 +214,14 @@ async def _check_current(request: web.Request, caller: CertificateIdentity) -> N
             raise NotLeaderError("") from error
     else:
         await confirm_quorum(backend, peers)
-    _check_now(request, caller)
+    check()
 
 
 async def _check_own(request: web.Request) -> None:
     """Allow a node a request about itself, and a manager to forward such a request."""
     identity = _shown(request)
     if identity.is_manager and FORWARDED_BY in request.headers:
-        request[CALLER] = await _checked_caller(request)
+        request[CALLER] = await checked_caller(request)
         return
     request[CALL].principal = _principal_of(request, identity)
     reject_voucher(request)
@@ -236,7 +260,10 @@ class Callers:
         self._confirming: asyncio.Task[None] | None = None
 
     def opened(
-        self, request: web.Request, caller: CertificateIdentity
+        self,
+        request: web.Request,
+        caller: CertificateIdentity,
+        check: Callable[[], None] | None = None,
     ) -> contextlib.AbstractContextManager[OpenCall]:
         """Register a request while it is being answered."""
         if self._following is None or self._following.done():
@@ -245,7 +272,7 @@ class Callers:
         peers = request.app[PEERS]
         if peers is not None and (self._confirming is None or self._confirming.done()):
             self._confirming = asyncio.create_task(self._keep_confirming(peers))
-        return self._calls.opened(caller, lambda: _check_now(request, caller))
+        return self._calls.opened(caller, check or partial(_check_now, request, caller))
 
     async def _keep_confirming(self, peers: Peers) -> None:
         """End the requests that outlast the quorum; return when none is open."""
@@ -269,7 +296,7 @@ class Callers:
 CALLERS: web.AppKey[Callers] = web.AppKey("callers", Callers)
 
 
-async def _read_small_body(request: web.Request) -> None:
+async def read_small_body(request: web.Request) -> None:
     """Read a body without a manager's certificate, within the time limit for a request's head."""
     if not request.body_exists:
         return
@@ -282,16 +309,20 @@ async def _read_small_body(request: web.Request) -> None:
     await request.read()  # The request keeps the body for its handler.
 
 
-def _shown(request: web.Request) -> CertificateIdentity:
-    """Return the identity in the caller's certificate."""
+def shown_identity(request: web.Request) -> CertificateIdentity | None:
+    """Return the identity in the caller's certificate; None if it has shown none."""
     tls = request.transport.get_extra_info("ssl_object") if request.transport else None
-    identity = peer_identity(tls) if isinstance(tls, ssl.SSLObject) else None
+    return peer_identity(tls) if isinstance(tls, ssl.SSLObject) else None
+
+
+def _shown(request: web.Request) -> CertificateIdentity:
+    identity = shown_identity(request)
     if identity is None:
         raise DeniedError(_WITHOUT_CERTIFICATE)
     return identity
 
 
-async def _checked_caller(request: web.Request) -> CertificateIdentity:
+async def checked_caller(request: web.Request) -> CertificateIdentity:
     """Check the caller's certificate, and set the principal: the caller, or whom it vouches for."""
     identity, call = _shown(request), request[CALL]
     try:
@@ -309,7 +340,12 @@ def _principal_of(request: web.Request, identity: CertificateIdentity) -> Princi
     caller_id, source = identity.node_id, source_of(request)
     if identity.role not in CLIENTS:
         return Principal("node", caller_id, caller_id, source)
-    row = backend_of(request).control().clients.find(caller_id)
+    control = request.app[BACKEND].control()
+    row = control.clients.find(caller_id)
+    if row is not None and row.account_id:
+        account = control.view().accounts.get(row.account_id)
+        name = row.account_id if account is None else account.name
+        return Principal("user", row.account_id, name, source, f"client:{row.id}")
     return Principal(
         "client", caller_id, (identity.name or caller_id) if row is None else row.name, source
     )

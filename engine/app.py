@@ -61,6 +61,7 @@ from engine.routes import (
     others,
     runs,
     services,
+    signin,
     simulation,
     stacks,
     swarm,
@@ -72,6 +73,7 @@ from engine.routes import (
 from engine.streams import Streams
 from engine.uploads import UPLOADS, DirectUploads
 from engine.versions import API_VERSION, text_of
+from engine.webstate import WEB, WebState
 from proto.clock import Clock, SystemClock
 from proto.pacing import Pace
 
@@ -110,6 +112,7 @@ _TABLES = (
     audit.ROUTES,
     access.ROUTES,
     taskapi.ROUTES,
+    signin.ROUTES,
     openapi.ROUTES,
     METRICS_ROUTES,
 )
@@ -128,6 +131,7 @@ def make_app(
     figures: ApiFigures | None = None,
     policy: Policy | None = None,
     trail: Trail | None = None,
+    web_state: WebState | None = None,
 ) -> web.Application:
     """Build the application that serves `backend`, for one listener.
 
@@ -141,6 +145,7 @@ def make_app(
         figures: counts the requests of all of the daemon's listeners; by default of this one.
         policy: decides what callers may do; by default, every known caller may do everything.
         trail: writes the audit log; by default there is none.
+        web_state: what all listeners know about the HTTPS port; by default, this one's own.
     """
     app = web.Application(middlewares=[access_logged], client_max_size=BODY_BYTES_MAX)
     app[BACKEND] = backend
@@ -160,6 +165,7 @@ def make_app(
     app[RNG] = rng or random.SystemRandom()
     app[API_FIGURES] = figures or ApiFigures()
     app[PAGE] = MetricsPage(backend, app[API_FIGURES])
+    app[WEB] = web_state or WebState()
     app[WRITTEN] = WrittenServices()
     app[JOURNAL] = journal or Journal(backend, app[CLOCK])
     if journal is None:

@@ -243,6 +243,12 @@ async def asked_of(request: web.Request, wanted: type[S]) -> S:
     return struct_of(await json_body(request), wanted)
 
 
+@cache
+def body_decoder(wanted: type[S]) -> Callable[[web.Request], Coroutine[Any, Any, S]]:
+    """Return the one decoder of bodies of a type, for a route's declaration and its handler."""
+    return once_per_request(lambda request: asked_of(request, wanted))
+
+
 def struct_of(body: Any, wanted: type[S]) -> S:
     """Convert a JSON body to a struct, as `asked_of`.
 

@@ -16,10 +16,13 @@ import errno
 import resource
 import socket
 import ssl
+from collections import Counter
 from collections.abc import Callable
+from typing import NamedTuple
 
 import structlog
 from aiohttp import web
+from aiohttp.typedefs import Middleware
 from aiohttp.web_protocol import RequestHandler
 from typing_extensions import override
 
@@ -56,6 +59,27 @@ _GONE = frozenset({errno.ECONNABORTED, errno.EPROTO, errno.EPERM, errno.ENETDOWN
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 
+class PortOptions(NamedTuple):
+    """How a listener differs from the API port, whose sources the kernel limits.
+
+    Attributes:
+        admit: authenticates callers.
+        names: chooses the server's certificate; None for the node's own.
+        option: the option that the address comes from, for messages.
+        source_of: returns what counts as one source, given an IP address.
+        source_connections_max: the largest number of connections of one source; None for no limit.
+    """
+
+    admit: Middleware = only_certified
+    names: ServerNames | None = None
+    option: str = "--listen-addr"
+    source_of: Callable[[str], str] = str
+    source_connections_max: int | None = None
+
+
+_API_PORT = PortOptions()
+
+
 class _TlsConnection(asyncio.Protocol):
     """A connection with TLS: passes everything on to aiohttp, and reports its end."""
 
@@ -66,7 +90,7 @@ class _TlsConnection(asyncio.Protocol):
         ended: Callable[[_TlsConnection], None],
     ) -> None:
         self.handler = handler
-        self._accepted = accepted
+        self.accepted = accepted
         self._ended = ended
         self._transport: asyncio.Transport | None = None
         self._has_data = False
@@ -82,7 +106,7 @@ class _TlsConnection(asyncio.Protocol):
             self._transport.abort()
             return
         with contextlib.suppress(OSError):  # The connection may be closed already.
-            self._accepted.shutdown(socket.SHUT_RDWR)
+            self.accepted.shutdown(socket.SHUT_RDWR)
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -123,7 +147,11 @@ class _Room:
         *,
         connections_max: int,
         seconds_max: float,
+        options: PortOptions = _API_PORT,
     ) -> None:
+        self._options = options
+        self._sources: dict[socket.socket, str] = {}
+        self._counts: Counter[str] = Counter()
         self._make_handler = make_handler
         self._guard = guard
         self._connections_max = connections_max
@@ -137,11 +165,16 @@ class _Room:
     def count(self) -> int:
         return len(self._silent) + len(self._open)
 
-    def take(self, accepted: socket.socket, names: ServerNames) -> None:
+    def take(self, accepted: socket.socket, names: ServerNames, address: str = "") -> None:
         """Wait for a connection's first byte, and then begin TLS with the names of that time."""
-        if self.count >= self._connections_max and not self._make_room():
+        limit = self._options.source_connections_max
+        source = self._options.source_of(address.removeprefix("::ffff:"))
+        is_over = limit is not None and self._counts[source] >= limit
+        if is_over or (self.count >= self._connections_max and not self._make_room()):
             accepted.close()
             return
+        self._sources[accepted] = source
+        self._counts[source] += 1
         accepted.setblocking(False)
         self._silent[accepted] = self._loop.call_later(
             min(FIRST_BYTE_SECONDS_MAX, self._seconds_max), self._refuse, accepted
@@ -165,7 +198,15 @@ class _Room:
         self._open.pop(handler).abort()
         return True
 
+    def _uncount(self, accepted: socket.socket) -> None:
+        source = self._sources.pop(accepted, None)
+        if source is not None:
+            self._counts[source] -= 1
+            if not self._counts[source]:
+                del self._counts[source]
+
     def _refuse(self, accepted: socket.socket) -> None:
+        self._uncount(accepted)
         self._stop_waiting(accepted)
         accepted.close()
 
@@ -216,6 +257,7 @@ class _Room:
                 self._on_ended(connection)
 
     def _on_ended(self, connection: _TlsConnection) -> None:
+        self._uncount(connection.accepted)
         self._open.pop(connection.handler, None)
         self._guard.forget(connection.handler)
 
@@ -282,7 +324,7 @@ class TlsListener:
     def _on_acceptable(self) -> None:
         for _ in range(ACCEPTS_PER_TURN):
             try:
-                accepted, _ = self._listening.accept()
+                accepted, address = self._listening.accept()
             except BlockingIOError:
                 return
             except OSError as error:
@@ -294,7 +336,7 @@ class TlsListener:
                 self._loop.remove_reader(self._listening)
                 self._pause = self._loop.call_later(NO_ROOM_SECONDS, self._go_on)
                 return
-            self._room.take(accepted, self._names)
+            self._room.take(accepted, self._names, address[0])
 
     def _go_on(self) -> None:
         self._loop.add_reader(self._listening, self._on_acceptable)
@@ -307,6 +349,7 @@ async def serve_tls(
     *,
     connections_max: int = CONNECTIONS_MAX,
     head_seconds_max: float = HEAD_SECONDS_MAX,
+    options: PortOptions = _API_PORT,
 ) -> TlsListener:
     """Serve the application on the API port.
 
@@ -317,13 +360,14 @@ async def serve_tls(
         connections_max: the largest number of connections. If there are more, the one that has
             been silent for the longest time is closed.
         head_seconds_max: how long a client may take for the handshake, and for a request.
+        options: for another port than the API port.
 
     Raises:
         InvalidError: the address cannot be read.
         InUseError: another program listens on this address.
         UnavailableError: the address does not belong to this machine, or may not be used.
     """
-    listening = listen_on(listen_addr, "--listen-addr")
+    listening = listen_on(listen_addr, options.option)
     guard = IdleGuard(
         head_seconds_max,
         lambda request: (
@@ -334,7 +378,7 @@ async def serve_tls(
     # reading a refusal.
     callers = app[CALLERS] = Callers(app[BACKEND], app[CLOCK])
     guarded = guard.middleware()
-    app[ENTRANCE].admit = lambda request, handler: only_certified(
+    app[ENTRANCE].admit = lambda request, handler: options.admit(
         request, lambda admitted: guarded(admitted, handler)
     )
     app.on_cleanup.append(lambda _app: callers.close())
@@ -356,9 +400,10 @@ async def serve_tls(
             guard,
             connections_max=_room_for(connections_max),
             seconds_max=head_seconds_max,
+            options=options,
         )
         peers = app[PEERS]
-        names = ServerNames(
+        names = options.names or ServerNames(
             credentials, lambda hosts: None if peers is None else peers.credentials_for(hosts)
         )
         listener = TlsListener(listening, names, runner, room, guard)

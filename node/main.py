@@ -28,6 +28,7 @@ from engine.metrics import serve_metrics
 from engine.relaylistener import RelayListener
 from engine.server import ApiSocket, serve_tls, serve_unix
 from engine.tls import TlsListener
+from engine.webstate import WebState
 from node.auditing import audit_trail
 from node.config import DaemonConfig
 from node.configtext import default_text
@@ -43,6 +44,7 @@ from node.options import CHECK, PRINT_CONFIG, SHUTDOWN, make_parser, read_option
 from node.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
 from node.statelevel import claim_state
 from node.storage import backing_filesystem
+from node.web import WebKeeper
 from overlay import ipam
 from overlay.bridges.subnets import BridgeSubnets, KeptSubnet
 from overlay.firewall import HostFirewall
@@ -172,7 +174,9 @@ async def _serve_node(
     journal, figures = Journal(node, SystemClock()), ApiFigures()
     make_node_app = partial(make_app, node, journal=journal, figures=figures, trail=trail)
     policy = ClusterPolicy(node, SystemClock())
-    make_manager_app = partial(make_node_app, peers=node.peers, policy=policy)
+    web_state = WebState(node.standalone.published_ports)
+    make_manager_app = partial(make_node_app, peers=node.peers, policy=policy, web_state=web_state)
+    node.keep_web_by(WebKeeper(make_manager_app, node.peers, web_state))
     node.serve_by(partial(serve_others, make_manager_app, firewall))
     # The manager that relays a request has authorized it; a worker has no state to do that by.
     relayed = RelayListener(make_node_app)

@@ -20,6 +20,7 @@ from node.link import LeaderLink
 from node.locating import find_new_address
 from node.protection import PortProtection
 from node.supervisor import Supervisor
+from node.web import WebKeeper, keep_credentials
 from nodeport.admission import Admission
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
@@ -62,6 +63,7 @@ class Managing:
         manager: the manager that uses the open log, as soon as it can be called.
         serve_tls: starts the API server; set by the program. Without it, as in the simulator, other
             nodes cannot reach this one.
+        web: keeps the HTTPS port; set by the program.
     """
 
     def __init__(
@@ -118,6 +120,7 @@ class Managing:
         self._key: Kek | None = None
         self.manager: Manager | None = None
         self.serve_tls: ServeTls | None = None
+        self.web: WebKeeper | None = None
 
     # --- the log ---
 
@@ -205,6 +208,11 @@ class Managing:
         return self.manager is not None and (self.manager.raft.is_removed or self._is_replaced)
 
     @property
+    def web_warning(self) -> str:
+        """Why the HTTPS port is not open although it is enabled; otherwise ""."""
+        return "" if self.web is None else self.web.state.warning
+
+    @property
     def tls_key(self) -> Kek | None:
         """The key that encrypts this node's TLS key; None while no log is open."""
         return None if self._membership is None else self._membership.tls_key
@@ -255,6 +263,10 @@ class Managing:
             self._supervisor.start("address", lambda: self._tell_address(identity, manager))
             if (keep_images := self._keep_images) is not None:
                 self._supervisor.start("image store", lambda: keep_images(manager))
+        if (web := self.web) is not None:
+            store = manager.store
+            self._supervisor.start("https port", lambda: web.run(store, identity.listen_addr))
+            self._supervisor.start("credentials", lambda: keep_credentials(store, self._clock))
         return manager
 
     async def _watch(self, manager: Manager) -> None:
@@ -345,6 +357,8 @@ class Managing:
             self.manager.credentials_changed()
         if self._listener is not None:
             self._listener.reload()
+        if self.web is not None:
+            self.web.reload()
 
     async def sign(self, identity: Identity, csr_pem: bytes) -> tuple[bytes, bytes]:
         """Have the authority, which works on the leader, sign a request."""

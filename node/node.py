@@ -45,6 +45,7 @@ from node.proxies import shown_proxies
 from node.rejoining import rejoin
 from node.requests import NOT_IN_SWARM, WRONG_KEY
 from node.states import State
+from node.web import WebKeeper
 from nodeport.relay.api import Accept, NodeConnection
 from pki.kek import Kek
 from proto.checks import Check
@@ -230,6 +231,10 @@ class SwarmNode:
     def task_api(self) -> TaskApi:
         """Return the listener for the connections of tasks."""
         return self._parts.task_calls().api()
+
+    def keep_web_by(self, keeper: WebKeeper) -> None:
+        """Set what opens the HTTPS port while this node is a manager; the simulator has none."""
+        self._parts.managing.web = keeper
 
     def relay_by(self, accept: Accept) -> None:
         """Set the function that serves the API to the clients of managers."""
@@ -452,7 +457,14 @@ class SwarmNode:
             images=len(self.images.images()),
             proxies=shown_proxies(os.environ),
             warnings=tuple(
-                text for text in (self.protection.warning, *self._parts.troubles()) if text
+                filter(
+                    None,
+                    (
+                        self.protection.warning,
+                        self._parts.managing.web_warning,
+                        *self._parts.troubles(),
+                    ),
+                )
             ),
         )
         return msgspec.structs.replace(

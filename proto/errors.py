@@ -229,6 +229,12 @@ class TooManyRequestsError(SwarmError):
     http_status = 429
 
 
+class ProviderError(SwarmError):
+    """An identity provider cannot be reached, or has sent something unusable."""
+
+    http_status = 502
+
+
 class NotImplementedYetError(SwarmError):
     """A part of the Engine API that this version does not serve."""
 

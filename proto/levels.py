@@ -84,6 +84,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("Account", "Group", "Membership", "Collection", "Quota", "Role", "Grant"),
             *("AccessSettings", "ApiToken", "IdentityProvider", "WebSettings", "Ownership"),
             *("TaskSpec.ownership", "ClientCertificate.account_id", "Node.collection"),
+            *("ClientCertificate.parent_id", "ClientCertificate.is_session"),
             *("Network.collection", "Secret.collection", "Config.collection"),
             *("ImageTag.collection", "Node.is_open"),
         ),

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from shutil import rmtree
+from typing import Any
 
 from cli.commands import common
 from cli.contexts import DOCKER, StoredContext, check_name, exists, made, read, write
@@ -13,15 +15,18 @@ from cli.errors import CommandError
 from cli.flags import Flag, Flags
 from cli.privatefile import DIRECTORY_MODE, write_private
 from cli.program import Console, Spec
-from cli.transport import quoted
-from gotext.durations import parse_positive_duration
+from cli.transport import Engine, quoted
+from gotext.durations import parse_instant, parse_positive_duration
 from proto.address import MANAGER_PORT, join_port
 from proto.csr import new_key_and_csr
+from proto.errors import InvalidError
+from proto.signin import env_script
 
 _DAYS = re.compile(r"(?P<days>[0-9]+)d(?P<rest>.*)")
 _DAYS_MAX = 1e9
 _DAY_SECONDS = 86_400
 _NANOSECONDS = 10**9
+_CLOCK_SKEW_SECONDS = 60
 EXPIRY_DEFAULT = "90d"
 
 
@@ -39,19 +44,37 @@ def issued(
     console: Console, name: str, seconds: float | None = None, *, is_renewal: bool = False
 ) -> tuple[str, dict[str, bytes]]:
     """Make a key, and have a manager certify it; return the client's ID and its files by name."""
+    answer, files = certified(console.engine, name, seconds, {"Renew": is_renewal})
+    return answer["ID"], files
+
+
+def certified(
+    engine: Engine, name: str, seconds: float | None, more: Mapping[str, object]
+) -> tuple[Any, dict[str, bytes]]:
+    """Do what `issued` does, with `more` members in the request; return the whole response."""
     key, request = new_key_and_csr(name)
     body = {
         "Name": name,
         "CertificateRequest": request.decode(),
         "ExpirySeconds": expiry(EXPIRY_DEFAULT) if seconds is None else seconds,
-        "Renew": is_renewal,
+        **more,
     }
-    answer = console.engine.post("/clients/v1", body)
-    return answer["ID"], {
-        "ca.pem": answer["Roots"].encode(),
+    answer = engine.post("/clients/v1", body)
+    return answer, {
+        "ca.pem": (answer["Roots"] + answer.get("WebCA", "")).encode(),
         "cert.pem": answer["Certificate"].encode(),
         "key.pem": key,
     }
+
+
+def warn_if_shortened(console: Console, answer: Any, seconds: float | None) -> None:
+    """Tell the user if a new credential expires earlier than they have asked."""
+    end = parse_instant(answer.get("ExpiresAt") or "")
+    if end and seconds and end < console.now + seconds - _CLOCK_SKEW_SECONDS:
+        console.warn(
+            f"warning: it expires at {answer['ExpiresAt'][:19]}Z, with the credential that you "
+            "have used to create it"
+        )
 
 
 def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -68,9 +91,13 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     # Now, as a client that renews its own certificate is cut off afterwards.
     host = _address(console)
     try:
-        client_id, files = issued(console, name, flags.get("expiry"), is_renewal=is_renewal)
+        more = {"Renew": is_renewal} | ({"User": flags["user"]} if "user" in flags else {})
+        answer, files = certified(console.engine, name, flags.get("expiry"), more)
+        client_id, user = answer["ID"], answer.get("User", "")
+        _check_bound(flags, user)
         if is_in_folder:
-            _save(folder, files)
+            script = {"env.sh": env_script(client_id, host, str(folder))} if user else {}
+            _save(folder, files | script)
         if context:
             write(_stored(context, host, files))
     except BaseException:
@@ -79,10 +106,24 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
         if client_id and not is_renewal:  # Nobody has the key, so the certificate is of no use.
             console.engine.delete(f"/clients/v1/{client_id}")
         raise
+    warn_if_shortened(console, answer, flags.get("expiry"))
     if flags.is_on("quiet"):
         console.line(client_id)
         return
-    console.write(_advice(name, host, context, str(folder) if is_in_folder else ""))
+    console.write(_advice(name, host, context, str(folder) if is_in_folder else "", user))
+
+
+def _user(text: str) -> str:
+    """Read --user. An empty variable in a script must not yield an administrator's certificate."""
+    if not text:
+        raise InvalidError("must name a user")
+    return text
+
+
+def _check_bound(flags: Flags, user: str) -> None:
+    """Refuse the administrator's certificate that a manager without users issues instead."""
+    if "user" in flags and not user:
+        raise CommandError("the leader does not support --user: upgrade all managers first")
 
 
 def _refuse_context(name: str) -> None:
@@ -120,18 +161,21 @@ def _save(folder: Path, files: Mapping[str, bytes]) -> None:
         raise CommandError(f"cannot write to {folder}: {error.strerror}") from error
 
 
-def _advice(name: str, host: str, context: str, folder: str) -> str:
+def _advice(name: str, host: str, context: str, folder: str, user: str = "") -> str:
     """Return what the user is told about a new certificate."""
     places = [f"in {folder}"] if folder else []
     uses = []
-    if folder:
+    if folder and user:
+        uses.append(f". {shlex.quote(folder + '/env.sh')}")
+    elif folder:
         uses.append(f"export DOCKER_HOST={host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={folder}")
     if context:
         places.append(f'in the context "{context}"')
         uses += [f"swarm --context {context} node ls", f"docker --context {context} node ls"]
+    power = f"the rights of {user}" if user else "full control of this swarm and its managers"
     lines = [
         f"The certificate and private key of client {name} are {' and '.join(places)}.",
-        "Anyone who has them has full control of this swarm and its managers. To use them:",
+        f"Anyone who has them has {power}. To use them:",
         "",
         *(f"    {use}" for use in uses),
     ]
@@ -150,11 +194,12 @@ def _address(console: Console) -> str:
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    from cli.format_client import VIEW, client_rows  # noqa: PLC0415 -- only here
+    from cli.format_client import VIEW, VIEW_WITH_USERS, client_rows  # noqa: PLC0415 -- only here
     from cli.views import render  # noqa: PLC0415 -- only here
 
     rows = client_rows(console.engine.get("/clients/v1"), console.now)
-    console.write(render(VIEW, rows, flags.text("format"), quiet=flags.is_on("quiet")))
+    view = VIEW_WITH_USERS if any(row["User"] for row in rows) else VIEW
+    console.write(render(view, rows, flags.text("format"), quiet=flags.is_on("quiet")))
 
 
 def _revoke(console: Console, _flags: Flags, arguments: list[str]) -> None:
@@ -183,6 +228,7 @@ CREATE = Spec(
         ),
         Flag("quiet", "", "Only display the ID", "q"),
         Flag("renew", "", "Replace the client's existing certificate and files"),
+        Flag("user", "string", "Give it only the rights of this user", parse=_user),
     ),
     "[OPTIONS] CLIENT",
     least=1,

@@ -40,7 +40,8 @@ def _host(text: str) -> str:
     return f"tcp://{join_port(*split_port(text, 'host'))}"
 
 
-def _read_file(path: Path, bytes_max: int = CONTENT_BYTES_MAX) -> bytes:
+def read_file(path: Path, bytes_max: int = CONTENT_BYTES_MAX) -> bytes:
+    """Read a file that the user has named; raises `CommandError`."""
     try:
         return read_content(str(path), bytes_max)
     except OSError as error:
@@ -55,7 +56,7 @@ def _certificates(paths: dict[str, Path]) -> dict[str, bytes]:
     """
     import ssl  # noqa: PLC0415 -- only for new certificates
 
-    found = {name: _read_file(path) for name, path in paths.items()}
+    found = {name: read_file(path) for name, path in paths.items()}
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     roots, certificate, key = (paths.get(name) for name in TLS_FILES)
     try:
@@ -259,13 +260,14 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
             errors.append(CommandError(message))
         else:
             contexts.remove(name)
-            dockerconfig.change(lambda found, name=name: _forget(found, name))  # type: ignore[misc]
+            dockerconfig.change(lambda found, name=name: forget_current(found, name))  # type: ignore[misc]
             console.line(name)
     if errors:
         raise joined(errors)
 
 
-def _forget(configuration: dict[str, Any], name: str) -> None:
+def forget_current(configuration: dict[str, Any], name: str) -> None:
+    """Make a removed context no longer the current one in Docker's configuration."""
     if configuration.get("currentContext") == name:
         del configuration["currentContext"]
 
@@ -299,7 +301,7 @@ def _import(console: Console, _flags: Flags, arguments: list[str]) -> None:
     if source == STDIN:
         data = sys.stdin.buffer.read(ARCHIVE_BYTES_MAX + 1)
     else:
-        data = _read_file(Path(source), ARCHIVE_BYTES_MAX)
+        data = read_file(Path(source), ARCHIVE_BYTES_MAX)
     contexts.write(unpacked(name, data))
     console.line(name)
     console.warn(f'Successfully imported context "{name}"')

@@ -62,6 +62,7 @@ class Audience(Enum):
     OWN_NODE = "the node that the parameter id names"
     NODES = "the nodes of the cluster, as the handler allows"
     ANYONE = "anyone"
+    SIGN_IN = "managers that forward it; anyone may call it on the HTTPS port"
 
 
 class Body(msgspec.Struct, frozen=True):

@@ -8,7 +8,7 @@ an attacker do not delay somebody whose record is clean.
 from __future__ import annotations
 
 import asyncio
-import heapq
+import bisect
 import itertools
 import os
 import threading
@@ -28,7 +28,8 @@ T = TypeVar("T")
 
 PASSWORD_CHARACTERS_MIN = 8
 PASSWORD_CHARACTERS_MAX = 256
-WAITING_HASHES_MAX = 64
+WAITING_HASHES_MAX = 32
+"""Beyond this, checks with a penalty are dropped. Authorized callers have none, and wait."""
 # Source: the first of OWASP's recommended settings. glibc always returns a block of this size to
 # the kernel, which it does not do below 32 MiB.
 _MEMORY_KIB = 46 * 1024
@@ -49,8 +50,8 @@ class _HashQueue:
     async def run(self, job: Callable[[], T], penalty: float) -> T:
         future: Future[T] = Future()
         with self._lock:
-            heapq.heappush(self._waiting, (penalty, next(self._numbers), job, future))
-            if len(self._waiting) > WAITING_HASHES_MAX:
+            bisect.insort(self._waiting, (penalty, next(self._numbers), job, future))
+            if len(self._waiting) > WAITING_HASHES_MAX and self._waiting[-1][0] > 0:
                 self._drop_last()
             if not self._is_running:
                 threading.Thread(target=self._work, name="passwords", daemon=True).start()
@@ -58,7 +59,6 @@ class _HashQueue:
         return await asyncio.wrap_future(future)
 
     def _drop_last(self) -> None:
-        self._waiting.sort()
         *_, future = self._waiting.pop()
         if future.set_running_or_notify_cancel():
             future.set_exception(
@@ -71,7 +71,7 @@ class _HashQueue:
                 if not self._waiting:
                     self._is_running = False
                     return
-                *_, job, future = heapq.heappop(self._waiting)
+                *_, job, future = self._waiting.pop(0)
             if future.set_running_or_notify_cancel():
                 try:
                     future.set_result(job())
@@ -127,7 +127,6 @@ async def hash_password(password: str) -> str:
 
     Raises:
         InvalidError: the password is too short or too long.
-        TooManyRequestsError: too many hashes are waiting.
     """
     check_password(password)
     return await _QUEUE.run(lambda: _hash(password), 0)

@@ -32,12 +32,17 @@ OPEN = _actions(
     team="list inspect",
     role="list inspect",
     grant="inspect",
+    session="prepare create",
 )
 """Every authenticated caller has these. Their handlers show only what the caller may see."""
 
 SELF_SERVICE = _actions(
     user="set-default",
     client="list create revoke",
+    token="list create remove",
+    session="remove",
+    password="update",
+    totp="create confirm disable",
 )
 """Users have these for their own credentials; their handlers see to that."""
 
@@ -55,6 +60,9 @@ ADMIN_ONLY = _actions(
     org="create update remove",
     team="create update remove",
     role="create update remove",
+    totp="reset",
+    provider="list inspect create update remove",
+    web="inspect enable disable",
 )
 """No role can have these, because they give control of the cluster or show all of it."""
 

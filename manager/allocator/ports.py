@@ -84,7 +84,24 @@ def _needed_ports(view: View) -> dict[_Key, str]:
             _, port = split_port(node.manager_status.addr, "address")
             for number in (port, port + 1):  # The second one is for other nodes only.
                 found["tcp", number] = "reserved for the swarm managers"
+    if view.web_settings is not None:
+        found["tcp", view.web_settings.port] = "reserved for the managers' HTTPS port"
     return found
+
+
+def check_port_unused(view: View, number: int) -> None:
+    """Reject a TCP port for the managers that the cluster needs, or that a service publishes.
+
+    Raises:
+        PreconditionError: it is such a port.
+    """
+    key = ("tcp", number)
+    if purpose := _needed_ports(view).get(key):
+        raise PreconditionError(f"port {number}/tcp is {purpose}: choose another port")
+    for owner, _ in _Owners(view, ServiceID(""), 1).of(key):
+        raise PreconditionError(
+            f"port {number}/tcp is published by service {owner.spec.name}: choose another port"
+        )
 
 
 def _is_dynamic(port: PortConfig) -> bool:

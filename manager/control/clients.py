@@ -9,18 +9,29 @@ import msgspec
 
 from manager.authority.clients import client_signer, issue_client_certificate
 from manager.control.references import find_client
+from manager.control.signin.creators import (
+    LOCAL_ADMINISTRATOR,
+    Creator,
+    bounds_of,
+    check_lifetime,
+    owner_for,
+)
 from pki.tokens import root_digest
-from proto.errors import InvalidError, ResourceExhaustedError
+from proto.errors import InvalidError, NameConflictError, NotFoundError, ResourceExhaustedError
 from proto.ids import ClientID, new_id
 from proto.names import check_name
 from proto.objects import ClientCertificate, Cluster, root_certificates_pem
 
 if TYPE_CHECKING:
-    from manager.store import Store, Transaction
+    from manager.store import Store, Transaction, View
 
 EXPIRY_SECONDS_DEFAULT = 90 * 86_400.0
 EXPIRY_SECONDS_MAX = 10 * 365 * 86_400.0
 CLIENTS_MAX = 1_000
+"""The limit of certificates without an account. Each account has limits of its own."""
+ACCOUNT_CLIENTS_MAX = 20
+ACCOUNT_LOGINS_MAX = 20
+"""How many certificates of `context login` an account has; a further one replaces the oldest."""
 
 
 class IssuedClient(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,11 +41,15 @@ class IssuedClient(msgspec.Struct, frozen=True, kw_only=True):
         id: the client's new ID.
         certificate_pem: its certificate, with intermediate ones after it.
         roots_pem: the root certificates by which it recognises managers.
+        account_id: the account whose rights it has; "" for none.
+        valid_until: when it expires, in seconds since the epoch.
     """
 
     id: ClientID
     certificate_pem: bytes
     roots_pem: bytes
+    account_id: str = ""
+    valid_until: float = 0.0
 
 
 def is_trusted(client: ClientCertificate, cluster: Cluster) -> bool:
@@ -45,6 +60,63 @@ def is_trusted(client: ClientCertificate, cluster: Cluster) -> bool:
     return client.root_digest in {root_digest(pem) for pem in trusted}
 
 
+def _is_void(row: ClientCertificate, tx: Transaction) -> bool:
+    return row.valid_until <= tx.now or not is_trusted(row, tx.require_cluster())
+
+
+def _find(view: View, creator: Creator, ref: str) -> ClientCertificate:
+    """Return a certificate that the caller manages; others do not exist for it."""
+    if creator.is_admin:
+        return find_client(view, ref)
+    own = list(view.clients.find("account_id", creator.account_id))
+    found = [row for row in own if ref in {row.id, row.name}]
+    found = found or [row for row in own if ref and row.id.startswith(ref)]
+    if len(found) > 1:
+        raise InvalidError(f"client {ref} is ambiguous ({len(found)} matches found)")
+    if not found:
+        raise NotFoundError("client", ref)
+    return found[0]
+
+
+def _replace_named(
+    tx: Transaction, name: str, creator: Creator, account: str, *, renews: bool
+) -> tuple[str, bool]:
+    """Free a name for a new certificate; return its account's ID and whether it renews a login.
+
+    A renewal never changes whose certificate it is.
+    """
+    owner = owner_for(tx, creator, account)
+    old = next(tx.clients.find("name", name), None)
+    if old is None:
+        return owner, False
+    if renews and not owner:
+        owner = old.account_id
+    is_renewed = renews and old.account_id == owner
+    if not is_renewed and not _is_void(old, tx):
+        raise NameConflictError("client", name)
+    tx.delete(ClientCertificate, old.id)
+    return owner, is_renewed and old.is_session
+
+
+def _make_room(tx: Transaction, owner: str, *, is_session: bool) -> None:
+    """Remove an account's void certificates, and apply its limit."""
+    every = tx.clients.find("account_id", owner) if owner else tx.clients
+    rows = []
+    for row in [row for row in every if row.account_id == owner]:
+        if _is_void(row, tx):
+            tx.delete(ClientCertificate, row.id)
+        elif row.is_session == is_session:
+            rows.append(row)
+    if is_session:
+        for row in sorted(rows, key=lambda row: -row.version)[ACCOUNT_LOGINS_MAX - 1 :]:
+            tx.delete(ClientCertificate, row.id)
+    elif len(rows) >= (limit := ACCOUNT_CLIENTS_MAX if owner else CLIENTS_MAX):
+        whose = " per account" if owner else ""
+        raise ResourceExhaustedError(
+            f"the limit of {limit} client certificates{whose} is reached: revoke unused ones"
+        )
+
+
 class ClientControl:
     """Issues and revokes certificates of clients."""
 
@@ -53,22 +125,24 @@ class ClientControl:
         self._store = store
         self._rng = rng
 
-    def all(self) -> list[ClientCertificate]:
-        """Return all certificates that were not revoked, sorted by the names of the clients."""
-        return sorted(self._store.view().clients, key=lambda row: row.name)
+    def all(self, creator: Creator = LOCAL_ADMINISTRATOR) -> list[ClientCertificate]:
+        """Return the certificates that a caller manages, sorted by the names of the clients."""
+        table = self._store.view().clients
+        rows = table if creator.is_admin else table.find("account_id", creator.account_id)
+        return sorted(rows, key=lambda row: row.name)
 
     def find(self, client_id: str) -> ClientCertificate | None:
         """Return the row of a certificate by the client's ID; None if it was revoked."""
         return self._store.view().clients.get(client_id)
 
-    def get(self, ref: str) -> ClientCertificate:
+    def get(self, ref: str, creator: Creator = LOCAL_ADMINISTRATOR) -> ClientCertificate:
         """Return a client by its name, its ID or the beginning of its ID.
 
         Raises:
             NotFoundError: there is no such client.
             InvalidError: `ref` fits several clients.
         """
-        return find_client(self._store.view(), ref)
+        return _find(self._store.view(), creator, ref)
 
     async def create(
         self,
@@ -78,6 +152,9 @@ class ClientControl:
         expiry_seconds: float = EXPIRY_SECONDS_DEFAULT,
         client_id: str = "",
         renews: bool = False,
+        account: str = "",
+        creator: Creator = LOCAL_ADMINISTRATOR,
+        is_session: bool = False,
     ) -> IssuedClient:
         """Issue a certificate to a client.
 
@@ -90,8 +167,12 @@ class ClientControl:
                 certificate again.
             renews: whether the new certificate takes the place of the one that a client of this
                 name has, which is revoked.
+            account: the name or ID of the account whose rights it gets.
+            creator: the caller. One with an account always gets a certificate of that account.
+            is_session: whether it stands for a sign-in, which a new password ends.
 
         Raises:
+            DeniedError: the caller has an account, and names another one.
             InvalidError: the name, the request or the expiry breaks a rule.
             NameConflictError: another client has the name.
             ResourceExhaustedError: there are too many clients.
@@ -106,33 +187,46 @@ class ClientControl:
         new = ClientID(client_id or new_id(self._rng))
 
         def change(tx: Transaction) -> IssuedClient:
-            cluster, until = tx.require_cluster(), float(int(tx.now + expiry_seconds))
+            cluster, bounds = tx.require_cluster(), bounds_of(tx, creator, is_certificate=True)
+            until = float(int(min(tx.now + expiry_seconds, bounds.until)))
             certificate_pem = issue_client_certificate(
                 cluster, csr_pem, client_id=new, until=until, now=tx.now, name=name
             )
-            for old in list(tx.clients):
-                is_void = old.valid_until <= tx.now or not is_trusted(old, cluster)
-                if old.id == new or is_void or (renews and old.name == name):
-                    tx.delete(ClientCertificate, old.id)
-            if len(tx.clients) >= CLIENTS_MAX:
-                raise ResourceExhaustedError(
-                    f"the limit of {CLIENTS_MAX} client certificates is reached: revoke unused ones"
-                )
-            digest = root_digest(client_signer(cluster).certificate_pem)
-            tx.create(ClientCertificate(id=new, name=name, valid_until=until, root_digest=digest))
+            if (earlier := tx.clients.get(new)) is not None:
+                tx.delete(ClientCertificate, new)
+            # An earlier attempt at a renewal has replaced the row that says whose it is.
+            asked = account if earlier is None else earlier.account_id
+            owner, was_session = _replace_named(tx, name, creator, asked, renews=renews)
+            if owner:
+                check_lifetime("an account's certificate", expiry_seconds)
+            row = ClientCertificate(
+                id=new,
+                name=name,
+                valid_until=until,
+                root_digest=root_digest(client_signer(cluster).certificate_pem),
+                account_id=owner,
+                parent_id=bounds.parent_id,
+                is_session=bool(owner) and (is_session or was_session),
+            )
+            _make_room(tx, owner, is_session=row.is_session)
+            tx.create(row)
             return IssuedClient(
                 id=new,
                 certificate_pem=certificate_pem,
                 roots_pem=root_certificates_pem(cluster).encode(),
+                account_id=owner,
+                valid_until=until,
             )
 
         return await self._store.update(change)
 
-    async def revoke(self, ref: str) -> None:
+    async def revoke(self, ref: str, creator: Creator = LOCAL_ADMINISTRATOR) -> None:
         """Revoke a client's certificate; every manager ends its connections at once.
 
         Raises:
             NotFoundError: there is no such client.
             InvalidError: `ref` fits several clients.
         """
-        await self._store.update(lambda tx: tx.delete(ClientCertificate, find_client(tx, ref).id))
+        await self._store.update(
+            lambda tx: tx.delete(ClientCertificate, _find(tx, creator, ref).id)
+        )

@@ -31,6 +31,7 @@ from proto.objects import Config, Secret
 
 if TYPE_CHECKING:
     from manager.control.images.control import ImageControl
+    from manager.control.signin.control import SignInControl
     from manager.control.stacks.control import StackControl
 
 R = TypeVar("R")
@@ -128,6 +129,13 @@ class Control:
         from manager.control.images.control import ImageControl  # noqa: PLC0415 -- see above
 
         return ImageControl(self._store)
+
+    @cached_property
+    def signin(self) -> SignInControl:
+        """Tokens, passwords, identity providers and the HTTPS port; loaded at the first use."""
+        from manager.control.signin.control import SignInControl  # noqa: PLC0415 -- see above
+
+        return SignInControl(self._store)
 
     def suppose(self, what: Supposition) -> tuple[View, tuple[NodeID, ...]]:
         """Return the state that changes would lead to, and the nodes that die; see `supposed`."""

@@ -24,6 +24,9 @@ class Account(Stored, frozen=True):
         external_id: what that provider calls the user.
         verified_until: for a provider's user, until when credentials count without a new answer
             of the provider, in seconds since the epoch.
+        external_name: the name that the provider has last reported, by which it is rechecked.
+        totp_pending: a key that the user has not confirmed yet.
+        totp_step: the time step of the last code that was accepted, so that none counts twice.
     """
 
     id: str
@@ -42,6 +45,9 @@ class Account(Stored, frozen=True):
     provider_id: str = ""
     external_id: str = ""
     verified_until: float = 0.0
+    external_name: str = ""
+    totp_pending: str = ""
+    totp_step: int = 0
 
     @override
     def __repr__(self) -> str:

@@ -16,6 +16,8 @@ class ClientCertificate(Stored, frozen=True):
         root_digest: hexadecimal SHA-256 of the PEM of the root certificate that issued it. The
             certificate is refused when the cluster does not trust this root any more.
         account_id: the account whose rights it has; "" for an administrator's without an account.
+        parent_id: the API token with which it was created, and with which it ends; "" for none.
+        is_session: whether `context login` has created it, so that a new password revokes it.
     """
 
     id: ClientID
@@ -26,3 +28,5 @@ class ClientCertificate(Stored, frozen=True):
     valid_until: float = 0.0
     root_digest: str = ""
     account_id: str = ""
+    parent_id: str = ""
+    is_session: bool = False

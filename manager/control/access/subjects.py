@@ -17,6 +17,7 @@ from manager.control.access.lookup import (
     refuse_taken_name,
 )
 from manager.control.admission import note_use
+from manager.control.signin.tokens import end_sessions
 from manager.store import Transaction
 from proto.collections import parse_collection, private_collection
 from proto.errors import InvalidError, PreconditionError
@@ -107,6 +108,8 @@ def update_account(tx: Transaction, account: Account, change: AccountChange) -> 
         change = change._replace(default_collection=path)
     values = {name: value for name, value in change._asdict().items() if value is not None}
     tx.update(replace(account, **values))
+    if change.password_hash is not None and change.password_hash != account.password_hash:
+        end_sessions(tx, account.id)
 
 
 def delete_account(tx: Transaction, account: Account) -> None:

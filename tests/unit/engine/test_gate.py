@@ -218,7 +218,10 @@ def test_a_voucher_carries_any_name_and_rejects_what_it_cannot_read():
             voucher_in(header)
 
 
-NEWER = ("/openapi/", "/stacks/", "/imagestore")
+NEWER = (
+    *("/openapi/", "/stacks/", "/imagestore", "/access/"),
+    *("/signin/", "/tokens/", "/providers/", "/web/"),
+)
 
 
 def test_released_names_of_path_lists_follow_the_table():

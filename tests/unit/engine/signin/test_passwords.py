@@ -40,7 +40,7 @@ async def test_clean_caller_goes_first_in_a_full_queue():
     started, release = threading.Event(), threading.Event()
     blocker = asyncio.create_task(queue.run(lambda: (started.set(), release.wait(30)), 0))
     assert await asyncio.to_thread(started.wait, 30)
-    guesses = [queue.run(lambda: order.append("guess"), 5) for _ in range(64)]
+    guesses = [queue.run(lambda: order.append("guess"), 5) for _ in range(32)]
     waiting = asyncio.gather(
         *guesses, queue.run(lambda: order.append("user"), 0), return_exceptions=True
     )
@@ -48,5 +48,5 @@ async def test_clean_caller_goes_first_in_a_full_queue():
     release.set()
     results = await waiting
     await blocker
-    assert order == ["user"] + ["guess"] * 63
-    assert isinstance(results[63], TooManyRequestsError)
+    assert order == ["user"] + ["guess"] * 31
+    assert isinstance(results[31], TooManyRequestsError)

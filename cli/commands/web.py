@@ -1,0 +1,82 @@
+"""The commands of `swarm web`: the managers' HTTPS port."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from cli.commands import common
+from cli.contentfile import given_text
+from cli.errors import CommandError
+from cli.flags import Flag, Flags, unsigned
+from cli.program import Console, Spec
+from cli.signin.listings import web_text
+from cli.views import inspect
+from proto.signin import WEB_PORT_DEFAULT
+
+APPLY_SECONDS_MAX = 30.0
+_PATH = "/web/v1"
+_POLL_SECONDS = 0.05
+
+
+def _settled(console: Console) -> Any:
+    """Wait until each reachable manager has applied the settings, or has failed to."""
+    deadline = console.monotonic + APPLY_SECONDS_MAX
+    while True:
+        found = console.engine.get(_PATH)
+        is_pending = any(row["State"] == "pending" for row in found["Managers"])
+        if not is_pending or console.monotonic >= deadline:
+            return found
+        time.sleep(_POLL_SECONDS)
+
+
+def _is_connected_by(console: Console, port: int) -> bool:
+    """Tell whether this command may be using the HTTPS port itself."""
+    return console.engine.endpoint.has_tls and console.engine.host.endswith(f":{port}")
+
+
+def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    if ("cert" in flags) != ("key" in flags):
+        raise CommandError("specify both --cert and --key, or neither")
+    body = {"Port": flags.get("port", WEB_PORT_DEFAULT), "Hosts": flags.many("host")}
+    if "cert" in flags:
+        body |= {"Certificate": given_text(flags["cert"]), "Key": given_text(flags["key"])}
+    former = console.engine.get(_PATH)["Port"]
+    console.engine.post(_PATH, body)
+    if former != body["Port"] and _is_connected_by(console, former):
+        console.line(f"The HTTPS port is moving to {body['Port']}.")
+        return
+    found = _settled(console)
+    console.write(web_text(found))
+    if failed := [row["Name"] for row in found["Managers"] if row["State"] == "failed"]:
+        raise CommandError(
+            f"the HTTPS port is enabled, but not open on {', '.join(failed)}; it opens there as "
+            "soon as the cause is fixed"
+        )
+
+
+def _disable(console: Console, _flags: Flags, _arguments: list[str]) -> None:
+    former = console.engine.get(_PATH)["Port"]
+    console.engine.delete(_PATH)
+    if not _is_connected_by(console, former):
+        _settled(console)
+    console.line("The HTTPS port is disabled.")
+
+
+def _inspect(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    found, form = console.engine.get(_PATH), flags.text("format")
+    console.write(inspect([found], form, {}) if form else web_text(found))
+
+
+ENABLE = Spec(
+    _enable,
+    (
+        Flag("cert", "string", "PEM file with the certificate and its issuers (default: root CA)"),
+        Flag("host", "list", "Name or address at which clients reach the port", many=True),
+        Flag("key", "string", "PEM file with the certificate's private key"),
+        Flag("port", "uint", f"TCP port (default {WEB_PORT_DEFAULT})", "p", parse=unsigned),
+    ),
+    "[OPTIONS]",
+)
+DISABLE = Spec(_disable)
+INSPECT = Spec(_inspect, (common.INSPECT_FORMAT,), "[OPTIONS]")

@@ -1,0 +1,55 @@
+"""Reads names, passwords and codes. Prompts go to standard error, so that output can be piped."""
+
+from __future__ import annotations
+
+import sys
+from getpass import getpass
+
+from cli.contentfile import STDIN, given_text
+from cli.errors import CommandError
+
+
+def has_terminal() -> bool:
+    """Tell whether there is somebody to ask."""
+    return sys.stdin.isatty()
+
+
+def ask(prompt: str, flag: str, *, is_secret: bool = False) -> str:
+    """Ask for a value.
+
+    Raises:
+        CommandError: there is no terminal, so the option `flag` is needed; or the answer is empty.
+    """
+    if not has_terminal():
+        raise CommandError(f"standard input is not a terminal: specify {flag}")
+    try:
+        if is_secret:
+            answer = getpass(f"{prompt}: ")
+        else:
+            print(f"{prompt}: ", end="", file=sys.stderr, flush=True)
+            answer = sys.stdin.readline().strip()
+    except EOFError:
+        answer = ""
+    if not answer:
+        raise CommandError("nothing was entered")
+    return answer
+
+
+def secrets_from_stdin(*names: str) -> list[str]:
+    """Read one secret from each line of standard input.
+
+    Raises:
+        CommandError: there are more or fewer lines, or one is empty.
+    """
+    lines = [line.removesuffix("\r") for line in given_text(STDIN).removesuffix("\n").split("\n")]
+    if len(lines) != len(names) or not all(lines):
+        wanted = " and the ".join(names)
+        raise CommandError(f"standard input must have only the {wanted}, on one line each")
+    return lines
+
+
+def password(*, is_from_stdin: bool, prompt: str = "Password") -> str:
+    """Return the user's password; raises `CommandError` if there is none."""
+    if is_from_stdin:
+        return secrets_from_stdin("password")[0]
+    return ask(prompt, "--password-stdin", is_secret=True)

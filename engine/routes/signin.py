@@ -1,0 +1,296 @@
+"""The routes for signing in, tokens, identity providers and the HTTPS port.
+
+Their handlers are in `engine.signin`, which is imported at the first request.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from engine.attempts import Kind
+from engine.convert import signin as wire
+from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
+from engine.gate.targets import Scope, Target, created, listed, whole
+from engine.requests import BACKEND, body_decoder
+
+SIGN_IN_BYTES_MAX = 16 * 1024
+WEB_NODE_PATH = "/web/v1/node"
+_SETTINGS_BYTES_MAX = 256 * 1024
+_CHECK = {"check": "0 stores the settings without contacting the provider."}
+
+
+def _lazy(name: str) -> Any:
+    module, _, function = name.partition(".")
+
+    async def call(request: web.Request, *args: str) -> Any:
+        found = getattr(importlib.import_module(f"engine.signin.routes.{module}"), function)
+        return await found(request, *args)
+
+    return call
+
+
+def _write(method: str, path: str, name: str, action: str, target: Target, **more: Any) -> Route:
+    """Declare a route of the leader, whose body is the request type of its `doc`."""
+    handler: Handler = _lazy(name)
+    limit = more.pop("bytes_max", SIGN_IN_BYTES_MAX)
+    asked = more["doc"].request
+    body = Body(None if asked is None else body_decoder(asked), limit)
+    more.setdefault("retry", Kind.REPEATABLE)
+    return Route(method, path, handler, action, target, place=Place.LEADER, body=body, **more)
+
+
+def _read(path: str, name: str, action: str, target: Target, **more: Any) -> Route:
+    more.setdefault("consistency", Consistency.FRESH)
+    return Route("GET", path, _lazy(name), action, target, **more)
+
+
+def _existing(kind: str, lookup: str) -> Target:
+    return Target(
+        kind, Scope.EXISTING, lambda request, _: (request.match_info["id"],), _lazy(lookup), "id"
+    )
+
+
+def _known_user(request: web.Request, asked: wire.WireSignIn | None) -> str:
+    """Name the user for the audit log, unless there is none: it may be a mistyped password."""
+    backend = request.app[BACKEND]
+    if asked is None or not backend.is_manager:
+        return ""
+    named = backend.control().view().accounts.find("name", asked.username)
+    return next((account.name for account in named), "")
+
+
+def _token_details(_request: web.Request, asked: wire.WireTokenRequest) -> Mapping[str, str]:
+    narrowing = {"roles": asked.roles, "actions": asked.actions, "collections": asked.collections}
+    return {"account": asked.account} | {key: ",".join(names) for key, names in narrowing.items()}
+
+
+def _given_fields(_request: web.Request, asked: wire.WireProviderSpec) -> Mapping[str, str]:
+    given = msgspec.to_builtins(asked)
+    return {"fields": ",".join(name for name, value in given.items() if value is not None)}
+
+
+_OWN = whole("credential")
+_WEB = whole("web")
+_PROVIDER = _existing("provider", "providers.lookup")
+
+ROUTES = (
+    _read(
+        "/signin/v1",
+        "sessions.options",
+        "session.prepare",
+        whole("session"),
+        audience=Audience.SIGN_IN,
+        consistency=Consistency.LOCAL,
+        body=Body(bytes_max=0),
+        doc=Doc("Return the CA and the identity providers.", response=wire.WireSignInOptions),
+    ),
+    _write(
+        "POST",
+        "/signin/v1/authorization",
+        "sessions.authorize",
+        "session.prepare",
+        whole("session"),
+        audience=Audience.SIGN_IN,
+        is_audited=False,
+        doc=Doc(
+            "Begin to sign in at an OIDC provider.",
+            request=wire.WireAuthorization,
+            response=wire.WireAuthorizationPage,
+        ),
+    ),
+    _write(
+        "POST",
+        "/signin/v1/session",
+        "sessions.create",
+        "session.create",
+        created("session", _known_user),
+        audience=Audience.SIGN_IN,
+        audit_details=lambda _request, asked: {"provider": asked.provider},
+        doc=Doc(
+            "Sign in, and return a session token.",
+            request=wire.WireSignIn,
+            response=wire.WireSession,
+            status=201,
+        ),
+    ),
+    _write(
+        "DELETE",
+        "/signin/v1/session",
+        "sessions.remove",
+        "session.remove",
+        _OWN,
+        doc=Doc("Sign out: revoke the user's token or certificate of this request.", status=204),
+    ),
+    _write(
+        "POST",
+        "/signin/v1/password",
+        "factors.change_password",
+        "password.update",
+        _OWN,
+        retry=Kind.ONCE,
+        doc=Doc(
+            "Change the caller's password, and end their other sessions.",
+            request=wire.WirePasswordChange,
+            status=204,
+        ),
+    ),
+    _write(
+        "POST",
+        "/signin/v1/totp",
+        "factors.begin_totp",
+        "totp.create",
+        _OWN,
+        doc=Doc(
+            "Create a TOTP key for the caller, given their password.",
+            request=wire.WireProof,
+            response=wire.WireTotpKey,
+        ),
+    ),
+    _write(
+        "POST",
+        "/signin/v1/totp/confirm",
+        "factors.confirm_totp",
+        "totp.confirm",
+        _OWN,
+        retry=Kind.ONCE,
+        doc=Doc("Enable the new key, given a code.", request=wire.WireProof, status=204),
+    ),
+    _write(
+        "POST",
+        "/signin/v1/totp/disable",
+        "factors.disable_totp",
+        "totp.disable",
+        _OWN,
+        retry=Kind.ONCE,
+        doc=Doc(
+            "Remove the caller's TOTP key, given their password and a code.",
+            request=wire.WireProof,
+            status=204,
+        ),
+    ),
+    _write(
+        "DELETE",
+        "/signin/v1/totp/{id}",
+        "factors.reset_totp",
+        "totp.reset",
+        _existing("user", "factors.lookup_user"),
+        doc=Doc("Remove a user's TOTP key.", status=204),
+    ),
+    _read(
+        "/tokens/v1",
+        "tokens.list_all",
+        "token.list",
+        listed("token"),
+        doc=Doc("List API tokens and sessions.", response=list[wire.WireToken]),
+    ),
+    _write(
+        "POST",
+        "/tokens/v1",
+        "tokens.create",
+        "token.create",
+        created("token"),
+        audit_details=_token_details,
+        doc=Doc(
+            "Create an API token.",
+            request=wire.WireTokenRequest,
+            response=wire.WireToken,
+            status=201,
+        ),
+    ),
+    _write(
+        "DELETE",
+        "/tokens/v1/{id}",
+        "tokens.remove",
+        "token.remove",
+        _existing("token", "tokens.lookup"),
+        doc=Doc("Revoke a token, and the credentials that were created with it.", status=204),
+    ),
+    _read(
+        "/providers/v1",
+        "providers.list_all",
+        "provider.list",
+        whole("provider"),
+        doc=Doc("List the identity providers.", response=list[wire.WireProvider]),
+    ),
+    _read(
+        "/providers/v1/{id}",
+        "providers.inspect",
+        "provider.inspect",
+        _PROVIDER,
+        doc=Doc("Return an identity provider.", response=wire.WireProvider),
+    ),
+    _write(
+        "POST",
+        "/providers/v1",
+        "providers.create",
+        "provider.create",
+        created("provider", lambda _request, asked: (asked and asked.name) or ""),
+        bytes_max=_SETTINGS_BYTES_MAX,
+        doc=Doc(
+            "Add an identity provider.",
+            query=_CHECK,
+            request=wire.WireProviderSpec,
+            response=wire.WireProvider,
+            status=201,
+        ),
+    ),
+    _write(
+        "POST",
+        "/providers/v1/{id}/update",
+        "providers.update",
+        "provider.update",
+        _PROVIDER,
+        bytes_max=_SETTINGS_BYTES_MAX,
+        audit_details=_given_fields,
+        doc=Doc(
+            "Change an identity provider.", query=_CHECK, request=wire.WireProviderSpec, status=204
+        ),
+    ),
+    _write(
+        "DELETE",
+        "/providers/v1/{id}",
+        "providers.remove",
+        "provider.remove",
+        _PROVIDER,
+        doc=Doc("Remove an identity provider, which ends its users' access.", status=204),
+    ),
+    _read(
+        "/web/v1",
+        "settings.inspect",
+        "web.inspect",
+        _WEB,
+        doc=Doc("Return the HTTPS port's settings, and its state.", response=wire.WireWeb),
+    ),
+    _read(
+        WEB_NODE_PATH,
+        "settings.inspect_node",
+        "web.inspect",
+        _WEB,
+        consistency=Consistency.LOCAL,
+        doc=Doc("Return the state of this manager's HTTPS port.", response=wire.WireWebNode),
+    ),
+    _write(
+        "POST",
+        "/web/v1",
+        "settings.enable",
+        "web.enable",
+        _WEB,
+        bytes_max=_SETTINGS_BYTES_MAX,
+        audit_details=lambda _request, asked: {"port": str(asked.port)},
+        doc=Doc("Open the HTTPS port, or change it.", request=wire.WireWebSpec, status=204),
+    ),
+    _write(
+        "DELETE",
+        "/web/v1",
+        "settings.disable",
+        "web.disable",
+        _WEB,
+        doc=Doc("Close the HTTPS port.", status=204),
+    ),
+)

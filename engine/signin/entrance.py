@@ -1,0 +1,146 @@
+"""Authenticates the callers of the HTTPS port, by a bearer token or a client certificate.
+
+There are no cookies. But a browser sends a client certificate with any site's request, so requests
+that another site has caused are rejected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from http import HTTPStatus
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from engine.access import checked_caller, read_small_body, serve_caller, shown_identity
+from engine.convert.signin import WireSession
+from engine.forward import FORWARDED_BY, OBJECT_ID, REPEAT
+from engine.gate.call import CALL
+from engine.gate.entrances import source_of
+from engine.gate.principal import PRINCIPAL_HEADER, Principal
+from engine.gate.route import Audience
+from engine.requests import BACKEND, CLOCK
+from manager.control.signin.tokens import is_token, token_for
+from pki.identity import CLIENT_ROLE, CLIENTS, CertificateIdentity
+from proto.errors import DeniedError, SwarmError, UnauthorizedError
+from proto.ids import NodeID
+from proto.objects import ApiToken
+
+REJECTION_SECONDS = 0.5
+"""A stranger's failed request takes at least this long. That hides why it has failed, and keeps a
+flood cheap. Meanwhile its connection counts as idle, so it gives way when the port is full."""
+
+_MANAGERS_HEADERS = (PRINCIPAL_HEADER, FORWARDED_BY, OBJECT_ID, REPEAT)
+_INVALID_TOKEN = "the token is not valid: it is wrong, has expired or was revoked"  # noqa: S105
+_SESSION = msgspec.json.Decoder(WireSession)
+_RESPONSE_HEADERS = {
+    "Cache-Control": "no-store",
+    "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "X-Content-Type-Options": "nosniff",
+}
+
+
+async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Set the request's principal, or reject it."""
+    call = request[CALL]
+    call.principal = Principal("anonymous", name="anonymous", source=source_of(request))
+    loop = asyncio.get_running_loop()
+    earliest = loop.time() + REJECTION_SECONDS
+    try:
+        response = await _admitted(request, handler)
+    except SwarmError:
+        if call.principal.kind == "anonymous":
+            await asyncio.sleep(earliest - loop.time())
+        raise
+    if call.principal.kind == "anonymous" and response.status >= HTTPStatus.BAD_REQUEST:
+        await asyncio.sleep(earliest - loop.time())
+    return response
+
+
+async def _admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
+    route = request[CALL].route
+    for name in _MANAGERS_HEADERS:
+        if name in request.headers:
+            raise DeniedError(f"only a manager may send the header {name}: remove it")
+    _check_origin(request)
+    audience = Audience.AUTHORIZED if route is None else route.audience
+    if audience is Audience.SIGN_IN:
+        return await _serve_stranger(request, handler)
+    if audience is not Audience.AUTHORIZED:
+        raise web.HTTPNotFound  # Nodes use the API port.
+    if "Authorization" in request.headers:
+        return await _serve_token(request, handler)
+    identity = shown_identity(request)
+    if identity is None:
+        raise UnauthorizedError(
+            "authentication is required: sign in with `swarm context login`, or send an API token "
+            "in the header `Authorization: Bearer TOKEN`"
+        )
+    if identity.role not in CLIENTS:
+        raise DeniedError("a node's certificate is not accepted on the HTTPS port")
+    return await serve_caller(request, handler, await checked_caller(request))
+
+
+def _check_origin(request: web.Request) -> None:
+    """Reject a request or WebSocket that a page of another origin has made a browser send."""
+    own = f"https://{request.host.lower().removesuffix(':443')}"
+    is_foreign = request.headers.get("Sec-Fetch-Site", "none") not in {"none", "same-origin"}
+    if is_foreign or any(origin.lower() != own for origin in request.headers.getall("Origin", ())):
+        raise DeniedError("cross-origin requests are not allowed")
+
+
+async def _serve_stranger(request: web.Request, handler: Handler) -> web.StreamResponse:
+    call = request[CALL]
+    call.is_joining = True
+    await read_small_body(request)
+    response = await handler(request)
+    body = response.body if isinstance(response, web.Response) else None
+    if response.status == HTTPStatus.CREATED and isinstance(body, bytes):
+        # The audit log names who has signed in, also if another manager has verified that.
+        session = _SESSION.decode(body)
+        call.principal = Principal(
+            "user", session.user_i_d, session.user, source_of(request), f"token:{session.i_d}"
+        )
+    return response
+
+
+async def _serve_token(request: web.Request, handler: Handler) -> web.StreamResponse:
+    backend, headers = request.app[BACKEND], request.headers.getall("Authorization")
+    scheme, _, text = headers[0].partition(" ")
+    text = text.strip()
+    if len(headers) > 1 or scheme.lower() != "bearer":
+        raise UnauthorizedError("send one header of the form `Authorization: Bearer TOKEN`")
+    if is_token(text) and token_for(backend.control().view(), text) is None:
+        await backend.read_barrier()  # Another manager may have just created it.
+    token, view = _valid_token(request, text), backend.control().view()
+    account = view.accounts.get(token.account_id)
+    if account is None:
+        raise UnauthorizedError(_INVALID_TOKEN)
+    request[CALL].principal = Principal(
+        "user", account.id, account.name, source_of(request), f"token:{token.id}"
+    )
+    caller = CertificateIdentity(
+        NodeID(token.id), CLIENT_ROLE, view.require_cluster().id, token.expires_at, account.name
+    )
+
+    def check() -> None:
+        _valid_token(request, text)
+
+    return await serve_caller(request, handler, caller, check)
+
+
+def _valid_token(request: web.Request, text: str) -> ApiToken:
+    token = token_for(request.app[BACKEND].control().view(), text)
+    if token is None or token.expires_at <= request.app[CLOCK].wall():
+        raise UnauthorizedError(_INVALID_TOKEN)
+    return token
+
+
+async def add_web_headers(_request: web.Request, response: web.StreamResponse) -> None:
+    """Keep browsers from caching, framing or running a response, unless its handler allows it."""
+    for name, value in _RESPONSE_HEADERS.items():
+        response.headers.setdefault(name, value)
+    if response.status == HTTPStatus.UNAUTHORIZED:
+        response.headers.setdefault("WWW-Authenticate", 'Bearer realm="swarm"')

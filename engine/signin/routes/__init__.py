@@ -1,0 +1,1 @@
+"""The handlers of the routes that `engine.routes.signin` declares."""

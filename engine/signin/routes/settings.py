@@ -1,0 +1,131 @@
+"""Administrators enable, disable and inspect the HTTPS port."""
+
+from __future__ import annotations
+
+import asyncio
+from http import HTTPStatus
+
+import aiohttp
+from aiohttp import web
+
+from engine.convert import signin as wire
+from engine.gate.call import CALL
+from engine.leader import LeaderSession
+from engine.requests import CLOCK, PEERS, backend_of, body_decoder, json_response
+from engine.routes.signin import WEB_NODE_PATH
+from engine.signin.port import check_port_free
+from engine.timestamps import rfc3339
+from engine.webstate import WEB
+from manager.allocator.ports import check_port_unused
+from manager.control.signin import web as stored
+from proto.address import join_port, split_port
+from proto.json_text import JsonError, decode_json
+from proto.managers import ManagerPeer
+from proto.objects import Node, WebSettings
+from proto.signin import fingerprint_of
+
+MANAGER_SECONDS_MAX = 3.0
+"""How long `inspect` waits for another manager."""
+
+
+async def enable(request: web.Request) -> web.StreamResponse:
+    """Store the settings, which each manager then applies."""
+    asked = await body_decoder(wire.WireWebSpec)(request)
+    control = backend_of(request).control().signin
+    view = control.view()
+    settings = stored.web_settings(
+        view.require_cluster(),
+        request.app[CLOCK].wall(),
+        port=asked.port,
+        hosts=asked.hosts,
+        chain_pem=asked.certificate,
+        key_pem=asked.key,
+    )
+    if view.web_settings is None or view.web_settings.port != settings.port:
+        check_port_unused(view, settings.port)  # Its errors say more than that of a bind.
+        check_port_free(request.app[WEB], settings.port)
+    await control.commit(stored.enable_web, settings)
+    return web.Response(status=204)
+
+
+async def disable(request: web.Request) -> web.StreamResponse:
+    """Remove the settings."""
+    await backend_of(request).control().signin.commit(stored.disable_web)
+    return web.Response(status=204)
+
+
+def _own_state(request: web.Request) -> wire.WireWebNode:
+    state = request.app[WEB]
+    return wire.WireWebNode(state.version, state.port, state.error)
+
+
+async def inspect_node(request: web.Request) -> web.StreamResponse:
+    """Return the state of this manager's port."""
+    return json_response(_own_state(request))
+
+
+async def inspect(request: web.Request) -> web.StreamResponse:
+    """Return the settings, and what each manager says about its port."""
+    view, peers = backend_of(request).control().view(), request.app[PEERS]
+    settings = view.web_settings or WebSettings()
+    nodes = sorted((n for n in view.nodes if n.manager_status), key=lambda n: (n.name, n.id))
+    session = None if peers is None else LeaderSession(peers.credentials)
+    try:
+        states = await asyncio.gather(*(_state_of(request, session, node) for node in nodes))
+    finally:
+        if session is not None:
+            await session.close()
+    certificate = None
+    for leaf in stored.operator_chain(settings)[:1]:
+        certificate = wire.WireWebCertificate(
+            leaf.subject.rfc4514_string(),
+            tuple(stored.certified_hosts(leaf)),
+            rfc3339(leaf.not_valid_after_utc.timestamp()),
+        )
+    anchor = stored.operator_anchor_pem(settings) or view.require_cluster().root_ca_certificate_pem
+    managers = tuple(_described(*pair, settings) for pair in zip(nodes, states, strict=True))
+    return json_response(
+        wire.WireWeb(
+            enabled=view.web_settings is not None,
+            port=settings.port,
+            hosts=settings.hosts,
+            fingerprint=fingerprint_of(anchor),
+            certificate=certificate,
+            managers=managers,
+        )
+    )
+
+
+async def _state_of(
+    request: web.Request, session: LeaderSession | None, node: Node
+) -> wire.WireWebNode | None:
+    """Return the state of a manager's port; None if it does not tell."""
+    own_id = backend_of(request).node_id
+    if node.id == own_id:
+        return _own_state(request)
+    if session is None or node.manager_status is None:
+        return None
+    peer, headers = ManagerPeer(node.id, node.manager_status.addr), request[CALL].voucher(own_id)
+    asking = session.ask(peer, "GET", WEB_NODE_PATH, body=b"", headers=headers, is_pooled=False)
+    try:
+        async with asyncio.timeout(MANAGER_SECONDS_MAX), asking as response:
+            is_good = response.status == HTTPStatus.OK
+            return decode_json(await response.read(), wire.WireWebNode) if is_good else None
+    except (aiohttp.ClientError, OSError, JsonError):
+        return None  # It is shown as unreachable.
+
+
+def _described(
+    node: Node, state: wire.WireWebNode | None, settings: WebSettings
+) -> wire.WireWebManager:
+    assert node.manager_status is not None
+    address = node.manager_status.addr and split_port(node.manager_status.addr, "address")[0]
+    url = f"https://{join_port(address, settings.port)}" if settings.port and address else ""
+    who = node.id, node.name or node.id, url
+    if state is None:
+        return wire.WireWebManager(*who, "unreachable", "")
+    if state.version != settings.version:
+        return wire.WireWebManager(*who, "pending", "")
+    if state.error:
+        return wire.WireWebManager(*who, "failed", state.error)
+    return wire.WireWebManager(*who, "open" if state.port else "closed", "")

@@ -1,0 +1,58 @@
+"""What all listeners of a daemon share about the HTTPS port. `engine.signin` has the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+
+from proto.objects import NodePort
+
+if TYPE_CHECKING:
+    from engine.signin.oidc import OidcClient
+    from engine.signin.throttle import Throttle
+
+
+class WebState:
+    """The state of this manager's HTTPS port, and what it remembers about sign-ins.
+
+    Attributes:
+        host: the IP address on which the manager listens.
+        port: the open port; 0 while there is none.
+        version: that of the settings which were last applied or tried; 0 for none.
+        error: why they could not be applied; "" if they were.
+        provider_calls: how many sign-ins are waiting for an identity provider.
+    """
+
+    def __init__(self, container_ports: Callable[[], Iterable[NodePort]] = tuple) -> None:
+        """Begin closed; `container_ports` returns what standalone containers publish here."""
+        self.container_ports = container_ports
+        self.host = "0.0.0.0"  # noqa: S104 -- the default of `--listen-addr`
+        self.port = 0
+        self.version = 0
+        self.error = ""
+        self.provider_calls = 0
+
+    @property
+    def warning(self) -> str:
+        """The warning for `info`; "" if all is well."""
+        return self.error and f"WARNING: this manager's HTTPS port is not open: {self.error}"
+
+    @cached_property
+    def throttle(self) -> Throttle:
+        """The rate limits of sign-ins, which only the leader applies."""
+        from engine.signin.throttle import Throttle  # noqa: PLC0415 -- loaded at first use
+
+        return Throttle()
+
+    @cached_property
+    def oidc(self) -> OidcClient:
+        """The client of OIDC providers, with their cached keys."""
+        from engine.signin.oidc import OidcClient  # noqa: PLC0415 -- loaded at first use
+
+        return OidcClient()
+
+
+WEB: web.AppKey[WebState] = web.AppKey("web", WebState)

@@ -1,0 +1,194 @@
+"""Signing in at real managers, with `swarm`, the stock client and curl on another machine."""
+
+import json
+import subprocess
+import time
+import zipfile
+
+import pytest
+
+from lab.image import make_rootfs_tar
+from lab.lab import Lab
+from tests.labnames import own_name
+
+pytestmark = pytest.mark.integration
+PASSWORD = "correct horse battery"
+
+
+class Site:
+    """Two managers and a worker, with the HTTPS port open."""
+
+    def __init__(self, lab):
+        self.lab = lab
+        self.home = lab.data / "home"
+        self.home.mkdir()
+
+    def sh(self, host, script, *, data="", check=True):
+        """Run a script on a host as its administrator, in a shared directory."""
+        found = self.lab.host(host)
+        done = subprocess.run(
+            found.enter(["sh", "-ec", f"cd {self.home}\n{script}"]),
+            env={**found.environment, "DOCKER_CONFIG": str(self.home / "docker")},
+            input=data,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
+        assert not check or done.returncode == 0, f"{script}: {done.stdout}{done.stderr}"
+        return done
+
+    def remote(self, script, **options):
+        """Run a script on the worker's machine, without access to a daemon's socket."""
+        return self.sh("w1", f"unset DOCKER_HOST\n{script}", **options)
+
+    def web(self):
+        """Return what `web inspect` says."""
+        return json.loads(self.sh("m1", "swarm web inspect --format '{{json .}}'").stdout)
+
+    def log_in(self, user, manager="m2"):
+        """Create a context with the user's name."""
+        options = (
+            f"--name {user} -u {user} --password-stdin --fingerprint {self.web()['Fingerprint']}"
+        )
+        return self.remote(f"swarm context login https://{manager}:8443 {options}", data=PASSWORD)
+
+    def add_user(self, name):
+        """Create a user with the password."""
+        self.sh("m1", f"swarm user create {name} --password-stdin", data=PASSWORD)
+
+    def is_open(self, host):
+        """Tell whether a host answers on the port."""
+        script = f"curl -fsk --noproxy '*' -m 20 https://{host}:8443/signin/v1"
+        return self.sh(host, script, check=False).returncode == 0
+
+
+def eventually(condition):
+    """Wait until a condition holds."""
+    deadline = time.monotonic() + 90
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+@pytest.fixture(scope="module")
+def site():
+    """One lab for all tests."""
+    lab = Lab(own_name("si"))
+    try:
+        lab.up(2, 1, is_formed=True)
+        site = Site(lab)
+        assert not site.is_open("m1")
+        eventually(
+            lambda: site.sh("m2", "swarm web enable --port 8443", check=False).returncode == 0
+        )
+        yield site
+    finally:
+        Lab(lab.name).down()
+
+
+@pytest.mark.capability("signing in")
+def test_login_gives_a_context_for_docker_with_the_users_rights(site):
+    """The sign-in goes through a follower; logging out revokes the certificate."""
+    site.add_user("alice")
+    login = "swarm context login https://m2:8443 -u alice --password-stdin"
+    untrusted = site.remote(login, data=PASSWORD, check=False)
+    assert "is not trusted: specify its fingerprint" in untrusted.stderr
+    wrong = site.remote(f"{login} --fingerprint sha256:{'0' * 64}", data=PASSWORD, check=False)
+    assert "another swarm" in wrong.stderr
+    assert "session.create" not in site.sh("m1", "swarm audit --user alice").stdout
+
+    site.log_in("alice")
+    site.remote("echo word | docker --context alice secret create alices -")
+    site.sh("m1", "echo word | swarm secret create hidden -")
+    assert site.remote("swarm -c alice secret ls --format '{{.Name}}'").stdout == "alices\n"
+    denied = site.remote("docker --context alice swarm update --task-history-limit 1", check=False)
+    assert "alice lacks the permission swarm.update" in denied.stderr
+
+    # The second sign-in remembers the CA, and replaces the first certificate.
+    site.remote(f"{login} --name alice", data=PASSWORD)
+    assert len(site.remote("swarm -c alice client ls -q").stdout.split()) == 1
+    audit = site.sh("m1", "swarm audit --user alice").stdout
+    assert "session.create" in audit
+    site.remote("swarm context logout alice")
+    assert "alice" not in site.sh("m1", "swarm client ls; swarm token ls; swarm context ls").stdout
+    for name in ("m1", "m2"):
+        assert PASSWORD not in site.lab.host(name).log.read_text() + audit
+
+
+def test_token_and_bundles_reach_a_task_on_a_worker(site):
+    """Builds, exec and logs pass the port, by a token and by a downloaded certificate."""
+    site.add_user("bob")
+    make_rootfs_tar(site.home / "rootfs.tar")
+    (site.home / "app").mkdir()
+    (site.home / "app/Dockerfile").write_text("FROM scratch\nADD rootfs.tar /\n")
+    (site.home / "rootfs.tar").rename(site.home / "app/rootfs.tar")
+    site.sh("m1", "swarm grant create --subject bob --role full-control --collection /")
+    site.sh("m1", "swarm client create bob-laptop --user bob -o laptop")
+    token = site.remote(". laptop/env.sh; swarm token create ci").stdout
+    (site.home / "ci").mkdir()
+    (site.home / "ci/ca.pem").write_bytes((site.home / "laptop/ca.pem").read_bytes())
+    (site.home / "token").write_text(token)
+    with_token = "export SWARM_HOST=https://m2:8443 SWARM_CERT_PATH=ci SWARM_TOKEN=$(cat token)\n"
+    site.remote(f"""{with_token}
+        swarm build -q -t bobs:1 app
+        swarm service create -q --name bobs --constraint node.role==worker --stop-grace-period 0s \\
+            bobs:1 sh -c 'echo started; exec sleep 3600'""")
+    assert site.remote(f"{with_token} echo hello | swarm exec -i bobs -- cat").stdout == "hello\n"
+
+    site.remote("""curl -fsS --noproxy '*' --cacert ci/ca.pem -X POST -o bundle.zip \\
+        -H "Authorization: Bearer $(cat token)" https://m2:8443/clients/v1/bundle""")
+    with zipfile.ZipFile(site.home / "bundle.zip") as archive:
+        assert sorted(archive.namelist()) == ["ca.pem", "cert.pem", "env.sh", "key.pem"]
+        archive.extractall(site.home / "a bundle")
+    logs = "cd 'a bundle'; . ./env.sh; echo $DOCKER_HOST; docker service logs --raw bobs"
+    assert site.remote(logs).stdout == f"tcp://{site.lab.host('m2').address}:8443\nstarted\n"
+
+    site.remote(f"{with_token} swarm service rm bobs; swarm token rm ci")
+    assert "was revoked" in site.remote(logs, check=False).stderr
+
+
+def test_nothing_else_can_take_the_port(site):
+    """Nor can the port move to that of a service, a container or the cluster."""
+    make_rootfs_tar(site.home / "plain.tar")
+    site.sh("m1", "docker import plain.tar plain:1")
+    create = "swarm service create -d --replicas 0 --no-resolve-image"
+    site.sh(
+        "m1", f"{create} --name shop -p 9443:80 plain:1; docker run -dp 9444:80 plain:1 sleep 999"
+    )
+    for script, message in {
+        f"{create} -p 8443:80 plain:1": "reserved for the managers' HTTPS port",
+        "docker run -p 8443:80 plain:1 true": "8443",
+        "swarm web enable --port 9443": "published by service shop",
+        "swarm web enable --port 9444": "published by a standalone container",
+        "swarm web enable --port 2378": "reserved for the swarm managers",
+    }.items():
+        done = site.sh("m1", script, check=False)
+        assert (done.returncode != 0, message in done.stderr) == (True, True), done.stderr
+    assert site.web()["Port"] == 8443
+
+
+def test_port_follows_roles_restarts_and_ca_rotation(site):
+    """A manager whose port is in use says so, and opens it once it is free."""
+    site.add_user("carol")
+    make_rootfs_tar(site.home / "busy.tar")
+    site.sh(
+        "w1", "docker import busy.tar busy:1; docker run -d --name busy -p 8443:80 busy:1 sleep 999"
+    )
+    site.sh("m1", "swarm node promote w1")
+    eventually(lambda: "standalone container" in json.dumps(site.web()["Managers"]))
+    assert "HTTPS port is not open" in site.sh("w1", "docker info").stderr
+    site.sh("w1", "docker rm -f busy")
+    eventually(lambda: site.is_open("w1"))
+
+    site.lab.host("m2").kill_daemon("TERM")
+    site.lab.host("m2").start_daemon()
+    eventually(lambda: site.is_open("m2"))
+    site.sh("m1", "swarm node demote w1")
+    eventually(lambda: not site.is_open("w1"))
+
+    before = site.web()["Fingerprint"]
+    site.sh("m1", "swarm ca --rotate --quiet")
+    eventually(lambda: site.web()["Fingerprint"] != before)
+    site.log_in("carol", "m1")
+    assert site.remote("docker --context carol service ls -q").stdout == ""
