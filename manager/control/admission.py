@@ -9,11 +9,10 @@ the check and the write. Without a caller, objects keep their collections and ne
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from manager.access.allowlist import require_host_access
 from manager.access.caller import Caller, caller_of
 from manager.access.places import (
     asked_collection,
@@ -23,10 +22,8 @@ from manager.access.places import (
     private_owner,
     stack_collections,
 )
-from manager.access.quotas import check_services
 from manager.access.rights import Rights
-from manager.access.servicelist import CLUSTER_OBJECTS
-from manager.store import Transaction, View
+from manager.store import View
 from manager.store.revisions import forget_removed_stack
 from proto.collections import COLLECTION_LABEL, ROOT, ancestors
 from proto.errors import InvariantViolationError, NameConflictError
@@ -44,6 +41,11 @@ from proto.objects import (
     with_contents,
 )
 from proto.text import quoted
+
+if TYPE_CHECKING:
+    from manager.store import Transaction
+
+# ruff: noqa: PLC0415 -- Workers load this module with the checks of networks.
 
 R = TypeVar("R", Network, Secret, Config)
 replace = msgspec.structs.replace
@@ -120,6 +122,9 @@ def with_spec(view: View, kind: str, row: R, spec: NetworkSpec | FileSpec) -> R:
 def _check_spec(rights: Rights, collection: str, spec: NetworkSpec | FileSpec) -> None:
     if rights.is_admin:
         return
+    from manager.access.allowlist import require_host_access
+    from manager.access.servicelist import CLUSTER_OBJECTS
+
     # The ingress network serves all collections.
     is_shared = isinstance(spec, NetworkSpec) and spec.is_ingress
     require_host_access(rights, ROOT if is_shared else collection, CLUSTER_OBJECTS.violations(spec))
@@ -179,6 +184,8 @@ def finish_admission(tx: Transaction) -> None:
         if place is not None and place[1] != ROOT:
             note_use(tx, place[1])
     if services and len(tx.collections):
+        from manager.access.quotas import check_services
+
         check_services(tx, services)
 
 
