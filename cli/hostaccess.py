@@ -5,9 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 from cli.flags import Flag, Flags, boolean
+from proto.collections import API_ACCOUNT_LABEL
 from proto.hostaccess import DEVICES, GPUS, NAMESPACES, PRIVILEGED, gpus_of
 
 FLAGS = (
+    Flag(
+        "api-account",
+        "string",
+        'Give the containers an API socket with the rights of this service account; "" for none',
+    ),
     Flag(
         "device",
         "list",
@@ -36,6 +42,8 @@ FLAGS = (
 def apply_host_access(container: dict[str, Any], flags: Flags) -> None:
     """Set the container's labels for these flags; one without an effect is removed."""
     chosen: dict[str, str] = {}
+    if "api-account" in flags:
+        chosen[API_ACCOUNT_LABEL] = flags.text("api-account")
     if "privileged" in flags:
         chosen[PRIVILEGED] = "true" if flags.is_on("privileged") else ""
     if "device" in flags:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from cli.collectionflag import COLLECTION, with_collection
 from cli.commands import common
 from cli.flags import Flag, Flags, grouped
 from cli.keyvalues import as_mapping, label
 from cli.program import Console, Spec
 from cli.transport import filters, quoted
+from proto.errors import InvalidError
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
@@ -41,6 +43,17 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
         "Labels": as_mapping(flags.many("label")),
     }
     console.line(console.engine.post("/volumes/create", body)["Name"])
+
+
+def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
+    if COLLECTION.name not in flags:
+        raise InvalidError("nothing to update: name the new collection with --collection")
+
+    def move(name: str) -> None:
+        console.engine.call("POST", f"/volumes/v1/{quoted(name)}/move", {})
+        console.line(name)
+
+    common.each(arguments, move)
 
 
 def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -82,15 +95,20 @@ LIST = Spec(
 INSPECT = Spec(
     _inspect, (common.INSPECT_FORMAT,), "[OPTIONS] VOLUME [VOLUME...]", least=1, most=None
 )
-CREATE = Spec(
-    _create,
-    (
-        Flag("driver", "string", 'Specify volume driver name (default "local")', "d"),
-        Flag("label", "list", "Set metadata for a volume", "", label, many=True),
-        Flag("opt", "map", "Set driver specific options", "o", many=True),
-    ),
-    "[OPTIONS] [VOLUME]",
-    most=1,
+CREATE = with_collection(
+    Spec(
+        _create,
+        (
+            Flag("driver", "string", 'Specify volume driver name (default "local")', "d"),
+            Flag("label", "list", "Set metadata for a volume", "", label, many=True),
+            Flag("opt", "map", "Set driver specific options", "o", many=True),
+        ),
+        "[OPTIONS] [VOLUME]",
+        most=1,
+    )
+)
+UPDATE = with_collection(
+    Spec(_update, (), "--collection PATH VOLUME [VOLUME...]", least=1, most=None)
 )
 REMOVE = Spec(
     _remove,
