@@ -225,6 +225,7 @@ TABLES: dict[str, dict[str, Entry]] = {
         "list": Entry(_VOLUME, "LIST", "List volumes", hidden=True),
         "prune": Entry(_VOLUME, "PRUNE", "Remove unused local volumes"),
         "rm": Entry(_VOLUME, "REMOVE", "Remove one or more volumes"),
+        "update": Entry(_VOLUME, "UPDATE", "Move volumes to another collection"),
         "remove": Entry(_VOLUME, "REMOVE", "Remove one or more volumes", hidden=True),
     },
     "stack": {

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 import msgspec
 from typing_extensions import override
 
+from engine.gate.principal import Principal
 from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
@@ -52,7 +53,6 @@ from worker.summary import ContainerSummary
 from worker.volumes import VolumeStore
 
 if TYPE_CHECKING:
-    from engine.taskapi.server import TaskApi
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
 
@@ -300,6 +300,16 @@ class ImageStoreAccess(Protocol):
         """Verify a blob that another node has found damaged; it is replaced if that is so."""
 
 
+class TaskListener(Protocol):
+    """A manager's listener for tasks with a service account; see `engine.taskapi.server`."""
+
+    def admitted(self, node_id: NodeID, task_id: TaskID) -> AbstractAsyncContextManager[Principal]:
+        """Check a node's task, and count one connection of it during a block."""
+
+    async def serve(self, principal: Principal, connected: socket.socket) -> None:
+        """Answer the requests on a socket until the connection ends."""
+
+
 class Backend(Protocol):
     """The daemon, as the API sees it."""
 
@@ -450,7 +460,7 @@ class Backend(Protocol):
             UnavailableError: the node cannot be reached.
         """
 
-    def task_api(self) -> TaskApi:
+    def task_api(self) -> TaskListener:
         """Return the listener for the connections of tasks with a service account."""
 
     async def swarm_init(self, request: InitRequest) -> str:

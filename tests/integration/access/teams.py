@@ -38,9 +38,9 @@ def cluster_with_teams(name, managers, workers, folder):
 
 
 def grant(cluster, subject, role, collection):
-    """Give a subject a role."""
+    """Give a subject a role; return the grant's ID."""
     options = ("--subject", subject, "--role", role, "--collection", collection)
-    cluster.swarm("m1", "grant", "create", *options)
+    return cluster.swarm("m1", "grant", "create", *options).stdout.strip()
 
 
 class Caller:

@@ -11,6 +11,7 @@ import sys
 import docker
 import pytest
 
+from tests import needs
 from tests.integration.access.teams import (
     BANK,
     SHOP,
@@ -40,7 +41,7 @@ def cluster(tmp_path_factory):
         grant(made, "router", "full-control", SHOP)
         admin = administrator(made)
         create(admin, "shop", "m2", SHOP, SLEEP[0], *TICKS)
-        create(admin, "bank", "m2", BANK, *SLEEP)
+        create(admin, "bank", "w1", BANK, *SLEEP)
         for host in ("m1", "w1"):
             options = ("--user", "1000", "--constraint", f"node.hostname=={host}")
             made.swarm(
@@ -110,7 +111,7 @@ def test_streams_and_commands_work_through_the_socket(cluster, host):
     container = running_task(cluster, "shop")["Status"]["ContainerStatus"]["ContainerID"]
     with contextlib.closing(docker.DockerClient(f"unix://{path}", version="auto")) as api:
         assert [service.name for service in api.services.list()] == ["shop"]
-        assert next(api.services.get("shop").logs(stdout=True)) == b"hello\n"
+        assert b"".join(api.services.get("shop").logs(stdout=True)) == b"hello\n"
         with contextlib.closing(api.events(decode=True, filters={"type": "service"})) as events:
             for name in ("bank", "shop"):
                 administrator(cluster)("service", "update", "-d", "--label-add", host, name)
@@ -133,8 +134,7 @@ def test_any_user_of_the_container_may_connect(cluster):
     inside = [sys.executable, "-c", script, f"/proc/{pid}/root/var/run", str(pid)]
     host = cluster.host("w1")
     assert subprocess.check_output(host.enter(inside), text=True) == "HTTP/1.0 200 OK\n"
-    mode = subprocess.check_output(host.enter(["stat", "-c", "%a", "/run/swarm/tasks"]), text=True)
-    assert mode == "700\n"
+    assert (host.socket.parent / "tasks").stat().st_mode & 0o777 == 0o700
 
 
 def test_connections_beyond_the_limit_wait(cluster):
@@ -157,25 +157,26 @@ def test_connections_beyond_the_limit_wait(cluster):
 
 def test_only_the_tasks_node_gets_a_tunnel(cluster):
     """Not an administrator, not a worker for another node's task, and no task without account."""
+    needs.program("curl")
     own, foreign = (running_task(cluster, f"proxy-{host}")["ID"] for host in ("w1", "m1"))
     assert "only the node" in cluster.refused("m1", "POST", f"/tasks/v1/{own}/api")
 
-    def answer(host, task_id):
-        folder = cluster.host(host).state / "certificates"
+    def answer(task_id):
+        folder = cluster.host("w1").state / "certificates"
         options = ("--cert", folder / "swarm-node.crt", "--key", folder / "swarm-node.key")
         url = f"https://{cluster.host('m3').address}:2377/tasks/v1/{task_id}/api"
         command = ["curl", "-sk", "--noproxy", "*", "-X", "POST", *map(str, options), url]
-        return subprocess.check_output(cluster.host(host).enter(command), text=True, timeout=60)
+        return subprocess.check_output(cluster.host("w1").enter(command), text=True, timeout=60)
 
-    assert "is not assigned to node" in answer("w1", foreign)
-    assert "has no service account" in answer("m2", running_task(cluster, "bank")["ID"])
+    assert "is not assigned to node" in answer(foreign)
+    assert "has no service account" in answer(running_task(cluster, "bank")["ID"])
 
 
 def test_the_socket_ends_with_its_task_and_streams_with_the_grant(cluster):
     """The path comes from a label, as a compose file sets it."""
     admin = administrator(cluster)
     cluster.swarm("m1", "service-account", "create", "viewer")
-    grant(cluster, "viewer", "view-only", SHOP)
+    grant_id = grant(cluster, "viewer", "view-only", SHOP)
     labels = {"swarm.api.account": "viewer", "swarm.api.socket": "/api.sock"}
     deploy = {"placement": {"constraints": ["node.hostname==w1"]}}
     service = {"image": SLEEP[0], "command": SLEEP[1:], "labels": labels, "deploy": deploy}
@@ -187,15 +188,13 @@ def test_the_socket_ends_with_its_task_and_streams_with_the_grant(cluster):
     with subprocess.Popen(follow, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as logs:
         try:
             assert logs.stdout.readline() == b"hello\n"
-            options = ("--subject", "viewer", "--role", "view-only", "--collection", SHOP)
-            cluster.swarm("m1", "grant", "rm", *options)
+            cluster.swarm("m1", "grant", "rm", grant_id)
             logs.wait(60)
         finally:
             logs.kill()
 
     def sockets():
-        listing = cluster.host("w1").enter(["ls", "/run/swarm/tasks"])
-        return subprocess.check_output(listing, text=True).split()
+        return [path.name for path in (cluster.host("w1").socket.parent / "tasks").iterdir()]
 
     assert len(sockets()) == 2
     admin("stack", "rm", "dash")
