@@ -67,7 +67,7 @@ class ApiSockets:
         """Give the running tasks of an earlier daemon new sockets, and remove all other files."""
         for path in self._directory.glob("*"):
             if path.name not in running:
-                await self.remove(TaskID(path.name))
+                _delete(path)
         for task_id in running:
             try:
                 self._listen(task_id)
@@ -80,11 +80,8 @@ class ApiSockets:
     async def remove(self, task_id: TaskID) -> None:
         """End a task's connections, and delete its socket if it has one."""
         listener = self._listeners.pop(task_id, None)
-        try:
-            (self._directory / task_id).unlink(missing_ok=True)
-        except OSError as error:
-            log.warning("api_socket_not_removed", task_id=task_id, error=reason_of(error))
         if listener is not None:
+            _delete(self._directory / task_id)
             listener.cancel()
             await asyncio.wait([listener])
 
@@ -127,6 +124,13 @@ class ApiSockets:
             await self._serve(task_id, client)
         except Exception:
             log.exception("api_connection_crashed", task_id=task_id)
+
+
+def _delete(path: Path) -> None:
+    try:
+        path.unlink(missing_ok=True)
+    except OSError as error:
+        log.warning("api_socket_not_removed", task_id=path.name, error=reason_of(error))
 
 
 def _bound(path: Path) -> socket.socket:

@@ -32,6 +32,8 @@ CONNECTIONS_MAX = 256
 """How many connections of tasks a manager serves. Other callers keep half of the API port."""
 ACCOUNT_CONNECTIONS_MAX = 128
 """How many of these may be for one service account."""
+NODE_CONNECTIONS_MAX = 192
+"""And from one node, whose own connections count for the same limit in the firewall."""
 
 _SHUTDOWN_SECONDS_MAX = 1.0
 
@@ -127,16 +129,17 @@ class TaskApi:
         if view is None:
             raise UnavailableError("this node is no longer a manager")
         principal = task_principal(view, node_id, task_id)
-        counts = (
-            (self._admitted.total(), CONNECTIONS_MAX, "tasks"),
-            (self._admitted[principal.id], ACCOUNT_CONNECTIONS_MAX, f"account {principal.name}"),
-        )
-        for count, limit, whose in counts:
-            if count >= limit:
+        limits = {
+            "tasks": CONNECTIONS_MAX,
+            f"account {principal.name}": ACCOUNT_CONNECTIONS_MAX,
+            f"node {node_id}": NODE_CONNECTIONS_MAX,
+        }
+        for whose, limit in limits.items():
+            if self._admitted[whose] >= limit:
                 raise ResourceExhaustedError(
                     f"this manager already serves {limit} API connections of {whose}: close some"
                 )
-        counted = Counter({principal.id: 1})
+        counted = Counter(limits.keys())
         self._admitted += counted
         try:
             yield principal

@@ -76,7 +76,7 @@ class Caller:
 
     def inspect(self, kind, name):
         """Return an object's JSON."""
-        (found,) = json.loads(self(kind, "inspect", name))
+        (found,) = json.loads(self("inspect", "--type", kind, name))
         return found
 
 

@@ -107,7 +107,7 @@ def test_a_user_runs_a_container_in_their_collection(admin, alice, bob):
         "-v /:/host",
         "--mount type=bind,src=/,dst=/host",
         "--mount dst=/h,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/",
-        "--tmpfs /host:bind",
+        "--tmpfs /host:dev",
         "--network host",
         "--pid host",
         "--log-driver syslog",

@@ -21,6 +21,7 @@ from tests.integration.access.teams import (
     cluster_with_teams,
     grant,
     label,
+    user,
 )
 from tests.integration.cluster.conftest import _eventually as eventually
 from worker.apisockets import TASK_CONNECTIONS_MAX
@@ -28,7 +29,7 @@ from worker.apisockets import TASK_CONNECTIONS_MAX
 pytestmark = pytest.mark.integration
 
 QUICK = ("--detach", "--no-resolve-image", "--stop-grace-period", "0s")
-TICKS = ("sh", "-c", "echo hello; exec sleep 10000")
+SERVE = ("sh", "-c", "echo hello; exec httpd -f -p 80 -h /www")
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +41,7 @@ def cluster(tmp_path_factory):
         made.swarm("m1", "service-account", "create", "router")
         grant(made, "router", "full-control", SHOP)
         admin = administrator(made)
-        create(admin, "shop", "m2", SHOP, SLEEP[0], *TICKS)
+        create(admin, "shop", "m2", SHOP, "--publish", "8080:80", SLEEP[0], *SERVE)
         create(admin, "bank", "w1", BANK, *SLEEP)
         for host in ("m1", "w1"):
             options = ("--user", "1000", "--constraint", f"node.hostname=={host}")
@@ -72,6 +73,11 @@ def running_task(cluster, service):
         return next((task for task in tasks if task["Status"]["State"] == "running"), None)
 
     return eventually(found, what=f"{service} runs")
+
+
+def container_of(cluster, service):
+    """Return the ID of the container of a service's task."""
+    return running_task(cluster, service)["Status"]["ContainerStatus"]["ContainerID"]
 
 
 def socket_of(cluster, host, service="", path="/var/run/docker.sock"):
@@ -108,7 +114,7 @@ def test_a_task_on_a_worker_has_the_rights_of_its_account(cluster):
 def test_streams_and_commands_work_through_the_socket(cluster, host):
     """Events and logs with docker-py; a command with much input, whose end it must get."""
     path = socket_of(cluster, host)
-    container = running_task(cluster, "shop")["Status"]["ContainerStatus"]["ContainerID"]
+    container = container_of(cluster, "shop")
     with contextlib.closing(docker.DockerClient(f"unix://{path}", version="auto")) as api:
         assert [service.name for service in api.services.list()] == ["shop"]
         assert b"".join(api.services.get("shop").logs(stdout=True)) == b"hello\n"
@@ -153,6 +159,25 @@ def test_connections_beyond_the_limit_wait(cluster):
         assert select.select([last], [], [], 0.2)[0] == []
         served[0].close()
         assert last.recv(15) == b"HTTP/1.1 200 OK"
+
+
+def test_a_user_without_host_access_does_not_enter_a_task_with_a_socket(cluster):
+    """The manager decides that before it relays. The socket is no obstacle to copying files."""
+    admin = administrator(cluster)
+    cluster.swarm("m1", "role", "create", "shell", "--from", "view-only", "--action=container.exec")
+    erin = user(cluster, "erin", "shell", "/")
+    plain, proxy = (container_of(cluster, name) for name in ("bank", "proxy-w1"))
+    assert erin("exec", plain, "echo", "in") == "in"
+    assert "a container with an API socket" in erin.error("exec", proxy, "true")
+    assert "root" in admin("cp", f"{proxy}:/etc/passwd", "-")
+
+
+def test_a_teams_task_is_reached_by_its_published_port_only(cluster):
+    """From another collection's task on another node; they share no ingress network."""
+    bank = ("exec", container_of(cluster, "bank"), "timeout", "5")
+    admin, url = administrator(cluster), f"{cluster.host('w1').address}:8080"
+    eventually(lambda: "hello from swarm" in admin.run(*bank, "wget", "-qO-", url).stdout)
+    assert "eth1" not in admin(*bank, "ip", "link")
 
 
 def test_only_the_tasks_node_gets_a_tunnel(cluster):
