@@ -37,5 +37,7 @@ nav:
       - daemon.md
       - upgrade.md
       - security.md
+      - access-containers.md
+      - service-accounts.md
   - Reference: [commands.md, options.md, labels.md, limits.md, api.md, endpoints.md]
   - Design and performance: [architecture.md, figures.md, scale.md, private-apis.md]

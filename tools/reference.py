@@ -61,7 +61,8 @@ These labels have a syntax of their own:
 | `swarm.job.zone` | `Europe/Berlin` | The time zone of that schedule |
 | `swarm.update.steps` | `1,pause,50%` | [Updating in steps](services.md#updating-in-steps) |
 
-[Devices and privileges](services.md#devices-and-privileges) are container labels.
+[Devices and privileges](services.md#devices-and-privileges) and
+[`swarm.api.*`](service-accounts.md) are container labels.
 """
 _ENDPOINTS_INTRO = """\
 # Endpoint reference

@@ -1,5 +1,6 @@
 """Traefik from conda-forge routes to services that it finds through Docker's socket."""
 
+import re
 import tarfile
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 
 from tests.machines.environments import conda_program, manager_of
 from tests.machines.whole import PAGE, eventually
+from tests.packages import ROOT
 from worker.runtime.dockersocket import installed_dockerd
 
 pytestmark = pytest.mark.integration
@@ -42,18 +44,44 @@ networks:
 """
 
 
+def import_traefik(host):
+    """Give the host an image with the program alone."""
+    with tarfile.open(host.root / "traefik.tar", "w") as image:
+        image.add(conda_program("traefik").resolve(), "traefik")
+        # It uses no library, but is position-independent and so needs the loader.
+        for loader in Path("/").glob("lib*/ld-linux*.so*"):
+            image.add(loader.resolve(), str(loader))
+    entrypoint = "--change 'ENTRYPOINT [\"/traefik\"]'"
+    host.sh(f"swarm image import {entrypoint} {host.root}/traefik.tar traefik:3")
+
+
+def test_traefik_works_with_the_service_account_of_the_manual():
+    """It runs as a user without privileges, and follows a change after a restart of the daemon."""
+    manual = (ROOT / "docs" / "service-accounts.md").read_text()
+    commands = re.findall(r"^swarm (?:service-account|role|grant) create .*", manual, re.MULTILINE)
+    assert len(commands) == 3
+    mount = 'volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]'
+    stack = STACK.replace(mount, "labels: {swarm.api.account: traefik}\n    user: '1000'")
+    with manager_of() as host:
+        import_traefik(host)
+        for command in commands:
+            host.sh(command)
+        (host.root / "stack.yml").write_text(stack)
+        host.sh(f"swarm stack deploy --wait --resolve-image never -c {host.root}/stack.yml edge")
+        eventually(lambda: host.page(80, "-H", "Host: first.test") == PAGE, "Traefik has the site")
+        host.kill_daemon()
+        host.start_daemon()
+        rule = "'traefik.http.routers.site.rule=Host(`second.test`)'"
+        host.sh(f"swarm service update --label-add {rule} edge_site")
+        eventually(lambda: host.page(80, "-H", "Host: second.test") == PAGE, "it has the new name")
+
+
 def test_traefik_follows_updates_across_daemon_restarts():
     """After each restart the site gets new tasks and a new name, which the same Traefik finds."""
     with manager_of() as host:
         if not installed_dockerd():
             host.sh("rm -f /run/docker.sock")  # The lab's own link.
-        with tarfile.open(host.root / "traefik.tar", "w") as image:
-            image.add(conda_program("traefik").resolve(), "traefik")
-            # It uses no library, but is position-independent and so needs the loader.
-            for loader in Path("/").glob("lib*/ld-linux*.so*"):
-                image.add(loader.resolve(), str(loader))
-        entrypoint = "--change 'ENTRYPOINT [\"/traefik\"]'"
-        host.sh(f"swarm image import {entrypoint} {host.root}/traefik.tar traefik:3")
+        import_traefik(host)
         (host.root / "stack.yml").write_text(STACK)
         host.sh(f"swarm stack deploy --wait --resolve-image never -c {host.root}/stack.yml edge")
 
