@@ -53,6 +53,8 @@ def _not_host(namespace: str) -> Only:
 
 
 _DEVICES = Only("devices")
+# The node drops frames from other containers with that address; see `overlay.bridges.zones`.
+_MAC = Only("choosing a MAC address", lambda address: not address)
 _VOLUME_DRIVER = Only("a volume driver", lambda name: name in {"", "local"})
 
 CONTAINERS = AllowList(
@@ -69,9 +71,10 @@ CONTAINERS = AllowList(
             **allowed(
                 "hostname domainname user attach_stdin attach_stdout attach_stderr exposed_ports "
                 "tty open_stdin stdin_once env command image volumes working_dir entrypoint "
-                "stop_signal network_disabled mac_address stop_timeout"
+                "stop_signal network_disabled stop_timeout"
             ),
             "labels": LABELLED,
+            "mac_address": _MAC,
             "healthcheck": NESTED,
             "host": NESTED,
             "endpoints": ANY,  # They are JSON until the node reads them; see `ENDPOINT_FIELDS`.
@@ -149,7 +152,8 @@ OWN_NETWORKS = AllowList(
 # The structs with the following fields belong to packages above this one.
 
 ENDPOINT_FIELDS: Mapping[str, Rule] = {
-    **allowed("aliases mac_address links gw_priority"),
+    **allowed("aliases links gw_priority"),
+    "mac_address": _MAC,
     "driver_opts": _names("endpoint option", frozenset({OPTION_INTERFACE})),
     "ipam_config": NESTED,
 }

@@ -46,8 +46,9 @@ def grant(cluster, subject, role, collection):
 class Caller:
     """The stock client with one caller's way to the API."""
 
-    def __init__(self, cluster, command):
+    def __init__(self, cluster, command, request=None):
         self.command = command
+        self._request = request
         self._config = str(cluster.lab.data / "docker-config")
 
     def run(self, *arguments, data=""):
@@ -74,6 +75,13 @@ class Caller:
         assert done.returncode != 0, f"docker {arguments}: {done.stdout}"
         return done.stderr
 
+    def api(self, method, path, body=None):
+        """Make a request that the stock client has no command for; return the JSON."""
+        needs.program("curl")
+        data = ("-H", "Content-Type: application/json", "-d", json.dumps(body)) if body else ()
+        command = self._request(path, "-X", method, *data)
+        return json.loads(subprocess.check_output(command, timeout=90))
+
     def inspect(self, kind, name):
         """Return an object's JSON."""
         (found,) = json.loads(self("inspect", "--type", kind, name))
@@ -93,5 +101,12 @@ def user(cluster, name, role, collection):
     cluster.swarm("m1", "client", "create", name, "--user", name, "-o", str(folder))
     files = {"cacert": "ca.pem", "cert": "cert.pem", "key": "key.pem"}
     options = [f"--tls{option}={folder / file}" for option, file in files.items()]
-    address = f"tcp://{cluster.host('m1').address}:2377"
-    return Caller(cluster, cluster.lab.outside(["docker", "-H", address, "--tlsverify", *options]))
+    address = f"{cluster.host('m1').address}:2377"
+
+    def request(path, *more):
+        curl = ["curl", "-s", "--noproxy", "*", *more, f"https://{address}{path}"]
+        curl += [word for option, file in files.items() for word in (f"--{option}", folder / file)]
+        return cluster.lab.outside(list(map(str, curl)))
+
+    docker = ["docker", "-H", f"tcp://{address}", "--tlsverify", *options]
+    return Caller(cluster, cluster.lab.outside(docker), request)

@@ -157,8 +157,10 @@ def test_host_paths_of_existing_objects_are_out_of_reach(admin, alice):
     alice("rm", "-f", "agent", "offline")
 
 
-def test_a_custom_role_enters_only_containers_without_host_access(cluster, admin, alice, tmp_path):
-    """`exec` and `cp` are granted, and `host.access` is not."""
+def test_a_custom_role_enters_only_containers_without_host_access(
+    cluster, admin, alice, bob, tmp_path
+):
+    """`exec` and `cp` are granted, and `host.access` is not. An exec ID is its creator's."""
     actions = [f"--action=container.{verb}" for verb in ("exec", "copy-to", "copy-from")]
     cluster.swarm("m1", "role", "create", "debug", "--from", "view-only", *actions)
     carol = user(cluster, "carol", "debug", SHOP)
@@ -173,6 +175,14 @@ def test_a_custom_role_enters_only_containers_without_host_access(cluster, admin
     ):
         assert "host.access" in carol.error(*command), command
     alice("rm", "-f", "root")
+
+    made = carol.api("POST", "/containers/web/exec", {"Cmd": ["true"]})["Id"]
+    assert carol.api("GET", f"/exec/{made}/json")["Running"] is False
+    options = ("--subject", "bob", "--role", "debug", "--collection", BANK)
+    cluster.swarm("m1", "grant", "create", *options)
+    assert "No such" in bob.api("POST", f"/exec/{made}/start", {"Detach": True})["message"]
+    colleague = user(cluster, "chris", "debug", SHOP)
+    assert "No such" in colleague.api("POST", f"/exec/{made}/start", {"Detach": True})["message"]
 
 
 @pytest.mark.parametrize(
@@ -239,7 +249,7 @@ def test_prunes_and_events_stay_in_the_collection(admin, alice, bob):
 
 
 def test_a_container_keeps_to_the_networks_that_were_checked(admin, alice, bob):
-    """Another team's later network with the same name is not joined, and a link finds no stranger."""
+    """Another team's later network with that name is not joined, and a link finds no stranger."""
     alice("network", "create", "back")
     alice("create", "--name", "late", "--network", "back", *SLEEP)
     alice("network", "rm", "back")
@@ -278,7 +288,9 @@ def test_a_container_keeps_to_the_networks_that_were_checked(admin, alice, bob):
 @pytest.mark.usefixtures("bob")
 def test_the_default_bridge_separates_collections_also_after_a_restart(cluster, admin, alice):
     """A published port is open to all."""
-    alice("run", "-d", "--name", "peer", *SLEEP)
+    alice("run", "-d", "--name", "peer", "--link", "web:site", *SLEEP)
+    eventually(lambda: fetch(admin, "peer", "site") == PAGE)
+    alice("rm", "--link", "peer/site")
     web, vault = address_of(admin, "web"), address_of(admin, "vault")
     for is_restarted in (False, True):
         if is_restarted:
@@ -292,7 +304,7 @@ def test_the_default_bridge_separates_collections_also_after_a_restart(cluster, 
 
 
 def test_a_volume_keeps_its_collection_and_can_be_moved(cluster, admin, alice, bob):
-    """A label of the mount does not choose it, and a stack takes no volume that a user has planted."""
+    """A label of the mount does not choose it, and a stack takes no volume that was planted."""
     once = (*SERVICE, "--restart-condition", "none", "--name")
     mount = f"src=ledger,dst=/l,volume-label=com.docker.ucp.access.label={SHOP}"
     bob(*once, "write", "--mount", mount, IMAGE, "sh", "-c", "echo 42 >/l/sum")
@@ -303,6 +315,7 @@ def test_a_volume_keeps_its_collection_and_can_be_moved(cluster, admin, alice, b
     alice(*once, "read", *read)
     assert "name ledger is taken" in task_error(admin, "read")
     cluster.swarm("m1", "volume", "update", "--collection", SHOP, "ledger")
+    assert SHOP in cluster.swarm("m1", "volume", "inspect", "ledger").stdout
     alice(*once, "read-again", *read)
     assert task_error(admin, "read-again") == ""
 

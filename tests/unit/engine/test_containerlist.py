@@ -99,6 +99,9 @@ def test_settings_that_reach_the_host_are_found(host):
 def test_labels_and_endpoints_are_checked():
     """They are maps, whose keys have rules."""
     assert violations({}, Labels={"swarm.privileged": "true"}) == ["privileged mode"]
+    mac = {"MacAddress": "02:42:ac:12:00:05"}
+    assert violations({}, **mac) == ["choosing a MAC address"]
+    assert violations({}, NetworkingConfig={"EndpointsConfig": {"default": mac}}) != []
     options = {"com.docker.network.endpoint.sysctls": "net.ipv4.conf.IFNAME.forwarding=1"}
     networks = {"EndpointsConfig": {"front": {"DriverOpts": options}}}
     assert violations({}, NetworkingConfig=networks) == [f"the endpoint option {min(options)}"]
@@ -120,5 +123,7 @@ def test_an_ordinary_container_needs_nothing():
         "Memory": 1 << 30,
         "MaskedPaths": None,
     }
-    networks = {"EndpointsConfig": {"front": {"Aliases": ["a"], "DriverOpts": None}}}
+    networks = {
+        "EndpointsConfig": {"front": {"Aliases": ["a"], "DriverOpts": None, "MacAddress": ""}}
+    }
     assert violations(host, NetworkingConfig=networks, Labels={"tier": "web"}) == []

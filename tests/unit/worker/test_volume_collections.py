@@ -10,6 +10,7 @@ from proto.ids import ContainerID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Ownership
 from worker.options.mounts import VolumeRequest
+from worker.standalone.record import RecordStore
 from worker.volumes import VolumeStore
 
 ADMIN = Ownership()
@@ -105,3 +106,12 @@ def test_only_one_of_two_collections_gets_a_new_name(tmp_path):
     with ThreadPoolExecutor(2) as pool:
         winners = list(filter(None, pool.map(attempt, (SHOP, BANK))))
     assert winners == [VolumeStore(tmp_path).inspect("data").collection]
+
+
+def test_a_container_of_an_earlier_version_belongs_to_the_root(tmp_path):
+    """Whatever its label says."""
+    spec = '{"labels": {"com.docker.ucp.access.label": "/shop"}}'
+    record = f'{{"id": "c", "name": "old", "spec": {spec}, "image_id": "i", "created_at": 1}}'
+    (tmp_path / "c.json").write_text(record)
+    (loaded,) = RecordStore(tmp_path).load()
+    assert loaded.ownership == ADMIN
