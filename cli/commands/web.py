@@ -38,10 +38,10 @@ def _is_connected_by(console: Console, port: int) -> bool:
 def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
     if ("cert" in flags) != ("key" in flags):
         raise CommandError("specify both --cert and --key, or neither")
-    body = {"Port": flags.get("port", WEB_PORT_DEFAULT), "Hosts": flags.many("host")}
+    former = console.engine.get(_PATH)["Port"]
+    body = {"Port": flags.get("port", former or WEB_PORT_DEFAULT), "Hosts": flags.many("host")}
     if "cert" in flags:
         body |= {"Certificate": given_text(flags["cert"]), "Key": given_text(flags["key"])}
-    former = console.engine.get(_PATH)["Port"]
     console.engine.post(_PATH, body)
     if former != body["Port"] and _is_connected_by(console, former):
         console.line(f"The HTTPS port is moving to {body['Port']}.")
@@ -74,7 +74,13 @@ ENABLE = Spec(
         Flag("cert", "string", "PEM file with the certificate and its issuers (default: root CA)"),
         Flag("host", "list", "Name or address at which clients reach the port", many=True),
         Flag("key", "string", "PEM file with the certificate's private key"),
-        Flag("port", "uint", f"TCP port (default {WEB_PORT_DEFAULT})", "p", parse=unsigned),
+        Flag(
+            "port",
+            "uint",
+            f"TCP port (default: the present one, or {WEB_PORT_DEFAULT})",
+            "p",
+            parse=unsigned,
+        ),
     ),
     "[OPTIONS]",
 )

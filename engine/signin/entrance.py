@@ -19,8 +19,8 @@ from engine.forward import FORWARDED_BY, OBJECT_ID, REPEAT
 from engine.gate.call import CALL
 from engine.gate.entrances import source_of
 from engine.gate.principal import PRINCIPAL_HEADER, Principal
-from engine.gate.route import Audience
-from engine.requests import BACKEND, CLOCK
+from engine.gate.route import Audience, Place
+from engine.requests import BACKEND, CLOCK, RNG
 from manager.control.signin.tokens import is_token, token_for
 from pki.identity import CLIENT_ROLE, CLIENTS, CertificateIdentity
 from proto.errors import DeniedError, SwarmError, UnauthorizedError
@@ -28,9 +28,12 @@ from proto.ids import NodeID
 from proto.objects import ApiToken
 
 REJECTION_SECONDS = 0.5
-"""A stranger's failed request takes at least this long. That hides why it has failed, and keeps a
-flood cheap. Meanwhile its connection counts as idle, so it gives way when the port is full."""
+"""A stranger's request takes at least this long if it fails, or involves the leader without signing
+in. That hides why it has failed, and keeps a flood cheap. Meanwhile its connection counts as idle,
+so it gives way when the port is full."""
 
+_FACTORS = (1.0, 1.5)
+_LIMITED_FACTORS = (2.0, 8.0)
 _MANAGERS_HEADERS = (PRINCIPAL_HEADER, FORWARDED_BY, OBJECT_ID, REPEAT)
 _INVALID_TOKEN = "the token is not valid: it is wrong, has expired or was revoked"  # noqa: S105
 _SESSION = msgspec.json.Decoder(WireSession)
@@ -46,17 +49,24 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Set the request's principal, or reject it."""
     call = request[CALL]
     call.principal = Principal("anonymous", name="anonymous", source=source_of(request))
-    loop = asyncio.get_running_loop()
-    earliest = loop.time() + REJECTION_SECONDS
+    began = asyncio.get_running_loop().time()
     try:
         response = await _admitted(request, handler)
-    except SwarmError:
-        if call.principal.kind == "anonymous":
-            await asyncio.sleep(earliest - loop.time())
+    except SwarmError as error:
+        await _delay_stranger(request, error.http_status, began)
         raise
-    if call.principal.kind == "anonymous" and response.status >= HTTPStatus.BAD_REQUEST:
-        await asyncio.sleep(earliest - loop.time())
+    is_forwarded = call.route is not None and call.route.place is Place.LEADER
+    if is_forwarded or response.status != HTTPStatus.OK:
+        await _delay_stranger(request, response.status, began)
     return response
+
+
+async def _delay_stranger(request: web.Request, status: int, began: float) -> None:
+    if request[CALL].principal.kind == "anonymous":
+        # The spread keeps the connections of a flood from coming back all at once.
+        is_limited = status == HTTPStatus.TOO_MANY_REQUESTS
+        factor = request.app[RNG].uniform(*(_LIMITED_FACTORS if is_limited else _FACTORS))
+        await asyncio.sleep(began + factor * REJECTION_SECONDS - asyncio.get_running_loop().time())
 
 
 async def _admitted(request: web.Request, handler: Handler) -> web.StreamResponse:

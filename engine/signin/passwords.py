@@ -2,7 +2,8 @@
 
 One thread computes all hashes of the process, so they take at most one core and the memory of one
 hash. It ends when nothing waits. Jobs wait in the order of their penalty, so that the guesses of
-an attacker do not delay somebody whose record is clean.
+an attacker do not delay somebody whose record is clean. After a wrong password the thread rests
+unless such a caller waits, so guesses get only a fraction of that core.
 """
 
 from __future__ import annotations
@@ -22,12 +23,14 @@ from cryptography.exceptions import InvalidKey
 # Since version 50 it releases the GIL while it computes.
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
+from engine.signin.throttle import CLEAN_PENALTY
 from proto.errors import InvalidError, TooManyRequestsError
 
 T = TypeVar("T")
 
 PASSWORD_CHARACTERS_MIN = 8
 PASSWORD_CHARACTERS_MAX = 256
+REST_SECONDS = 0.2
 WAITING_HASHES_MAX = 32
 """Beyond this, checks with a penalty are dropped. Authorized callers have none, and wait."""
 # Source: the first of OWASP's recommended settings. glibc always returns a block of this size to
@@ -42,7 +45,7 @@ class _HashQueue:
     """Runs jobs one at a time in a thread, the one with the lowest penalty first."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = threading.Condition()
         self._waiting: list[tuple[float, int, Callable[[], Any], Future[Any]]] = []
         self._numbers = itertools.count()
         self._is_running = False
@@ -53,6 +56,7 @@ class _HashQueue:
             bisect.insort(self._waiting, (penalty, next(self._numbers), job, future))
             if len(self._waiting) > WAITING_HASHES_MAX and self._waiting[-1][0] > 0:
                 self._drop_last()
+            self._lock.notify()
             if not self._is_running:
                 threading.Thread(target=self._work, name="passwords", daemon=True).start()
                 self._is_running = True
@@ -74,9 +78,19 @@ class _HashQueue:
                 *_, job, future = self._waiting.pop(0)
             if future.set_running_or_notify_cancel():
                 try:
-                    future.set_result(job())
+                    result = job()
                 except Exception as error:  # noqa: BLE001 -- the caller gets it
                     future.set_exception(error)
+                    continue
+                future.set_result(result)
+                if result is False:
+                    self._rest()
+
+    def _rest(self) -> None:
+        with self._lock:
+            self._lock.wait_for(
+                lambda: self._waiting and self._waiting[0][0] <= CLEAN_PENALTY, REST_SECONDS
+            )
 
 
 _QUEUE = _HashQueue()

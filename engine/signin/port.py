@@ -81,7 +81,7 @@ class WebPort:
 
     def reload(self) -> None:
         """Use the node's present certificate and roots for new connections."""
-        if self._listener is not None:
+        if self._listener is not None and not self._state.error:  # Otherwise `apply` is repeated.
             self._listener.reload()
 
     async def close(self) -> None:

@@ -11,6 +11,9 @@ needs room in three leaky buckets:
   signed in before.
 
 No bucket is shared by all callers. Names that no account has are treated like all others.
+
+An admitted attempt gets a penalty, by which it queues for its hash. That remembers the failures of
+a source for much longer, so a slow guesser with many addresses still waits behind real users.
 """
 
 from __future__ import annotations
@@ -31,6 +34,11 @@ ACCOUNT_BURST = 30
 ACCOUNT_REFILL_SECONDS = 10.0
 CODE_BURST = 5
 CODE_REFILL_SECONDS = 600.0
+FAILURE_MEMORY_SECONDS = 60.0
+FAILURES_REMEMBERED_MAX = 60
+KNOWN_PENALTY = 0.5
+CLEAN_PENALTY = 1.0
+"""The penalty of a source without recent failures; one that the user has used before has less."""
 KEYS_MAX = 10_000
 """How many keys each table remembers; the one that was charged longest ago goes first."""
 
@@ -59,7 +67,8 @@ class _Buckets:
         return max(0.0, round(self.level(key, now) + 1 - self._burst, 6)) * self._seconds
 
     def charge(self, key: Hashable, now: float) -> None:
-        self._empty_at[key] = max(now, self._empty_at.pop(key, now)) + self._seconds
+        empty_at = max(now, self._empty_at.pop(key, now)) + self._seconds
+        self._empty_at[key] = min(empty_at, now + self._burst * self._seconds)
         if len(self._empty_at) > KEYS_MAX:
             self._empty_at.popitem(last=False)
 
@@ -85,6 +94,7 @@ class Throttle:
         self._sources = _Buckets(SOURCE_BURST, SOURCE_REFILL_SECONDS)
         self._accounts = _Buckets(ACCOUNT_BURST, ACCOUNT_REFILL_SECONDS)
         self._codes = _Buckets(CODE_BURST, CODE_REFILL_SECONDS)
+        self._failures = _Buckets(FAILURES_REMEMBERED_MAX, FAILURE_MEMORY_SECONDS)
         self._known: OrderedDict[tuple[str, str], None] = OrderedDict()
 
     def _buckets(self, source: str, account: str) -> list[tuple[_Buckets, Hashable]]:
@@ -97,21 +107,25 @@ class Throttle:
         return buckets
 
     def admit(self, source: str, account: str, now: float) -> float:
-        """Charge an attempt; return its penalty, which is 1 or more and grows with failures.
+        """Charge an attempt; return its penalty, which is positive and grows with failures.
 
         Raises:
             TooManyRequestsError: a bucket is full; nothing was charged.
         """
         buckets = self._buckets(source, account)
         _reject("failed sign-in attempts", max(table.wait(key, now) for table, key in buckets))
-        penalty = 1 + sum(table.level(key, now) for table, key in buckets)
-        for table, key in buckets:
+        network = network_of(source)
+        if (network, account) in self._known:
+            penalty = KNOWN_PENALTY + self._pairs.level((network, account), now)
+        else:
+            penalty = CLEAN_PENALTY + self._failures.level(network, now)
+        for table, key in (*buckets, (self._failures, network)):
             table.charge(key, now)
         return penalty
 
     def succeeded(self, source: str, account: str) -> None:
         """Refund an attempt, and remember its source as one of the user's."""
-        for table, key in self._buckets(source, account):
+        for table, key in (*self._buckets(source, account), (self._failures, network_of(source))):
             table.refund(key)
         if account:
             pair = network_of(source), account
@@ -134,5 +148,6 @@ class Throttle:
 
     def check(self) -> None:
         """Verify that memory is bounded."""
-        for table in (self._pairs, self._sources, self._accounts, self._codes, self._known):
+        buckets = (self._pairs, self._sources, self._accounts, self._codes, self._failures)
+        for table in (*buckets, self._known):
             assert len(table) <= KEYS_MAX

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from http import HTTPStatus
 
 import aiohttp
@@ -18,7 +19,10 @@ from engine.timestamps import rfc3339
 from engine.webstate import WEB
 from manager.allocator.ports import check_port_unused
 from manager.control.signin import web as stored
+from pki.contexts import server_context
+from pki.identity import Credentials
 from proto.address import join_port, split_port
+from proto.errors import InvalidError
 from proto.json_text import JsonError, decode_json
 from proto.managers import ManagerPeer
 from proto.objects import Node, WebSettings
@@ -44,8 +48,23 @@ async def enable(request: web.Request) -> web.StreamResponse:
     if view.web_settings is None or view.web_settings.port != settings.port:
         check_port_unused(view, settings.port)  # Its errors say more than that of a bind.
         check_port_free(request.app[WEB], settings.port)
+    if settings.certificate_pem:
+        _check_usable(settings, view.require_cluster().root_ca_certificate_pem)
     await control.commit(stored.enable_web, settings)
     return web.Response(status=204)
+
+
+def _check_usable(settings: WebSettings, roots_pem: str) -> None:
+    """Reject a certificate that OpenSSL would not load, such as one with a weak signature."""
+    credentials = Credentials(
+        certificate_pem=settings.certificate_pem.encode(),
+        key_pem=settings.key_pem.encode(),
+        roots_pem=roots_pem.encode(),
+    )
+    try:
+        server_context(credentials)
+    except ssl.SSLError as error:
+        raise InvalidError(f"the certificate cannot be used for TLS: {error.reason}") from None
 
 
 async def disable(request: web.Request) -> web.StreamResponse:

@@ -50,3 +50,15 @@ async def test_clean_caller_goes_first_in_a_full_queue():
     await blocker
     assert order == ["user"] + ["guess"] * 31
     assert isinstance(results[31], TooManyRequestsError)
+
+
+async def test_only_a_clean_caller_ends_the_rest_after_a_wrong_password(monkeypatch):
+    """The next guess has to wait, although it came first."""
+    monkeypatch.setattr(passwords, "REST_SECONDS", 3600)
+    queue, order = passwords._HashQueue(), []
+    await queue.run(lambda: False, 5)
+    guess = asyncio.create_task(queue.run(lambda: order.append("guess"), 5))
+    await asyncio.sleep(0.01)
+    await asyncio.wait_for(queue.run(lambda: order.append("user"), 1), 30)
+    await guess
+    assert order == ["user", "guess"]
