@@ -277,6 +277,7 @@ TABLES: dict[str, dict[str, Entry]] = {
         "ls": Entry(_IMAGE, "LIST", "List images"),
         "list": Entry(_IMAGE, "LIST", "List images", hidden=True),
         "prune": Entry(_IMAGE, "PRUNE", "Remove unused images"),
+        "move": Entry("commands.image_store", "MOVE", "Move images to another collection"),
         "publish": Entry("commands.image_store", "PUBLISH", "Put images into the cluster's store"),
         "pull": Entry(_IMAGE, "PULL", "Download an image from a registry"),
         "push": Entry(_IMAGE, "PUSH", "Upload an image to a registry"),

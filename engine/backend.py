@@ -22,6 +22,7 @@ from nodeport.relay.api import NodeConnection
 from pki.identity import Credentials
 from proto.checks import Check
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagestore import Export, Publication
 from proto.logdrivers import LOG_DRIVERS
 from proto.logs import LogOptions, LogRecord
@@ -256,18 +257,23 @@ class ImageStoreAccess(Protocol):
     """The cluster's image store on this node."""
 
     async def publish(
-        self, names: Sequence[str], node_id: NodeID | None = None
+        self, names: Sequence[str], node_id: NodeID | None = None, access: ImageAccess = FULL_ACCESS
     ) -> list[Publication]:
         """Publish built images; those that stay local have the reason in their outcome."""
 
-    async def publish_one(self, text: str, node_id: NodeID | None = None) -> Publication:
+    async def publish_one(
+        self, text: str, node_id: NodeID | None = None, access: ImageAccess = FULL_ACCESS
+    ) -> Publication:
         """Put the image with this name on a node, by default this one, into the store.
 
         Raises:
             SwarmError: it has stayed local, for the reason in the message.
         """
 
-    async def export(self, name: str) -> Export:
+    async def move_name(self, name: str, collection: str) -> None:
+        """Move a name of the store, and its image, to another collection."""
+
+    async def export(self, name: str, access: ImageAccess = FULL_ACCESS) -> Export:
         """Describe an image of this node for a manager that publishes it."""
 
     def backup(
@@ -284,7 +290,7 @@ class ImageStoreAccess(Protocol):
     async def copy_from(self, node_id: NodeID, image_id: str) -> None:
         """Bring an image that another node has built to this manager, without the store."""
 
-    async def digest_of(self, name: str) -> str:
+    async def digest_of(self, name: str, access: ImageAccess = FULL_ACCESS) -> str:
         """Return the digest of an image in the store; "" if it has none of this name."""
 
     def granted(self, node_id: NodeID, digest: str) -> AbstractContextManager[None]:

@@ -93,9 +93,11 @@ class Parts:
         self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
         self.builds = BuildSupervisor(config.builder, images, standalone)
-        self.builds.publish = lambda names: self.cluster_images().publish(names)
+        self.builds.publish = lambda names, access: self.cluster_images().publish(
+            names, None, access
+        )
         self.builds.fetch = lambda name: self.cluster_images().fetch(name)
-        self.builds.digest_of = lambda name: self.cluster_images().digest_of(name)
+        self.builds.digest_of = lambda name, access: self.cluster_images().digest_of(name, access)
         self.builds.fetch_granted = lambda name: self.cluster_images().fetch_granted(name)
         if standalone is not None:
             standalone.follow(self._container_changed)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.objects import ClusterImage, ContainerSpec
 from proto.storenames import STORE_LABEL, publication_line
 
@@ -53,6 +54,14 @@ class SetName(msgspec.Struct, frozen=True, tag=True):
 
     name: str
     digest: str
+    access: ImageAccess = FULL_ACCESS
+
+
+class MoveName(msgspec.Struct, frozen=True, tag=True):
+    """A manager moves a name and its image to another collection, for an administrator."""
+
+    name: str
+    collection: str
 
 
 class CopyReport(msgspec.Struct, frozen=True, tag=True):
@@ -65,5 +74,5 @@ class CopyReport(msgspec.Struct, frozen=True, tag=True):
     lacking: dict[str, str] = {}
 
 
-StoreChange = Upload | SetName | CopyReport
+StoreChange = Upload | SetName | MoveName | CopyReport
 """What a manager asks the leader to store."""

@@ -74,6 +74,14 @@ class SharedPulls:
         self._rooms: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._pulls: dict[tuple[str, RegistryAuth | None, bool], _Pull] = {}
 
+    def beside(
+        self, pull: PullImage, has_repository: Callable[[str], bool], check: CheckTag
+    ) -> SharedPulls:
+        """Return pulls for tasks with other rights, which count against the same limits."""
+        other = SharedPulls(pull, has_repository, check)
+        other._rooms = self._rooms
+        return other
+
     async def pull(
         self, ref: str, auth: RegistryAuth | None = None, *, is_check: bool = False
     ) -> Image:

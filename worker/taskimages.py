@@ -2,13 +2,18 @@
 
 A missing image is pulled. A tag that came from a registry is checked there (`tagchecks`). After any
 error, the task gets the node's image if there is one, and the error for its status.
+
+A task has only the images that the author of its template may use. The leader has checked that for
+an image of the cluster's store.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Protocol
+from weakref import WeakValueDictionary
 
 import structlog
 
@@ -22,6 +27,7 @@ from proto.errors import (
     reason_of,
     with_message,
 )
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagestore import stored_digest
 from proto.objects import RegistryAuth
 from proto.references import DEFAULT_DOMAIN, is_digest, registry_of
@@ -29,8 +35,9 @@ from proto.storenames import store_name
 from proto.text import printable
 from worker.api import Assignment
 from worker.contents import FileContents
-from worker.images.api import Image, ProgressMessage, TagCheck
-from worker.pulls import SharedPulls
+from worker.images.addresses import is_own_denial
+from worker.images.api import HINT_MARK, Image, ProgressMessage, TagCheck
+from worker.pulls import CheckTag, PullImage, SharedPulls
 from worker.tagchecks import TagChecks, is_pulled_tag
 from worker.waits import Waits
 
@@ -44,6 +51,9 @@ _ERROR_CHARACTERS_MAX = 500
 
 class Images(Protocol):
     """The part of the image store that the worker uses."""
+
+    def within(self, access: ImageAccess) -> Images:
+        """Return the store for a task with these rights."""
 
     def resolve(self, ref: str) -> Image:
         """Return an image by its reference.
@@ -90,17 +100,32 @@ class TaskImages:
         self._fetches = fetch_stored and SharedPulls(
             lambda ref, _auth, _report: fetch_stored(ref), lambda _: False
         )
-        self._pulls = SharedPulls(
+        self._pulls = SharedPulls(*self._pulling(images))
+        self._pulls_by_access: WeakValueDictionary[ImageAccess, SharedPulls] = WeakValueDictionary()
+
+    def _pulling(self, images: Images) -> tuple[PullImage, Callable[[str], bool], CheckTag]:
+        return (
             lambda ref, auth, report: images.pull(ref, auth=auth, progress=report),
             # If the image itself was loaded meanwhile, nobody needs to wait for the registry.
-            lambda ref: images.has_repository(ref) and self._local(ref) is None,
-            self._check,
+            lambda ref: images.has_repository(ref) and _local(images, ref) is None,
+            partial(self._check, images),
         )
+
+    def _images_of(self, assignment: Assignment) -> Images:
+        access = _access_of(assignment)
+        return self._images if access is FULL_ACCESS else self._images.within(access)
+
+    def _pulls_of(self, assignment: Assignment) -> SharedPulls:
+        access = _access_of(assignment)
+        if access is FULL_ACCESS:
+            return self._pulls
+        pulls = self._pulls.beside(*self._pulling(self._images.within(access)))
+        return self._pulls_by_access.setdefault(access, pulls)
 
     def at_once(self, assignment: Assignment) -> tuple[Image, str] | None:
         """Return the result of `fetched` if no registry needs to be asked; otherwise None."""
         reference = assignment.spec.task.container.image
-        image = self._local(reference)
+        image = _local(self._images_of(assignment), reference)
         if image is None:
             return None
         if not is_pulled_tag(reference, image):
@@ -119,12 +144,13 @@ class TaskImages:
             name = reference.partition("@")[0]
             with self._waits.on(task.id, f"image {name} from the cluster's image store"):
                 return await self._fetches.pull(reference), ""
-        is_check = self._local(reference) is not None
+        images = self._images_of(assignment)
+        is_check = _local(images, reference) is not None
         log.info("image_pull_began", task_id=task.id, image=reference, is_check=is_check)
         try:
             image, reason = await self._pulled(assignment, is_check=is_check), ""
         except SwarmError as error:
-            local = self._local(reference)
+            local = _local(images, reference)
             if local is None:
                 raise _missing(assignment, error, has_store=bool(self._fetches)) from error
             image, reason = local, printable(error.message, _ERROR_CHARACTERS_MAX)
@@ -140,17 +166,22 @@ class TaskImages:
                     auth = await self._contents.registry_auth(task.service_id, reference)
         except TimeoutError:
             raise UnavailableError("no manager has sent the registry credentials") from None
-        pulls = self._pulls
+        pulls = self._pulls_of(assignment)
         try:
             with self._waits.on(task.id, lambda: pulls.awaited(reference, auth, is_check=is_check)):
                 return await pulls.pull(reference, auth, is_check=is_check)
         except OSError as error:
             raise RuntimeFailedError(f"cannot pull {reference}: {reason_of(error)}") from error
         except DeniedError as error:
-            raise DeniedError(_denied(assignment, has_auth=auth is not None)) from error
+            if is_own_denial(error):
+                raise
+            hint = error.message.partition(HINT_MARK)
+            message = _denied(assignment, has_auth=auth is not None)
+            raise DeniedError(message + "".join(hint[1:])) from error
 
     async def _check(
         self,
+        images: Images,
         ref: str,
         auth: RegistryAuth | None,
         report: Callable[[ProgressMessage], None],
@@ -160,7 +191,7 @@ class TaskImages:
         seconds = self._checks.connect_seconds(registry, began)
         check = TagCheck(connect_seconds=seconds, download_slot=slot)
         try:
-            image = await self._images.pull(ref, auth=auth, progress=report, check=check)
+            image = await images.pull(ref, auth=auth, progress=report, check=check)
         except UnavailableError:
             now = self._clock.monotonic()
             self._checks.note_registry(registry, is_available=False, began=began, now=now)
@@ -169,11 +200,24 @@ class TaskImages:
         self._checks.note_registry(registry, is_available=True, began=began, now=now)
         return image
 
-    def _local(self, reference: str) -> Image | None:
-        try:
-            return self._images.resolve(reference)
-        except NotFoundError:
-            return None
+
+def _access_of(assignment: Assignment) -> ImageAccess:
+    template = assignment.spec.task
+    ownership = template.ownership
+    if ownership is None or stored_digest(template.container):
+        return FULL_ACCESS
+    return ImageAccess(
+        collection=ownership.collection,
+        subtrees=ownership.images,
+        has_host_access=ownership.has_host_access,
+    )
+
+
+def _local(images: Images, reference: str) -> Image | None:
+    try:
+        return images.resolve(reference)
+    except NotFoundError:
+        return None
 
 
 def _missing(assignment: Assignment, error: SwarmError, *, has_store: bool) -> SwarmError:

@@ -59,7 +59,9 @@ class Build:
                 from cli.build.agents import agent_sockets  # noqa: PLC0415 -- only with --ssh
 
                 agents = stack.enter_context(agent_sockets(options.ssh))
-            stream = self._stream = stack.enter_context(self._engine.duplex(self._path()))
+            query = {"collection": None}  # The path has it, also if it is the whole command's.
+            duplex = self._engine.duplex(self._path(), query=query)
+            stream = self._stream = stack.enter_context(duplex)
             calls = Calls(stream.write, self._sources, agents, options.output)
             stack.callback(calls.close)
             stack.callback(stream.cut)
@@ -82,6 +84,7 @@ class Build:
     def _path(self) -> str:
         pairs = [("t", tag) for tag in self._options.tags]
         pairs += [("builder", self._options.builder)] if self._options.builder else []
+        pairs += [("collection", self._options.collection)] if self._options.collection else []
         query = "&".join(encoded({name: value}) for name, value in pairs)
         return f"/build/v1?{query}" if query else "/build/v1"
 

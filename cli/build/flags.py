@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from cli.build.options import STDIN, BuildOptions, Output, Secret
 from cli.build.reporter import MODES
+from cli.collectionflag import COLLECTION
 from cli.errors import CommandError
 from cli.flags import Flag, Flags
 from cli.keyvalues import as_mapping, label
@@ -119,6 +120,7 @@ FLAGS = (
     Flag("build-context", "list", "Add a named context (name=path)", "", _named_context, many=True),
     BUILDER,
     Flag("cache-from", "list", "Images to use as cache sources", parse=_cache_sources, many=True),
+    COLLECTION,
     Flag(
         "cache-to",
         "string",
@@ -206,4 +208,5 @@ def options_of(flags: Flags, context: str) -> BuildOptions:
         local=flags.is_on("local"),
         builder=flags.text("builder"),
         output=flags.get("output"),
+        collection=flags.text("collection"),
     )

@@ -45,6 +45,7 @@ class BuildOptions(NamedTuple):
         ulimits: the name, the soft and the hard limit.
         local: the image does not enter the cluster's store.
         builder: the node that builds; "" lets the daemon choose.
+        collection: that of the image and of the cache; "" for the label's or the caller's default.
     """
 
     context: str
@@ -70,6 +71,7 @@ class BuildOptions(NamedTuple):
     local: bool = False
     builder: str = ""
     output: Output | None = None
+    collection: str = ""
 
 
 class BuiltImage(NamedTuple):

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any
 
+from cli.collectionflag import COLLECTION
 from cli.commands import common
 from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags, grouped
@@ -16,6 +17,10 @@ from cli.transport import filters, quoted
 from gotext.units import human_size
 from proto.references import Reference, parse_reference
 from proto.text import system_reason
+
+
+def _collection(flags: Flags) -> dict[str, str | None]:
+    return {"collection": flags.text("collection") or None}
 
 
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -30,6 +35,7 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     query = {
         "all": "1" if flags.is_on("all") else None,
         "filters": common.filters_of(flags, **more),
+        **_collection(flags),
     }
     form = flags.text("format")
     with_digests = flags.is_on("digests") or "{{.Digest}}" in form
@@ -86,12 +92,12 @@ def _history(console: Console, flags: Flags, arguments: list[str]) -> None:
     common.show(console, flags, view, rows)
 
 
-def _tag(console: Console, _flags: Flags, arguments: list[str]) -> None:
+def _tag(console: Console, flags: Flags, arguments: list[str]) -> None:
     source, target = arguments
     reference = parse_reference(target)
     if reference.digest:
         raise CommandError("refusing to create a tag with a digest reference")
-    query = {"repo": reference.familiar_name, "tag": reference.tagged().tag}
+    query = {"repo": reference.familiar_name, "tag": reference.tagged().tag, **_collection(flags)}
     console.engine.call("POST", f"/images/{quoted(source)}/tag", query)
 
 
@@ -169,6 +175,7 @@ def _pull(console: Console, flags: Flags, arguments: list[str]) -> None:
         "fromImage": reference.familiar_name,
         "tag": reference.digest or reference.tag or None,
         "platform": flags.text("platform") or None,
+        **_collection(flags),
     }
     stream = console.engine.stream(
         "POST", "/images/create", query, headers=_auth(console, reference)
@@ -182,7 +189,7 @@ def _push(console: Console, flags: Flags, arguments: list[str]) -> None:
     _check_trust(flags)
     _check_platform(console, flags, arguments)
     path = f"/images/{quoted(reference.familiar_name)}/push"
-    query = {"tag": reference.tag or None}
+    query = {"tag": reference.tag or None, **_collection(flags)}
     stream = console.engine.stream("POST", path, query, headers=_auth(console, reference))
     show_progress(console, stream, quiet=flags.is_on("quiet"))
     if flags.is_on("quiet"):
@@ -202,7 +209,11 @@ def _load(console: Console, flags: Flags, _arguments: list[str]) -> None:
         raise CommandError("requested load from stdin, but stdin is empty")
     source = _opened(path) if path else sys.stdin.buffer
     quiet = flags.is_on("quiet") or not console.is_terminal
-    query = {"quiet": "1" if quiet else "0", "platform": flags.text("platform") or None}
+    query = {
+        "quiet": "1" if quiet else "0",
+        "platform": flags.text("platform") or None,
+        **_collection(flags),
+    }
     with source:
         stream = console.engine.stream("POST", "/images/load", query, upload=source)
         show_progress(console, stream)
@@ -215,6 +226,7 @@ def _import(console: Console, flags: Flags, arguments: list[str]) -> None:
         "fromSrc": source if is_url else "-",
         "message": flags.text("message") or None,
         "platform": flags.text("platform") or None,
+        **_collection(flags),
     }
     if len(arguments) > 1:
         reference = parse_reference(arguments[1])
@@ -267,6 +279,7 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
     query = {
         "force": "1" if flags.is_on("force") else None,
         "noprune": "1" if flags.is_on("no-prune") else None,
+        **_collection(flags),
     }
     _check_platform(console, flags, arguments)
     errors: list[DaemonError] = []
@@ -298,7 +311,9 @@ def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
         )
         common.confirm(console, what, "image prune")
     wanted = grouped(flags.many("filter")) | {"dangling": [str(not everything).lower()]}
-    answer = console.engine.call("POST", "/images/prune", {"filters": filters(wanted)})
+    answer = console.engine.call(
+        "POST", "/images/prune", {"filters": filters(wanted), **_collection(flags)}
+    )
     deleted = answer.get("ImagesDeleted") or []
     if deleted:
         console.line("Deleted Images:")
@@ -313,6 +328,7 @@ _PLATFORM = Flag("platform", "string", 'Use this platform, formatted as "os[/arc
 _TRUST = Flag("disable-content-trust", "", "Skip image signing (default true)")
 _QUIET_OUTPUT = Flag("quiet", "", "Suppress verbose output", "q")
 _QUIET_IDS = Flag("quiet", "", "Only show image IDs", "q")
+_ONLY_IN = COLLECTION._replace(help="Only the images in this collection and below it")
 _ALL_TAGS = Flag("all-tags", "", "All tagged images in the repository", "a")
 
 LIST = Spec(
@@ -320,6 +336,7 @@ LIST = Spec(
     (
         Flag("all", "", "Show all images (default hides intermediate images)", "a"),
         Flag("cluster", "", "List the cluster's image store, with copies and users"),
+        _ONLY_IN,
         Flag("digests", "", "Show digests"),
         common.FILTER,
         common.FORMAT,
@@ -349,17 +366,30 @@ HISTORY = Spec(
     least=1,
     most=1,
 )
-TAG = Spec(_tag, (), "SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]", least=2, most=2, interspersed=False)
+TAG = Spec(
+    _tag,
+    (COLLECTION,),
+    "[OPTIONS] SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]",
+    least=2,
+    most=2,
+    interspersed=False,
+)
 PULL = Spec(
     _pull,
-    (_ALL_TAGS, _PLATFORM, _QUIET_OUTPUT, _TRUST),
+    (_ALL_TAGS, COLLECTION, _PLATFORM, _QUIET_OUTPUT, _TRUST),
     "[OPTIONS] NAME[:TAG|@DIGEST]",
     least=1,
     most=1,
 )
 PUSH = Spec(
     _push,
-    (_ALL_TAGS, _PLATFORM, _QUIET_OUTPUT, _TRUST),
+    (
+        _ALL_TAGS,
+        COLLECTION._replace(help="Push the image that has the name in this collection"),
+        _PLATFORM,
+        _QUIET_OUTPUT,
+        _TRUST,
+    ),
     "[OPTIONS] NAME[:TAG]",
     least=1,
     most=1,
@@ -367,6 +397,7 @@ PUSH = Spec(
 LOAD = Spec(
     _load,
     (
+        COLLECTION,
         Flag("input", "string", "Read from tar archive file, instead of STDIN", "i"),
         _PLATFORM,
         Flag("quiet", "", "Suppress the load output", "q"),
@@ -377,6 +408,7 @@ IMPORT = Spec(
     _import,
     (
         Flag("change", "list", "Apply Dockerfile instruction to the created image", "c", many=True),
+        COLLECTION,
         Flag("message", "string", "Set commit message for imported image", "m"),
         _PLATFORM,
     ),
@@ -395,6 +427,7 @@ REMOVE = Spec(
     _remove,
     (
         Flag("cluster", "", "Remove the name from the cluster's image store, not from this node"),
+        _ONLY_IN,
         Flag("force", "", "Force removal of the image", "f"),
         Flag("no-prune", "", "Do not delete untagged parents"),
         _PLATFORM,
@@ -407,6 +440,7 @@ PRUNE = Spec(
     _prune,
     (
         Flag("all", "", "Remove all unused images, not just dangling ones", "a"),
+        _ONLY_IN,
         common.FILTER._replace(short=""),
         Flag("force", "", "Do not prompt for confirmation", "f"),
     ),

@@ -1,4 +1,4 @@
-"""The commands for the cluster's image store: `image publish`, and `--cluster` of `ls` and `rm`."""
+"""The commands for the cluster's image store: `publish`, `move`, `--cluster` of `ls` and `rm`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import Any
 
+from cli.collectionflag import COLLECTION
 from cli.commands import common
 from cli.errors import CommandError
 from cli.flags import Flag, Flags
@@ -16,6 +17,7 @@ from cli.transport import quoted
 from cli.views import Listing, Row
 from gotext.durations import human_duration
 from gotext.units import human_size
+from proto.collections import ROOT
 from proto.storenames import STORE_PATH, publication_line
 
 VIEW = Listing(
@@ -30,6 +32,7 @@ VIEW = Listing(
         "Copies": "COPIES",
         "Managers": "MANAGERS",
         "Users": "USED BY",
+        "Collection": "COLLECTION",
     },
     columns=("Repository", "Tag", "Digest", "CreatedSince", "Size", "Copies", "Users"),
 )
@@ -54,13 +57,20 @@ def _rows(image: Mapping[str, Any], now: float, *, truncate: bool) -> Iterator[R
             "Copies": copies if image["Copies"] else f"{copies} missing",
             "Managers": ",".join(image["Copies"]),
             "Users": users,
+            "Collection": image.get("Collections", {}).get(name, ROOT) if image["Names"] else "",
         }
+
+
+def _refuse_collection(flags: Flags) -> None:
+    if flags.text("collection"):
+        raise CommandError("--collection cannot be used with --cluster: names there are unique")
 
 
 def list_stored(console: Console, flags: Flags, arguments: list[str]) -> None:
     """Show the images of the store, or those with a name that matches a pattern."""
     if flags.many("filter"):
         raise CommandError("--filter cannot be used with --cluster: give a name or a pattern")
+    _refuse_collection(flags)
     images = console.engine.get(f"{STORE_PATH}/images")
     truncate = not (flags.is_on("no-trunc") or flags.is_on("digests"))
     rows = [
@@ -79,6 +89,7 @@ def list_stored(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def remove_stored(console: Console, flags: Flags, arguments: list[str]) -> None:
     """Remove names from the store."""
+    _refuse_collection(flags)
 
     def remove(name: str) -> None:
         console.engine.delete(f"{STORE_PATH}/names/{quoted(name)}")
@@ -89,16 +100,42 @@ def remove_stored(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _publish(console: Console, flags: Flags, arguments: list[str]) -> None:
     def publish(name: str) -> None:
-        query = {"name": name, "node": flags.text("node") or None}
+        query = {
+            "name": name,
+            "node": flags.text("node") or None,
+            "collection": flags.text("collection") or None,
+        }
         answer = console.engine.post(f"{STORE_PATH}/publish", query=query)
         console.line(publication_line(answer["Name"], answer["Digest"], answer["Copies"]))
 
     common.each(arguments, publish)
 
 
+def _move(console: Console, flags: Flags, arguments: list[str]) -> None:
+    if not flags.text("collection"):
+        raise CommandError("the new collection is missing: set --collection")
+
+    def move(name: str) -> None:
+        query = {"name": name, "collection": flags.text("collection")}
+        console.engine.post(f"{STORE_PATH}/move", query=query)
+        console.line(name)
+
+    common.each(arguments, move)
+
+
+MOVE = Spec(
+    _move,
+    (COLLECTION._replace(help="The new collection"),),
+    "--collection PATH IMAGE [IMAGE...]",
+    least=1,
+    most=None,
+)
 PUBLISH = Spec(
     _publish,
-    (Flag("node", "string", "Publish the image of this node instead of the daemon's own"),),
+    (
+        COLLECTION,
+        Flag("node", "string", "Publish the image of this node instead of the daemon's own"),
+    ),
     "[OPTIONS] NAME[:TAG] [NAME[:TAG]...]",
     least=1,
     most=None,

@@ -13,7 +13,9 @@ from cli.commands.stack_inputs import Inputs
 from cli.errors import CommandError
 from cli.flags import Flags
 from cli.program import Console
+from cli.transport import filters
 from proto.errors import SwarmError
+from proto.names import NAMESPACE_LABEL
 from proto.references import with_tag
 from stack.builds import ServiceBuild
 
@@ -21,7 +23,11 @@ PARALLEL_BUILDS_MAX = 4
 
 
 def build_images(
-    console: Console, flags: Flags, builds: Mapping[str, ServiceBuild], inputs: Inputs
+    console: Console,
+    flags: Flags,
+    builds: Mapping[str, ServiceBuild],
+    inputs: Inputs,
+    stack: str = "",
 ) -> dict[str, str]:
     """Build, and return the digests by the images' names. The first failure stops all builds.
 
@@ -30,11 +36,11 @@ def build_images(
     """
     is_dry_run = flags.is_on("dry-run")
     needed = {other for build in builds.values() for other in build.after}
-    prepared = {}
+    collection, prepared = flags.text("collection") or _collection_of(console, stack), {}
     for name, build in builds.items():
         # A dry run moves no name, except on the building node for a build that needs it.
         tags = build.tags if not is_dry_run or name in needed else ()
-        options = _options(build)._replace(tags=tags, local=is_dry_run)
+        options = _options(build)._replace(tags=tags, local=is_dry_run, collection=collection)
         try:
             inputs.add_build(options)
             prepared[name] = Build(console.engine, options)
@@ -51,6 +57,14 @@ def build_images(
         if not image.published and not is_dry_run:
             raise CommandError(f"service {name} cannot be deployed from source: {image.note}")
     return {with_tag(builds[name].image): image.digest for name, image in built.items()}
+
+
+def _collection_of(console: Console, stack: str) -> str:
+    """Return the collection of a deployed stack, so that its images stay there; "" for none."""
+    query = {"filters": filters({"label": [f"{NAMESPACE_LABEL}={stack}"]})}
+    services = console.engine.get("/services", query) if stack else ()
+    found = {service.get("Collection", "") for service in services}
+    return found.pop() if len(found) == 1 else ""
 
 
 def _options(build: ServiceBuild) -> BuildOptions:

@@ -107,7 +107,7 @@ def _deploy(
             return {}
         from cli.commands.stack_build import build_images  # noqa: PLC0415 -- few stacks build
 
-        return build_images(console, flags, builds, inputs)
+        return build_images(console, flags, builds, inputs, stack)
 
     body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
     plan = send_plan(console, flags, stack_path(stack, "deploy"), body)

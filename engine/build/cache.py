@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from engine.build.link import Head
 from engine.build.options import flag_of, number_of
 from engine.convert.common import Json
 from engine.timestamps import rfc3339
+from proto.collections import ROOT
 from worker.build.api import Builder, CacheRecord
 
 FILTERS = ("until", "unused-for", "id", "type", "description", "inuse", "shared", "private")
 _KEEP_PARAMETERS = ("keep-storage", "reserved-space", "max-used-space")
 
 
-async def usage(builder: Builder) -> tuple[Json, ...]:
-    """Return all entries."""
-    return tuple(map(_record_to_json, await builder.cache_records()))
+async def usage(builder: Builder, subtrees: Sequence[str] = (ROOT,)) -> tuple[Json, ...]:
+    """Return the entries of some collections."""
+    return tuple(map(_record_to_json, await builder.cache_records(subtrees)))
 
 
 async def prune(builder: Builder, head: Head) -> tuple[Json, ...]:
@@ -25,6 +28,7 @@ async def prune(builder: Builder, head: Head) -> tuple[Json, ...]:
         everything=flag_of(head.parameter("all")),
         keep_bytes=max(number_of(name, head.parameter(name)) for name in _KEEP_PARAMETERS),
         filters=parse_filters(head.parameter("filters"), FILTERS),
+        subtrees=head.pruned,
     )
     return tuple(map(_record_to_json, removed))
 

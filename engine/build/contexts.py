@@ -16,6 +16,7 @@ import json
 import os
 import stat
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -107,21 +108,26 @@ class ContextStore:
             self._busy.discard(record_id)
 
     @contextlib.asynccontextmanager
-    async def copy_of(self, key: Sequence[str], description: str) -> AsyncIterator[Copy]:
+    async def copy_of(
+        self, key: Sequence[str], description: str, scope: str = ""
+    ) -> AsyncIterator[Copy]:
         """Reserve a copy of the directory that `key` identifies; it must include the caller."""
-        ids = (hashlib.sha256(encode_json([*key, i])).hexdigest()[:25] for i in itertools.count())
+        ids = (
+            hashlib.sha256(encode_json([*key, *filter(None, [scope]), i])).hexdigest()[:25]
+            for i in itertools.count()
+        )
         record_id = next(candidate for candidate in ids if candidate not in self._busy)
         place = self._directory / record_id
         self._busy.add(record_id)
         try:
             if not (place / "index").exists():
                 await in_thread(lambda _: _reset(place), place)
-            copy = Copy(place, self._check_disk, lambda size: self._note(place, description, size))
+            copy = Copy(place, self._check_disk, partial(self._note, place, description, scope))
             yield copy
         finally:
             self._busy.discard(record_id)
 
-    def _note(self, place: Path, description: str, size_bytes: int) -> None:
+    def _note(self, place: Path, description: str, scope: str, size_bytes: int) -> None:
         now, old = SystemClock().wall(), self._records.get(place.name)
         record = self._records[place.name] = CacheRecord(
             id=place.name,
@@ -131,6 +137,7 @@ class ContextStore:
             created=now if old is None else old.created,
             last_used=now,
             usage_count=1 if old is None else old.usage_count + 1,
+            scope=scope,
         )
         _write_new(place / "record", msgspec.json.encode((self._boot_id, record)))
 

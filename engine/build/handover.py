@@ -1,7 +1,8 @@
 """The daemon's side of a build: hands a request to this node's builder process or to another's.
 
-The daemon reads nothing of a build. For another node's builder it carries the client's data over
-the relay, lets it read base images from the cluster's store, and publishes its images.
+The daemon reads nothing of a build, but tells the builder its rights. For another node's builder it
+carries the client's data over the relay, lets it read base images from the cluster's store, and
+publishes its images.
 """
 
 from __future__ import annotations
@@ -16,8 +17,9 @@ from http import HTTPStatus
 import msgspec
 from aiohttp import web
 
-from engine.backend import Backend
 from engine.build.link import (
+    Authorize,
+    BuilderCall,
     Grant,
     Head,
     Link,
@@ -30,11 +32,14 @@ from engine.build.link import (
     linked,
     socket_pair,
 )
+from engine.build.rights import PUBLISH, authorized, build_access, check_builder
 from engine.gate.call import CALL
+from engine.gate.rights import rights_of
 from engine.relayupload import ANSWER_BYTES_MAX, status_in
 from engine.requests import backend_of
 from proto.buildwire import Frame, Kind
 from proto.errors import SwarmError, UnavailableError
+from proto.ids import ImageID
 from proto.objects import Node
 from proto.references import parse_reference
 
@@ -46,7 +51,8 @@ CALLS_MAX = 64
 class LocalBuilder:
     """This node's builder process."""
 
-    def __init__(self, connected: socket.socket) -> None:
+    def __init__(self, connected: socket.socket, request: web.Request) -> None:
+        self._request = request
         self._socket = connected
 
     async def run(self, head: Head, client: socket.socket | None = None) -> Outcome:
@@ -60,8 +66,10 @@ class LocalBuilder:
             socket.send_fds(self._socket, [b"\0"], [] if client is None else [client.fileno()])
             async with linked(self._socket) as link:
                 await link.send(Kind.CALL, 0, msgspec.json.encode(head))
-                frame = await link.receive()
-        if frame is None:
+                while (frame := await link.receive()) is not None and frame.kind == Kind.CALL:
+                    reply = authorized(self._request, None, decode(frame.payload, Authorize))
+                    await link.send(Kind.REPLY, frame.channel, msgspec.json.encode(reply))
+        if frame is None or frame.kind == Kind.CALL:
             raise UnavailableError("the builder process has stopped: see the daemon's log")
         return decode(frame.payload, Outcome)
 
@@ -70,13 +78,14 @@ class RemoteBuilder:
     """The builder process of another node."""
 
     def __init__(
-        self, backend: Backend, node: Node, link: Link, tags: Collection[str] | None
+        self, request: web.Request, node: Node, link: Link, tags: Collection[str] | None
     ) -> None:
-        """Begin with an open link; the node may publish only `tags`, unless that is None."""
-        self._backend = backend
+        """Begin with an open link. The node may publish only `tags`, or those of gRPC calls."""
+        self._request = request
+        self._backend = backend_of(request)
         self._node = node
         self._link = link
-        self._tags = tags
+        self._tags = tags or ()
         self._free_calls = asyncio.Semaphore(CALLS_MAX)
         self._granted: set[str] = set()
         self._grants = contextlib.ExitStack()
@@ -89,12 +98,19 @@ class RemoteBuilder:
         """
         name = name_of(self._node)
         head = msgspec.structs.replace(head, node=name)
+        watch = None
+        if head.operation == "grpc":
+            from engine.build.buildkit.asked import AskedNames  # noqa: PLC0415 -- loads protobuf
+
+            asked = AskedNames()
+            asked.feed(head.early)
+            self._tags, watch = asked.names, asked.feed
         await self._link.send(Kind.CALL, 0, msgspec.json.encode(head))
         async with contextlib.AsyncExitStack() as stack:
             stack.enter_context(self._grants)
             tasks = await stack.enter_async_context(Tasks())
             if client is not None:
-                tasks.spawn(self._link.send_from(client))
+                tasks.spawn(self._link.send_from(client, watch))
             while (frame := await self._link.receive()) is not None:
                 if frame.kind == Kind.RESULT:
                     return decode(frame.payload, Outcome)
@@ -107,22 +123,26 @@ class RemoteBuilder:
 
     async def _reply(self, call: Frame, *, fetches: bool) -> None:
         try:
-            asked: Publish | Grant = decode(call.payload, Publish | Grant)  # type: ignore[arg-type]  # a union
-            reply = await (
-                self._grant(asked.reference)
-                if isinstance(asked, Grant)
-                else self._publish(asked, fetches=fetches)
-            )
+            asked: BuilderCall = decode(call.payload, BuilderCall)  # type: ignore[arg-type]  # a union
+            reply: object
+            if isinstance(asked, Authorize):
+                reply = authorized(self._request, self._node, asked)
+            elif isinstance(asked, Grant):
+                reply = await self._grant(asked)
+            else:
+                reply = await self._publish(asked, fetches=fetches)
             await self._link.send(Kind.REPLY, call.channel, msgspec.json.encode(reply))
         except SwarmError as error:
             await self._link.send(Kind.ERROR, call.channel, msgspec.json.encode(error.message))
         finally:
             self._free_calls.release()
 
-    async def _grant(self, reference: str) -> str:
+    async def _grant(self, asked: Grant) -> str:
         """Let the node read a base image until the request ends."""
-        store = self._backend.cluster_images
-        digest = await store.digest_of(reference)
+        store, reference = self._backend.cluster_images, asked.reference
+        digest = await store.digest_of(
+            reference, build_access(self._request, self._node, asked.label)
+        )
         if digest and digest not in self._granted:
             self._granted.add(digest)
             self._grants.enter_context(store.granted(self._node.id, digest))
@@ -130,19 +150,25 @@ class RemoteBuilder:
 
     async def _publish(self, built: Publish, *, fetches: bool) -> Published:
         """Publish the node's image. Docker's clients also expect it on the node that they asked."""
-        if self._tags is not None and not set(built.names) <= set(self._tags):
+        if not all(name in self._tags for name in built.names):
             raise UnavailableError(f"node {name_of(self._node)} has built other tags than asked")
         store = self._backend.cluster_images
-        publications = await store.publish(built.names, self._node.id)
+        access = build_access(self._request, self._node, built.label).only_own()
+        rights_of(self._request).require(PUBLISH, access.collection)
+        publications = await store.publish(built.names, self._node.id, access)
         if fetches:
-            stored = next((each.name for each in publications if each.digest), None)
+            stored = next(
+                (f"{each.name}@{each.digest}" for each in publications if each.digest), None
+            )
             image_id = None if stored is None else await store.fetch(stored)
             if image_id != built.image_id:
                 await store.copy_from(self._node.id, built.image_id)
+            images = self._backend.images.within(access)
+            await images.adopt(ImageID(built.image_id))
             for name in built.names:
-                await self._backend.images.tag(built.image_id, name)
+                await images.tag(built.image_id, name)
             entered = [each.name for each in publications if each.digest]
-            await self._backend.images.mark_published(entered, built.image_id)
+            await images.mark_published(entered, built.image_id)
         note = "\n".join(publication.message for publication in publications)
         return Published(all(publication.digest for publication in publications), note)
 
@@ -163,8 +189,9 @@ async def opened_builder(
     """
     backend = backend_of(request)
     if node is not None:
+        check_builder(request, node)
         async with _relayed(request, node) as link:
-            yield RemoteBuilder(backend, node, link, tags)
+            yield RemoteBuilder(request, node, link, tags)
         return
     async with backend.builds.use() as path:
         with socket.socket(socket.AF_UNIX) as connected:
@@ -173,7 +200,7 @@ async def opened_builder(
                 await asyncio.get_running_loop().sock_connect(connected, str(path))
             except OSError as error:
                 raise UnavailableError(f"cannot reach the builder process: {error}") from error
-            yield LocalBuilder(connected)
+            yield LocalBuilder(connected, request)
 
 
 @contextlib.asynccontextmanager

@@ -15,22 +15,38 @@ from typing import Any, Protocol, Self, TypeVar
 
 import msgspec
 
+from engine.build import allowlist
 from engine.build.archives import read_in_context, unpack_context
 from engine.build.contexts import ContextStore, Sender
 from engine.build.events import Events
-from engine.build.link import Grant, Head, Publish, Published, Tasks, decode, until_closed
+from engine.build.link import (
+    Authorize,
+    Authorized,
+    BuilderCall,
+    Grant,
+    Head,
+    Outcome,
+    Publish,
+    Published,
+    Tasks,
+    decode,
+    until_closed,
+)
 from engine.build.listing import followed_paths
 from engine.build.options import Options
 from engine.build.rendezvous import Rendezvous
 from gotext.units import human_size
 from proto.buildwire import is_archive
+from proto.collections import COLLECTION_LABEL, ROOT
 from proto.errors import InvalidError, SwarmError
+from proto.imageaccess import FULL_ACCESS
 from proto.objects import RegistryAuth
 from proto.text import printable, quoted
 from worker.build.api import Builder, BuildResult, BuildWarning, Places, RootExport
 from worker.build.dockerfile.sources import git_source
 from worker.build.plan import UrlSource
 from worker.files import tree
+from worker.images.addresses import needs_host_access
 from worker.images.work import StreamReader, Watched, in_thread, sentence_of
 
 T = TypeVar("T")
@@ -88,7 +104,7 @@ class Request:
     """A request of a client, which may run several builds.
 
     Attributes:
-        ask_manager: calls the manager that has relayed the request, and returns its reply.
+        ask_manager: calls the daemon that the client has asked, and returns its reply.
         built_tags, failure: what the audit log learns.
     """
 
@@ -97,7 +113,7 @@ class Request:
         shared: Shared,
         head: Head,
         client: socket.socket,
-        ask_manager: Callable[[Publish | Grant], Awaitable[bytes]],
+        ask_manager: Callable[[BuilderCall], Awaitable[bytes]],
     ) -> None:
         self.shared = shared
         self.head = head
@@ -143,7 +159,33 @@ class Job:
         self._stack = contextlib.AsyncExitStack()
 
     async def __aenter__(self) -> Self:
+        """Get the rights of the build, and check its options against them."""
+        head, wanted = self._request.head, self.options.request
+        reply = Authorized(access=FULL_ACCESS, may_publish=True)
+        if head.authorizes:
+            call = Authorize(self._label, wanted.tags, wanted.push)
+            reply = decode(await self._request.ask_manager(call), Authorized)
+        Outcome(error=reply.error, status=reply.status).check()
+        access = reply.access
+        assert access is not None
+        privileged = (*self.options.privileged, *allowlist.of_request(wanted))
+        if privileged and not access.has_host_access:
+            raise needs_host_access(f"building with {printable(', '.join(privileged), 300)}")
+        own_scope = head.caller if head.is_restricted else ""
+        self.options = self.options.with_request(
+            access=access,
+            scope=own_scope if access.collection == ROOT else access.collection,
+            local=wanted.local or not reply.may_publish,
+        )
+        if wanted.tags and not wanted.local and not reply.may_publish:
+            text = "the image stays on this node: publishing it needs the permission image.publish"
+            self._events.add(BuildWarning(text=text))
         return self
+
+    @property
+    def _label(self) -> str:
+        """The collection that the client's `--label` names; a Dockerfile's `LABEL` names none."""
+        return self.options.request.labels.get(COLLECTION_LABEL, "")
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         await self._stack.aclose()
@@ -180,19 +222,28 @@ class Job:
     async def _fetch(self, url: str, *, is_main: bool) -> Path:
         from worker.build import remote  # noqa: PLC0415 -- aiohttp would slow the first build down
 
-        directory = self._scratch()
+        directory, may_reach_node = self._scratch(), self.options.request.access.has_host_access
         if (repository := git_source(url)) is not None:
             token = await self._client.secret("GIT_AUTH_TOKEN") or b""
             async with self.ssh_agent("default") as agent:
                 text = token.decode(errors="replace").strip()
-                await remote.checkout(repository, directory, ssh_socket=agent, token=text)
+                await remote.checkout(
+                    repository,
+                    directory,
+                    ssh_socket=agent,
+                    token=text,
+                    has_host_access=may_reach_node,
+                )
             return directory
         if not url.startswith(("http://", "https://")):
             raise InvalidError("a remote context must be a git repository or an HTTP(S) URL")
         file = directory / "context"
         free_bytes = shutil.disk_usage(directory).free
         await remote.download(
-            UrlSource(url=url, filename=file.name), directory, bytes_max=free_bytes // 2
+            UrlSource(url=url, filename=file.name),
+            directory,
+            bytes_max=free_bytes // 2,
+            has_host_access=may_reach_node,
         )
         with file.open("rb") as opened:
             if not is_archive(opened.read(_TAR_HEADER_BYTES)):
@@ -223,11 +274,7 @@ class Job:
         head, wanted = self._request.head, self.options.request
         for warning in filter(None, (head.warning, *self.options.warnings)):
             self._events.add(BuildWarning(text=warning))
-        request = msgspec.structs.replace(
-            wanted,
-            local=wanted.local or bool(head.node),
-            scope=head.caller if head.is_restricted else "",
-        )
+        request = msgspec.structs.replace(wanted, local=wanted.local or bool(head.node))
         result = await self._shared.builder.build(request, self, self._events.add, export=export)
         self._request.built_tags += result.tags
         if not head.node or export is not None:
@@ -236,10 +283,11 @@ class Job:
             return msgspec.structs.replace(result, note=f"The image is only on node {head.node}")
         with self._events.step(f"transferring the image from node {head.node}"):
             reply = decode(
-                await self._request.ask_manager(Publish(result.image_id, wanted.tags)), Published
+                await self._request.ask_manager(Publish(result.image_id, wanted.tags, self._label)),
+                Published,
             )
         if reply.is_published:
-            await self._shared.builder.mark_published(result)
+            await self._shared.builder.mark_published(result, wanted.access)
         return msgspec.structs.replace(result, published=reply.is_published, note=reply.note)
 
     async def context(self, name: str, paths: Sequence[str] | None) -> Path:
@@ -257,7 +305,9 @@ class Job:
             key = [self._request.head.caller, await self._client.directory_key(offered), name]
             key += [request.dockerfile_name, request.target]
             copy = await self._stack.enter_async_context(
-                self._shared.contexts.copy_of(key, f"local source for {name or 'context'}")
+                self._shared.contexts.copy_of(
+                    key, f"local source for {name or 'context'}", request.scope
+                )
             )
             try:
                 async with self._client.directory(offered, followed_paths(paths)) as sender:
@@ -283,7 +333,7 @@ class Job:
         """Ask the manager that has relayed the build for an image of the cluster's store."""
         if not self._request.head.node:
             return ""
-        return decode(await self._request.ask_manager(Grant(reference)), str)
+        return decode(await self._request.ask_manager(Grant(reference, self._label)), str)
 
     @contextlib.asynccontextmanager
     async def ssh_agent(self, agent_id: str) -> AsyncIterator[Path | None]:

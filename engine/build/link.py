@@ -10,13 +10,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Literal, TypeVar
 
 import msgspec
 
 from proto.buildwire import HEADER, PIECE_BYTES, Frame, Kind, decode_header, encode_frame
+from proto.collections import ROOT
 from proto.errors import InvalidError, SwarmError, make_error
+from proto.imageaccess import ImageAccess
 
 T = TypeVar("T")
 
@@ -34,6 +36,8 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
         early: what the client has sent after the request, before the daemon handed it over.
         node: the builder's node if the daemon is on another one, which then publishes the images.
         warning: is shown at the start of each build.
+        authorizes: whether the daemon expects `Authorize`, which earlier versions do not know.
+        listed, pruned: the collections whose cache the caller may list and prune.
     """
 
     operation: Operation
@@ -44,6 +48,9 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
     early: bytes = b""
     node: str = ""
     warning: str = ""
+    authorizes: bool = False
+    listed: tuple[str, ...] = (ROOT,)
+    pruned: tuple[str, ...] = (ROOT,)
 
     def parameter(self, name: str) -> str:
         """Return the first value of a query parameter; "" if it is absent."""
@@ -70,17 +77,39 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
             raise make_error(SwarmError, self.error, {"http_status": self.status})
 
 
+class Authorize(msgspec.Struct, frozen=True, tag=True):
+    """A builder asks for the rights of a build with this collection label; see `Authorized`."""
+
+    label: str
+    tags: tuple[str, ...]
+    pushes: bool
+
+
+class Authorized(msgspec.Struct, frozen=True, kw_only=True):
+    """The rights of a build, or the `error` with its HTTP `status` if it must not run."""
+
+    access: ImageAccess | None = None
+    may_publish: bool = False
+    error: str = ""
+    status: int = 500
+
+
 class Publish(msgspec.Struct, frozen=True, tag=True):
     """Another node's builder asks the manager to publish its image; the reply is `Published`."""
 
     image_id: str
     names: tuple[str, ...]
+    label: str = ""
 
 
 class Grant(msgspec.Struct, frozen=True, tag=True):
     """It asks to read an image of the cluster's store; the reply is `NAME@DIGEST`, or ""."""
 
     reference: str
+    label: str = ""
+
+
+BuilderCall = Authorize | Publish | Grant
 
 
 class Published(msgspec.Struct, frozen=True):
@@ -125,12 +154,16 @@ class Link:
         except (asyncio.IncompleteReadError, ConnectionError):
             return None
 
-    async def send_from(self, source: socket.socket) -> None:
-        """Send all that a socket receives, and then its end."""
+    async def send_from(
+        self, source: socket.socket, watch: Callable[[bytes], None] | None = None
+    ) -> None:
+        """Send all that a socket receives, and then its end; `watch` gets each piece first."""
         loop = asyncio.get_running_loop()
         # A connection that breaks has ended, and whoever reads the link notices a broken link.
         with contextlib.suppress(ConnectionError):
             while data := await loop.sock_recv(source, PIECE_BYTES):
+                if watch is not None:
+                    watch(data)
                 await self.send(Kind.DATA, 0, data)
         with contextlib.suppress(ConnectionError):
             await self.send(Kind.END)

@@ -15,11 +15,10 @@ from engine.build import cache, classic, native
 from engine.build.job import Request, Shared
 from engine.build.link import (
     UNEXPECTED,
-    Grant,
+    BuilderCall,
     Head,
     Link,
     Outcome,
-    Publish,
     Tasks,
     decode,
     deliver,
@@ -121,7 +120,7 @@ class _Handover:
             elif sink is not None and not frame.channel:
                 await deliver(frame, sink)
 
-    async def _ask_manager(self, call: Publish | Grant) -> bytes:
+    async def _ask_manager(self, call: BuilderCall) -> bytes:
         channel = next(self._channels)
         self._replies[channel] = asyncio.get_running_loop().create_future()
         reply = self._replies[channel]
@@ -159,7 +158,7 @@ class _Handover:
             case "cancel":
                 request.cancel(request.head.parameter("id"))
             case "usage":
-                return Outcome(records=await cache.usage(self._shared.builder))
+                return Outcome(records=await cache.usage(self._shared.builder, request.head.listed))
             case "prune":
                 return Outcome(records=await cache.prune(self._shared.builder, request.head))
             case "relayed":

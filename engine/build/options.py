@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from engine.build import allowlist
 from engine.build.link import Head
 from proto.errors import InvalidError, NotImplementedYetError
 from proto.objects import RegistryAuth
@@ -36,6 +37,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         remote: the URL of the context; "" if the client provides it.
         directories: for each named context on the client, the name under which it offers that.
         archives: the URL of each named context that is downloaded.
+        privileged: the options that need `host.access` and are not part of `request`.
     """
 
     request: BuildRequest
@@ -43,6 +45,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     directories: Mapping[str, str] = {}
     archives: Mapping[str, str] = {}
     warnings: tuple[str, ...] = ()
+    privileged: tuple[str, ...] = ()
 
     def with_request(self, **changes: Any) -> Options:
         """Return these options with other fields in the request."""
@@ -166,7 +169,12 @@ def options_of_query(head: Head) -> Options:
         ulimits=tuple((limit.name, limit.soft, limit.hard) for limit in ulimits),
     )
     warnings = limit_warnings({name: get(name) for name in head.query})
-    return Options(request=request, remote=get("remote"), warnings=warnings)
+    return Options(
+        request=request,
+        remote=get("remote"),
+        warnings=warnings,
+        privileged=tuple(allowlist.of_query(head.query)),
+    )
 
 
 class NativeOptions(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

@@ -9,14 +9,18 @@ import msgspec
 from engine.gate.policy import Resource
 from engine.gate.targets import resource_of
 from engine.timestamps import rfc3339
+from manager.control.images.access import collections_of
 from manager.store import View
 from manager.store.imagecopies import managers_of
+from proto.collections import ROOT
 from proto.imagestore import stored_digest
 from proto.names import NAMESPACE_LABEL
 from proto.objects import ClusterImage
 
 
-class WireStoredImage(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+class WireStoredImage(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="pascal"
+):
     """An image of the store.
 
     Attributes:
@@ -27,6 +31,7 @@ class WireStoredImage(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"
         problems: why other managers cannot store it, by their names.
         services: the services that run it.
         rollbacks: the services and stack revisions that keep it for a rollback.
+        collections: the collection of each of its names, unless that is `/`.
     """
 
     digest: str
@@ -41,6 +46,7 @@ class WireStoredImage(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"
     problems: dict[str, str]
     services: list[str]
     rollbacks: list[str]
+    collections: dict[str, str] = {}
 
 
 def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireStoredImage]:
@@ -48,19 +54,25 @@ def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireSto
     managers = {
         node.id: node.name or node.id for node in map(view.nodes.get, managers_of(view)) if node
     }
+    hidden = {key for key, name in managers.items() if not shows(Resource("node", key, name))}
+    managers |= dict.fromkeys(hidden, "(hidden)")
     found = []
     for image in sorted(view.images, key=lambda image: (-image.created_at, image.id)):
-        names = sorted(view.image_tags.find_ids("image", image.id))
-        visible = [name for name in names if shows(Resource("image", image.image_id, name))]
-        is_last_shown = shows(Resource("image", image.image_id, image.name))
-        if not visible and (names or not is_last_shown):
+        tags = sorted(view.image_tags.find("image", image.id), key=lambda tag: tag.id)
+        visible = [tag for tag in tags if shows(_named(image, tag.id, tag.collection))]
+        are_shown = [shows(_named(image, image.name, path)) for path in collections_of(image)]
+        is_named_here = {tag.collection for tag in tags} >= set(collections_of(image))
+        if not visible and (is_named_here or not any(are_shown)):
             continue
+        # The last name may be that of any of its collections.
+        is_last_shown = all(are_shown)
         services, rollbacks = _users(view, image, shows)
         found.append(
             WireStoredImage(
                 digest=image.id,
                 image_i_d=image.image_id,
-                names=visible,
+                names=[tag.id for tag in visible],
+                collections={tag.id: tag.collection for tag in visible if tag.collection != ROOT},
                 last_name=image.name if is_last_shown else "",
                 created_at=rfc3339(image.created_at),
                 size=image.size_bytes,
@@ -75,6 +87,10 @@ def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireSto
             )
         )
     return found
+
+
+def _named(image: ClusterImage, name: str, collection: str) -> Resource:
+    return Resource("image", image.image_id, name, collection=collection)
 
 
 def _users(

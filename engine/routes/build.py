@@ -17,13 +17,18 @@ from engine.build.placement import labelled_builder
 from engine.convert.common import Json
 from engine.frames import JSON_LINES_TYPE, error_line
 from engine.gate.call import CALL, note_failure
+from engine.gate.rights import rights_of
 from engine.gate.route import UPLOAD, Doc, Route
 from engine.gate.targets import whole
 from engine.requests import STREAMS, backend_of, json_response
 from engine.takeover import Answered, detached
 from engine.uploads import upload_of
+from manager.access.actions import SCHEDULE
+from manager.access.rights import Rights
 from proto.buildwire import PIECE_BYTES
+from proto.collections import collection_of_node
 from proto.errors import DeniedError, SwarmError, UnavailableError
+from proto.levels import ACCESS_LEVEL
 from proto.objects import Node
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -43,12 +48,27 @@ def _chosen_node(request: web.Request) -> tuple[Node | None, str]:
     backend, wanted = backend_of(request), request.query.get("builder", "")
     if wanted == "self" or not (wanted or backend.is_manager):
         return None, ""
-    control = backend.control()
+    control, rights = backend.control(), rights_of(request)
     if not wanted:
-        level = control.cluster.get().feature_level
-        return labelled_builder(control.nodes.all(), backend.node_id, level)
+        nodes = [node for node in control.nodes.all() if _may_build(rights, node)]
+        return labelled_builder(nodes, backend.node_id, control.cluster.get().feature_level)
     node = control.nodes.get(wanted)
-    return (None if node.id == backend.node_id else node), ""
+    if node.id == backend.node_id:
+        return None, ""
+    rights.require(SCHEDULE, collection_of_node(node), f"node {node.name}")
+    return node, ""
+
+
+def _may_build(rights: Rights, node: Node) -> bool:
+    """Tell whether the label of a node moves the caller's builds there."""
+    is_upgraded = node.description.engine.feature_level >= ACCESS_LEVEL
+    return rights.is_admin or (is_upgraded and rights.may_schedule(node))
+
+
+def _cache_of(request: web.Request, action: str) -> tuple[str, ...]:
+    """Return the collections on whose build cache the caller has an action."""
+    rights = rights_of(request)
+    return () if rights.is_admin and request[CALL].is_restricted else rights.collections(action)
 
 
 def _head_of(
@@ -63,6 +83,9 @@ def _head_of(
         headers={name: _well_formed(headers[name]) for name in _PASSED_HEADERS if name in headers},
         early=early,
         warning=warning,
+        authorizes=True,
+        listed=_cache_of(request, "build.list"),
+        pruned=_cache_of(request, "build.prune"),
     )
 
 
@@ -200,8 +223,8 @@ async def _ask(request: web.Request, operation: Operation, node: Node | None) ->
 
 
 async def own_cache_records(request: web.Request) -> Sequence[Json]:
-    """List this node's build cache; nothing for a restricted caller, or without a builder."""
-    if request[CALL].is_restricted:
+    """List this node's build cache, as far as the caller may; nothing without a builder."""
+    if not _cache_of(request, "build.list"):
         return ()
     try:
         return await _ask(request, "usage", None)
@@ -239,7 +262,13 @@ _BUILDER = (
 
 ROUTES = (
     Route(
-        "POST", "/build", build, "build.create", _BUILD, body=UPLOAD, audited_query=("t", "builder")
+        "POST",
+        "/build",
+        build,
+        "build.create",
+        _BUILD,
+        body=UPLOAD,
+        audited_query=("t", "builder", "collection"),
     ),
     Route("POST", "/build/cancel", cancel, "build.create", _BUILD, audited_query=("id",)),
     Route("POST", "/build/prune", prune, "build.prune", _BUILD, audited_query=("all", "builder")),
@@ -251,10 +280,14 @@ ROUTES = (
         build_native,
         "build.create",
         _BUILD,
-        audited_query=("t", "builder"),
+        audited_query=("t", "builder", "collection"),
         doc=Doc(
             "Turn the connection into a build that asks the client for changed files and secrets.",
-            query={"t": "A name for the image; may be repeated.", "builder": _BUILDER},
+            query={
+                "t": "A name for the image; may be repeated.",
+                "builder": _BUILDER,
+                "collection": "The collection of the image and of the cache.",
+            },
             response=FRAMES_TYPE,
         ),
     ),

@@ -42,6 +42,7 @@ from engine.requests import (
     flag,
     json_response,
 )
+from engine.routes.imageaccess import visible_images
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, UnavailableError
 from proto.ids import ContainerID, ImageID
 from worker.standalone.addressing import main_mac
@@ -60,7 +61,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     if "network" in filters:
         wanted, networks = set(filters["network"]), _networks_by_container(backend, found)
         found = [one for one in found if wanted & _names_of(networks.get(one.id, {}))]
-    found = select_containers(found, filters, _descendants(backend, filters))[: limit or None]
+    found = select_containers(found, filters, _descendants(request, filters))[: limit or None]
     now, version = request.app[CLOCK].wall(), api_version_of(request)
     listed = await described(backend, found, now=now, has_sizes=flag(request, "size"))
     return json_response([older.container_summary(one, version) for one in listed])
@@ -158,13 +159,14 @@ def _limit_of(request: web.Request) -> int:
         raise InvalidError(f"invalid limit {text!r}: use a number of containers") from None
 
 
-def _descendants(backend: Backend, filters: Filters) -> frozenset[ImageID]:
+def _descendants(request: web.Request, filters: Filters) -> frozenset[ImageID]:
     """Return the images in the filter `ancestor`, and the images that were built on them."""
-    images = backend.images.images()
+    store = visible_images(request)
+    images = store.images()
     found: set[ImageID] = set()
     for ref in filters.get("ancestor", ()):
         try:
-            ancestor = backend.images.resolve(ref)
+            ancestor = store.resolve(ref)
         except NotFoundError:
             continue  # As in the Engine, an unknown image matches no container.
         layers = ancestor.diff_ids

@@ -19,8 +19,11 @@ from engine.gate.targets import (
     DAEMON,
 )
 from engine.requests import FRESHNESS, backend_of, json_response, registry_auth
+from engine.routes.imageaccess import images_with, reading_access
+from manager.control.images.access import USE
 from manager.control.images.pinning import find_image
 from proto.errors import NotFoundError, UnavailableError
+from proto.imageaccess import ImageAccess
 from proto.json_text import JsonError, decode_json
 from proto.references import Reference, has_host, parse_tagged
 from worker.images.config import digest_of
@@ -38,16 +41,19 @@ _MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Ask the registry for an image's digest and platforms."""
     reference = parse_tagged(request.match_info["name"])
-    if (stored := await _in_store(request)) is not None:
+    access = reading_access(request, USE)
+    if (stored := await _in_store(request, access)) is not None:
         return json_response(stored)
     from worker.images import sources  # noqa: PLC0415 -- loaded on first use
 
-    _refuse_local(request, reference)
+    _refuse_local(request, reference, access)
     auth, limits = registry_auth(request), sources.quick_limits(CONNECT_SECONDS_MAX)
     try:
         async with (
             asyncio.timeout(REGISTRY_SECONDS_MAX),
-            sources.open_repository(reference, auth, limits) as repository,
+            sources.open_repository(
+                reference, auth, limits, has_host_access=access.has_host_access
+            ) as repository,
         ):
             manifest = await repository.manifest(reference)
             parsed = parse_manifest(manifest, reference.familiar)
@@ -63,7 +69,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     return json_response(distribution_to_json(manifest, platforms or []))
 
 
-async def _in_store(request: web.Request) -> Json | None:
+async def _in_store(request: web.Request, access: ImageAccess) -> Json | None:
     """Describe the image if the cluster's store has it.
 
     `LocalImageDiffers` is not in Docker's API. It says that this node has another image under that
@@ -73,11 +79,11 @@ async def _in_store(request: web.Request) -> Json | None:
     if not backend.is_manager or has_host(name):
         return None
     await request.app[FRESHNESS].is_fresh(backend)
-    image = find_image(backend.control().cluster.state(), name)
+    image = find_image(backend.control().cluster.state(), name, access)
     if image is None:
         return None
     try:
-        differs = backend.images.resolve(name).id != image.image_id
+        differs = images_with(request, access).resolve(name).id != image.image_id
     except NotFoundError:
         differs = False
     platform = {"architecture": image.architecture, "os": image.os, "variant": image.variant}
@@ -86,9 +92,9 @@ async def _in_store(request: web.Request) -> Json | None:
     return found | ({"LocalImageDiffers": True} if differs else {})
 
 
-def _refuse_local(request: web.Request, reference: Reference) -> None:
+def _refuse_local(request: web.Request, reference: Reference, access: ImageAccess) -> None:
     try:
-        image = backend_of(request).images.resolve(reference.familiar)
+        image = images_with(request, access).resolve(reference.familiar)
     except NotFoundError:
         return
     backend = backend_of(request)

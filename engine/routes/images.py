@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from functools import partial
 
@@ -28,7 +29,7 @@ from engine.filters import (
 )
 from engine.frames import json_line, stream_line
 from engine.gate.authorize import check_filter
-from engine.gate.call import note_failure
+from engine.gate.call import declared, note_failure
 from engine.gate.policy import Resource
 from engine.gate.route import UPLOAD, Consistency, Route
 from engine.gate.targets import (
@@ -53,24 +54,47 @@ from engine.requests import (
     registry_auth,
     to_the_end,
 )
-from engine.routes.containers import users_of_images
+from engine.routes.containers import users_of_images, visible_containers
+from engine.routes.imageaccess import (
+    check_store_name,
+    image_lookup,
+    images_with,
+    reading_access,
+    visible_images,
+    writing_access,
+)
 from engine.streams import with_progress
 from engine.uploads import upload_of
+from proto.collections import ROOT
 from proto.errors import InvalidError, NotImplementedYetError, SwarmError
+from proto.ids import ImageID
+from proto.imageaccess import FULL_ACCESS
 from proto.references import Reference, parse_reference, parse_tagged
 from proto.waiting import closing
 from worker.images.api import Deletion, Image, PushedManifest
 from worker.images.content import ProgressSink
+from worker.images.removal import ImageUse, Uses
+from worker.images.store import ImageStore
 
 
 def image_resource(image: Image) -> Resource:
     """Describe an image for the policy, by its first tag."""
-    return Resource("image", image.id, next(iter(image.repo_tags), ""), image.config.labels)
+    name = next(iter(image.repo_tags), "")
+    return Resource("image", image.id, name, image.config.labels, image.collections[0])
+
+
+def _collection_member(image: Image) -> Json:
+    """Return the member `Collection`, which is left out for `/`."""
+    return {} if image.collections[0] == ROOT else {"Collection": image.collections[0]}
 
 
 async def _lookup(request: web.Request, reference: str) -> Resource:
-    image = backend_of(request).images.resolve(reference)
-    return Resource("image", image.id, reference, image.config.labels)
+    return await image_lookup(request, reference, declared(request).action)
+
+
+def _images(request: web.Request) -> ImageStore:
+    """Return the images on which the caller has the action of the request."""
+    return visible_images(request, declared(request).action)
 
 
 _IMAGE = in_path("image", "name", _lookup, pins=False)  # Removing a tag is not removing the ID.
@@ -107,7 +131,7 @@ def _pushed(request: web.Request, _body: object) -> list[str]:
 
 def _bounds(request: web.Request, filters: Filters) -> ImageBounds:
     """Return the limits of the creation time that the filters set, alone or together."""
-    images = backend_of(request).images
+    images = _images(request)
     before = [images.resolve(ref).created for ref in filters.get("before", ())]
     since = [images.resolve(ref).created for ref in filters.get("since", ())]
     until = until_of(filters, request.app[CLOCK].wall())
@@ -115,19 +139,38 @@ def _bounds(request: web.Request, filters: Filters) -> ImageBounds:
     return ImageBounds(before=min(before) if before else None, since=max(since) if since else None)
 
 
+def _users(request: web.Request) -> Counter[ImageID]:
+    """Count the containers of each image that the caller may see."""
+    if visibility_of(request).is_complete:
+        return users_of_images(backend_of(request))
+    return Counter(container.image_id for container in visible_containers(request))
+
+
+def _visible_uses(request: web.Request) -> Uses:
+    """Return the images of the containers that the caller may see; only those stop a removal."""
+    if visibility_of(request).is_complete:
+        return backend_of(request).images_in_use()
+    containers = sorted(visible_containers(request), key=lambda container: container.is_up)
+    return {
+        container.image_id: ImageUse(container_id=container.id, is_running=container.is_up)
+        for container in containers
+    }
+
+
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List images, newest first."""
-    backend, version = backend_of(request), api_version_of(request)
+    version = api_version_of(request)
     filters = parse_filters(request.query.get("filters", ""), IMAGE_FILTERS)
     if version >= (1, 54) and flag(request, "identity") and not flag(request, "manifests"):
         raise InvalidError("conflicting options: identity requires manifests=1")
     await check_filter(request, _IMAGE, (*filters.get("before", ()), *filters.get("since", ())))
-    visible = visibility_of(request).rows(backend.images.images(), image_resource)
+    visible = visibility_of(request).rows(_images(request).images(), image_resource)
     images = select_images(visible, filters, _bounds(request, filters))
     # Older versions never said how many containers use an image.
-    users = users_of_images(backend) if version >= (1, 51) else None
+    users = _users(request) if version >= (1, 51) else None
     listed = [
         image_summary_to_json(image, containers=-1 if users is None else users[image.id])
+        | _collection_member(image)
         for image in images
     ]
     return json_response([older.image_summary(one, version) for one in listed])
@@ -143,22 +186,22 @@ async def search(_request: web.Request) -> web.StreamResponse:
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe an image."""
     backend = backend_of(request)
-    image = backend.images.resolve(request.match_info["name"])
+    image = _images(request).resolve(request.match_info["name"])
     members = image_to_json(image, backend.facts().driver)
-    return json_response(older.image(members, api_version_of(request)))
+    return json_response(older.image(members, api_version_of(request)) | _collection_member(image))
 
 
 async def attestations(request: web.Request) -> web.StreamResponse:
     """List the attestations of an image. Images here are kept without any."""
     if api_version_of(request) < (1, 55):
         raise web.HTTPNotFound
-    backend_of(request).images.resolve(request.match_info["name"])
+    _images(request).resolve(request.match_info["name"])
     return json_response([])
 
 
 async def history(request: web.Request) -> web.StreamResponse:
     """Return the history of an image."""
-    images = backend_of(request).images
+    images = _images(request)
     image = images.resolve(request.match_info["name"])
     known = {
         other.id: other for other in visibility_of(request).rows(images.images(), image_resource)
@@ -171,25 +214,29 @@ async def history(request: web.Request) -> web.StreamResponse:
     return json_response(history_to_json(image, ancestors))
 
 
-def _tell(request: web.Request, action: str, image: str, name: str = "") -> None:
-    """Add an event for an action on an image."""
+def _tell(request: web.Request, collection: str, action: str, image: str, name: str = "") -> None:
+    """Add an event for an action on an image of a collection."""
     now = request.app[CLOCK].wall()
-    request.app[JOURNAL].add(image_event(action, image, name or image, now=now))
+    event = image_event(action, image, name or image, now=now)
+    request.app[JOURNAL].add(event if collection == ROOT else event | {"Collection": collection})
 
 
-def _tell_of_removals(
+def _told_removals(
     request: web.Request, deleted: Iterable[Deletion], images: Iterable[Image]
-) -> None:
+) -> list[Deletion]:
     """Add events for the names and images that a removal has removed, but not for layers.
 
-    `images` are the images that existed before the removal.
+    `images` are the images that existed before the removal. The result has each step once, although
+    it may have been made in several collections.
     """
-    ids = {image.id for image in images}
-    for one in deleted:
-        if one.untagged:
-            _tell(request, "untag", one.untagged)
-        elif one.deleted in ids:
-            _tell(request, "delete", one.deleted)
+    ids, steps = {image.id for image in images}, {}
+    for step in deleted:
+        steps[step.untagged, step.deleted] = step
+        if step.untagged:
+            _tell(request, step.collection, "untag", step.untagged)
+        elif step.deleted in ids:
+            _tell(request, step.collection, "delete", step.deleted)
+    return list(steps.values())
 
 
 async def tag(request: web.Request) -> web.StreamResponse:
@@ -199,22 +246,30 @@ async def tag(request: web.Request) -> web.StreamResponse:
         raise InvalidError("the new name is missing: set ?repo=, and ?tag= if not latest")
     name = request.query.get("tag", "")
     target = f"{repository}:{name}" if name else repository
-    await backend_of(request).images.tag(request.match_info["name"], target)
-    _tell(request, "tag", backend_of(request).images.resolve(target).id, target)
+    access = writing_access(request, "image.tag", reads="image.tag")
+    check_store_name(request, access, target)
+    await images_with(request, access).tag(request.match_info["name"], target)
+    tagged = (
+        backend_of(request).images
+        if access == FULL_ACCESS
+        else images_with(request, access.only_own())
+    )
+    _tell(request, access.collection, "tag", tagged.resolve(target).id, target)
     return web.Response(status=201)
 
 
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a name of an image; the last name takes the image with it."""
-    backend = backend_of(request)
-    before = backend.images.images()
-    deleted = await backend.images.remove(
+    images = _images(request)
+    before = images.images()
+    deleted = await images.remove(
         request.match_info["name"],
         force=flag(request, "force"),
         prune=not flag(request, "noprune"),
-        in_use=backend.images_in_use(),
+        in_use=_visible_uses(request),
+        in_hidden_use=backend_of(request).images_in_use(),
     )
-    _tell_of_removals(request, deleted, before)
+    deleted = _told_removals(request, deleted, before)
     return json_response(deleted_to_json(deleted))
 
 
@@ -225,14 +280,17 @@ async def prune(request: web.Request) -> web.StreamResponse:
 
 
 async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
-    backend = backend_of(request)
+    images = _images(request)
     only_dangling = flag_of(filters, "dangling", default=True)
     others = {name: values for name, values in filters.items() if name != "dangling"}
-    before = backend.images.images()
-    deleted, freed_bytes = await backend.images.prune(
-        all=not only_dangling, in_use=backend.images_in_use(), filters=others
+    before = images.images()
+    deleted, freed_bytes = await images.prune(
+        all=not only_dangling,
+        in_use=_visible_uses(request),
+        in_hidden_use=backend_of(request).images_in_use(),
+        filters=others,
     )
-    _tell_of_removals(request, deleted, before)
+    deleted = _told_removals(request, deleted, before)
     for one in deleted:
         tell(one.untagged or one.deleted)
     return {"ImagesDeleted": deleted_to_json(deleted) or None, "SpaceReclaimed": freed_bytes}
@@ -274,7 +332,8 @@ async def _pull(request: web.Request) -> web.StreamResponse:
     if name:
         separator = "@" if ":" in name else ":"
         reference = parse_reference(f"{reference.familiar_name}{separator}{name}")
-    store = backend_of(request).images
+    access = writing_access(request, "image.create")
+    store = images_with(request, access)
     auth = registry_auth(request)
     platform = request.query.get("platform", "")
     ref = reference.familiar
@@ -286,7 +345,7 @@ async def _pull(request: web.Request) -> web.StreamResponse:
             tagged = await store.registry_tags(reference, auth=auth, progress=show)
         for each in tagged:
             await store.pull(each.familiar, auth=auth, platform=platform, progress=show)
-        _tell(request, "pull", ref)
+        _tell(request, access.collection, "pull", ref)
 
     # The first step is held back until the second: by then it is known whether the image exists,
     # and if not, the response can still have the status 404.
@@ -306,7 +365,9 @@ async def _import(request: web.Request) -> web.StreamResponse:
     ref = f"{repository}:{name}" if name else repository
     if ref:
         ref = parse_tagged(ref).familiar
-    store = backend_of(request).images
+    access = writing_access(request, "image.create")
+    store = images_with(request, access)
+    check_store_name(request, access, ref)
     changes = tuple(request.query.getall("changes", []))
     message = request.query.get("message") or "Imported from -"
     platform = request.query.get("platform", "")
@@ -320,7 +381,7 @@ async def _import(request: web.Request) -> web.StreamResponse:
             platform=platform,
             progress=show,
         )
-        _tell(request, "import", image.id, ref)
+        _tell(request, access.collection, "import", image.id, ref)
         return image
 
     return await _json_stream(request, with_progress(run, on_error=partial(note_failure, request)))
@@ -333,7 +394,8 @@ async def load(request: web.Request) -> web.StreamResponse:
     sent the whole archive may disconnect: the images are loaded all the same.
     """
     _refuse_platform(request, "load")
-    store = backend_of(request).images
+    access = writing_access(request, "image.load")
+    store = images_with(request, access)
     is_quiet = flag(request, "quiet") if "quiet" in request.query else True
 
     async def run(show: ProgressSink) -> list[str]:
@@ -342,7 +404,7 @@ async def load(request: web.Request) -> web.StreamResponse:
         async def read_all() -> list[str]:
             refs = list(await store.load(upload_of(request), progress=shown))
             for ref in refs:
-                _tell(request, "load", ref)
+                _tell(request, access.collection, "load", ref)
             return refs
 
         return await to_the_end(request, read_all())
@@ -388,8 +450,7 @@ async def save_many(request: web.Request) -> web.StreamResponse:
 
 async def _save(request: web.Request, names: list[str]) -> web.StreamResponse:
     _refuse_platform(request, "save")
-    store = backend_of(request).images
-    pieces = _pieces(store.save(names))  # This raises if an image does not exist.
+    pieces = _pieces(_images(request).save(names))  # This raises if an image does not exist.
     response = web.StreamResponse()
     response.content_type = "application/x-tar"
     return await request.app[STREAMS].send(request, response, pieces)
@@ -401,13 +462,17 @@ async def _pieces(source: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
             yield piece
 
 
+def _images_to_push(request: web.Request) -> ImageStore:
+    return images_with(request, reading_access(request, "image.push"))
+
+
 def _tags_to_push(request: web.Request) -> tuple[str, Sequence[Reference]]:
     """Return the name in a request to push, and the tags that it stands for."""
     reference = parse_reference(request.match_info["name"])
     name = request.query.get("tag", "")
     if name and reference.is_name_only:
         reference = parse_reference(f"{reference.familiar}:{name}")
-    store = backend_of(request).images
+    store = _images_to_push(request)
     return reference.familiar, store.local_tags(reference) if reference.is_name_only else [
         reference
     ]
@@ -416,12 +481,15 @@ def _tags_to_push(request: web.Request) -> tuple[str, Sequence[Reference]]:
 async def push(request: web.Request) -> web.StreamResponse:
     """Send an image to its registry, or all images of a repository if no tag is given."""
     ref, tagged = _tags_to_push(request)
-    store = backend_of(request).images
+    store = _images_to_push(request)
     auth = registry_auth(request)
 
     async def run(show: ProgressSink) -> list[PushedManifest]:
-        manifests = [await store.push(each.familiar, auth=auth, progress=show) for each in tagged]
-        _tell(request, "push", ref)
+        names = [each.familiar for each in tagged]
+        owners = {store.find(name, for_use=False).collection for name in names if store.has(name)}
+        manifests = [await store.push(name, auth=auth, progress=show) for name in names]
+        for collection in sorted(owners):
+            _tell(request, collection, "push", ref)
         return manifests
 
     def finish(manifests: list[PushedManifest]) -> bytes:

@@ -16,6 +16,7 @@ from engine.attempts import Kind
 from engine.convert.imagestore import WireStoredImage, stored_images
 from engine.gate.call import principal_of
 from engine.gate.policy import Resource
+from engine.gate.rights import collection_for, rights_of, state_of
 from engine.gate.route import Audience, Consistency, Doc, Place, Route
 from engine.gate.targets import created, in_path, listed, whole
 from engine.gate.visibility import visibility_of
@@ -28,7 +29,10 @@ from engine.requests import (
     body_bytes,
     json_response,
 )
+from engine.routes.imageaccess import access_in, images_with, reading_access
 from engine.routes.nodes import node_ref
+from manager.access.actions import SCHEDULE
+from proto.collections import COLLECTION_PARAMETER, ROOT, collection_of_node
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -38,6 +42,7 @@ from proto.errors import (
     with_message,
 )
 from proto.ids import NodeID
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagestore import Publication, StoreChange
 from proto.objects import NodeRole
 from proto.references import is_digest
@@ -54,13 +59,16 @@ SENDS_MAX = 8
 SEND_WAIT_SECONDS_MAX = 5.0
 SEND_SILENCE_SECONDS_MAX = 60.0
 _PIECE_BYTES = 512 * 1024
+_PUBLISH = "image.publish"
 _BINARY = "application/octet-stream"
 
 SENDS: web.AppKey[asyncio.Semaphore] = web.AppKey("blob sends", asyncio.Semaphore)
 
 
-async def _lookup(_request: web.Request, name: str) -> Resource:
-    return Resource("image", name=store_name(name) or name)
+async def _lookup(request: web.Request, name: str) -> Resource:
+    view, name = state_of(request), store_name(name) or name
+    tag = None if view is None else view.image_tags.get(name)
+    return Resource("image", name=name, collection=ROOT if tag is None else tag.collection)
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:
@@ -74,13 +82,40 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 async def publish(request: web.Request) -> web.StreamResponse:
     """Put an image of this node, or of another one, into the store."""
     backend, name, node_id = backend_of(request), request.query.get("name", ""), None
-    if node := request.query.get("node"):
-        node_id = backend.control().nodes.get(node_ref(request, node)).id
+    if wanted := request.query.get("node"):
+        node = backend.control().nodes.get(node_ref(request, wanted))
+        rights_of(request).require(SCHEDULE, collection_of_node(node), f"node {node.name}")
+        node_id = node.id
     try:
-        return json_response(await backend.cluster_images.publish_one(name, node_id))
+        access = access_in(request, _collection_to_publish(request, name, node_id), _PUBLISH)
+        return json_response(await backend.cluster_images.publish_one(name, node_id, access))
     except SwarmError as error:
         message = f"cannot publish {printable(name, 300)}: {error.message}"
         raise with_message(error, message) from error
+
+
+def _collection_to_publish(request: web.Request, name: str, node_id: NodeID | None) -> str:
+    """Return the collection that the request names, or else the one that has the image here."""
+    if node_id is None and not request.query.get(COLLECTION_PARAMETER):
+        images = images_with(request, reading_access(request, _PUBLISH))
+        if images.has(name):
+            return images.find(name).collection
+    return collection_for(request, _PUBLISH)
+
+
+async def move(request: web.Request) -> web.StreamResponse:
+    """Move an image of this node, and its name in the store, to another collection."""
+    backend, name = backend_of(request), request.query.get("name", "")
+    if not request.query.get(COLLECTION_PARAMETER):
+        raise InvalidError("the collection is missing: set ?collection=")
+    access = access_in(request, collection_for(request, "image.move"))
+    view, images = state_of(request), backend.images.within(access)
+    is_stored = view is not None and store_name(name) in view.image_tags
+    if is_stored:
+        await backend.cluster_images.move_name(store_name(name), access.collection)
+    if not is_stored or images.has(name):
+        await images.move(name)
+    return web.Response(status=HTTPStatus.NO_CONTENT)
 
 
 async def remove_name(request: web.Request) -> web.StreamResponse:
@@ -208,7 +243,13 @@ async def export(request: web.Request) -> web.StreamResponse:
     """Describe an image of this node for the manager that publishes it."""
     if _calling_node(request):
         raise DeniedError("only a manager may ask this, on a relayed connection")
-    exported = await backend_of(request).cluster_images.export(request.query.get("name", ""))
+    try:
+        given = request.query.get("access")  # A manager of an earlier version has no users.
+        access = msgspec.json.decode(given, type=ImageAccess) if given else FULL_ACCESS
+    except msgspec.MsgspecError as error:
+        raise InvalidError(f"invalid parameter access: {error}") from error
+    store = backend_of(request).cluster_images
+    exported = await store.export(request.query.get("name", ""), access)
     return web.Response(body=msgspec.msgpack.encode(exported), content_type=_BINARY)
 
 
@@ -233,14 +274,29 @@ ROUTES = (
         publish,
         "image.publish",
         created("image", lambda request, _: store_name(request.query.get("name", ""))),
-        audited_query=("node",),
+        audited_query=("node", "collection"),
         doc=Doc(
             "Put an image into the cluster's store; respond when a majority of managers has it.",
             query={
                 "name": "The name of the image.",
                 "node": "The node that has it; by default this one.",
+                "collection": "The collection of the name; by default that of the image.",
             },
             response=Publication,
+        ),
+    ),
+    Route(
+        "POST",
+        f"{STORE_PATH}/move",
+        move,
+        "image.move",
+        whole("image"),
+        consistency=Consistency.STRICT,
+        audited_query=("name", "collection"),
+        doc=Doc(
+            "Move an image of this node, and its name in the store, to another collection.",
+            query={"name": "The name or ID of the image.", "collection": "Its new collection."},
+            status=HTTPStatus.NO_CONTENT.value,
         ),
     ),
     Route(
@@ -304,7 +360,7 @@ ROUTES = (
         audience=Audience.NODES,
         doc=Doc(
             "Describe an image of this node for the manager that publishes it.",
-            query={"name": "The name of the image."},
+            query={"name": "The name of the image.", "access": "The caller's rights, as JSON."},
             response=_BINARY,
         ),
     ),

@@ -30,6 +30,7 @@ from engine.requests import (
     to_the_end,
 )
 from engine.routes.containers import CONTAINER, ENTERED, found_container, lookup_container
+from engine.routes.imageaccess import check_store_name, images_with, writing_access
 from engine.uploads import upload_reader
 from proto.collections import ROOT
 from proto.errors import ConflictError, InvalidError
@@ -202,13 +203,16 @@ async def commit(request: web.Request) -> web.StreamResponse:
     is_paused = flag(request, "pause") if "pause" in query else True
     asked = decoded(await json_body(request) or {}, StandaloneSpec)
     config = image_config_of(committed(container.spec, asked))
+    name = f"{repository}:{tag}" if repository and tag else repository
+    access = writing_access(request, "image.create")
+    check_store_name(request, access, name)
 
     async def made() -> Image:
         layer = backend.standalone.layer(container.id, is_paused=is_paused)
         async with closing(layer) as stream:
-            return await backend.images.import_rootfs(
+            return await images_with(request, access).import_rootfs(
                 stream,
-                f"{repository}:{tag}" if repository and tag else repository,
+                name,
                 changes=query.getall("changes", []),
                 message=query.get("comment", ""),
                 author=query.get("author", ""),

@@ -13,6 +13,7 @@ from engine.gate.targets import (
 )
 from engine.requests import json_body, json_response, struct_of
 from engine.routes.distribution import CONNECT_SECONDS_MAX, REGISTRY_SECONDS_MAX
+from engine.routes.imageaccess import reading_access
 from proto.errors import InvalidError, UnavailableError
 from proto.objects import RegistryAuth
 from proto.references import DEFAULT_DOMAIN, host_of, parse_reference
@@ -52,9 +53,11 @@ async def log_in(request: web.Request) -> web.StreamResponse:
         identity_token=asked.identitytoken,
         registry_token=asked.registrytoken,
     )
+    limits = sources.quick_limits(CONNECT_SECONDS_MAX)
+    has_host_access = reading_access(request, "registry.login").has_host_access
     try:
         async with asyncio.timeout(REGISTRY_SECONDS_MAX):
-            token = await sources.log_in(domain, auth, sources.quick_limits(CONNECT_SECONDS_MAX))
+            token = await sources.log_in(domain, auth, limits, has_host_access=has_host_access)
     except TimeoutError:
         raise UnavailableError(
             f"the registry {domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"

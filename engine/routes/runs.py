@@ -57,6 +57,7 @@ from engine.routes.containers import (
     found_container,
     lookup_container,
 )
+from engine.routes.imageaccess import image_for_container
 from gotext.logtag import check_log_option
 from proto.collections import ROOT
 from proto.errors import ConflictError, InvalidError, NotFoundError
@@ -108,8 +109,9 @@ async def create(request: web.Request) -> web.StreamResponse:
         raise InvalidError("no image specified: a container requires an image")
     check_fields(_FIELDS, spec)
     spec, admission = _admitted(request, spec)
-    if request.query.get("platform"):
-        backend_of(request).images.check_platform(spec.image, request.query["platform"])
+    collection, platform = admission.ownership.collection, request.query.get("platform", "")
+    image = image_for_container(request, spec.image, collection, platform)
+    admission = msgspec.structs.replace(admission, image=image)
     rng = request.app[RNG]
     container_id = ContainerID(f"{rng.getrandbits(256):064x}")
     name = request.query.get("name", "").removeprefix("/")

@@ -42,6 +42,7 @@ from engine.requests import (
 )
 from engine.routes.build import own_cache_records
 from engine.routes.containers import described, users_of_images, visible_containers
+from engine.routes.imageaccess import visible_images
 from engine.routes.images import image_resource
 from engine.routes.nodes import node_resource
 from engine.routes.volumes import volume_resource
@@ -111,7 +112,7 @@ async def disk_usage(request: web.Request) -> web.StreamResponse:
     visibility = visibility_of(request)
     if "image" in kinds:
         layers = backend.images.layer_bytes()
-        shown = list(visibility.rows(backend.images.images(), image_resource))
+        shown = list(visibility.rows(visible_images(request).images(), image_resource))
         if not visibility.is_complete:
             layers = {i: layers.get(i, 0) for image in shown for i in image.diff_ids}
         images = [

@@ -49,7 +49,7 @@ SELF_SERVICE = _actions(
 ADMIN_ONLY = _actions(
     swarm="init join leave update unlock unlock-key backup restore rejoin read-ca simulate",
     node="join withdraw heartbeat",
-    image="transfer",
+    image="transfer move",
     build="relay",
     task="tunnel",
     audit="read",
@@ -117,6 +117,8 @@ HANDLER_CHECKED = _actions(
     config="create",
     collection="create",
     grant="create",
+    image="create load tag prune publish",
+    build="create list prune",
     registry="login inspect",
 )
 """A request with one of these that names no existing object passes the gate if the caller has the

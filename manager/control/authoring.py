@@ -20,6 +20,7 @@ from manager.access.servicelist import CLUSTER_OBJECTS
 from manager.allocator.endpoints import network_of
 from manager.control.admission import collection_of_changed, collection_of_new
 from manager.control.file_references import with_file_ids
+from manager.control.images.access import check_image_use
 from manager.control.service_changes import completed_spec
 from manager.store import View
 from proto.collections import API_ACCOUNT_LABEL, ROOT
@@ -62,7 +63,10 @@ def authored(
     if caller is None:
         _account_of(view, None, spec.task)
         return with_ownership(spec, kept)
-    rights, collection = caller.rights, _collection_of(view, caller, spec, former, is_rollback)
+    rights, collection = (
+        caller.rights,
+        collection_of_spec(view, caller, spec, former, is_rollback=is_rollback),
+    )
     caller.authored.add(spec.name)
     if not rights.is_admin and not is_rollback:
         spec = _completed(view, spec, former)
@@ -83,13 +87,15 @@ def authored(
     return with_ownership(spec, None if ownership == _UNRESTRICTED else ownership)
 
 
-def _collection_of(
+def collection_of_spec(
     view: View,
     caller: Caller,
     spec: ServiceSpec,
     former: ServiceSpec | None,
-    is_rollback: bool,  # noqa: FBT001 -- private
+    *,
+    is_rollback: bool = False,
 ) -> str:
+    """Return the collection that a service has with a new spec; raises as `authored`."""
     if former is None:
         return collection_of_new(view, caller, "service", spec.labels)
     present = ownership_of(former.task).collection
@@ -126,6 +132,7 @@ def _by_user(view: View, rights: Rights, spec: ServiceSpec, collection: str) -> 
     """Check a whole spec, and return what its author may use on the nodes."""
     require_host_access(rights, collection, CLUSTER_OBJECTS.violations(spec))
     container = spec.task.container
+    check_image_use(view, rights, container)
     for attachment in spec.task.networks:
         if attachment.target not in PREDEFINED_NETWORKS:
             _require_use(view, rights, "network.connect", shown_network(view, attachment.target))

@@ -12,15 +12,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import msgspec
 
+from manager.control.images.access import check_name
 from manager.control.images.control import LEASE_SECONDS
 from manager.store import View
 from manager.store.imagecopies import copies_of, is_durable, is_hopeless, managers_of
 from node.images.copies import Copies
 from node.images.peers import NO_QUORUM, Peers
+from proto.collections import ROOT
 from proto.errors import (
     InvalidError,
     NotFoundError,
@@ -29,11 +31,14 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import NodeID
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagestore import Export, Publication, SetName, Upload
 from proto.objects import ClusterImage
 from proto.references import is_digest
+from worker.images import manifests
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import Peer, read_all, request
+from worker.images.config import digest_of
 from worker.images.store import ImageStore
 
 if TYPE_CHECKING:
@@ -49,10 +54,18 @@ _LOOK_SECONDS = 0.1
 class Publisher:
     """Publishes images through this manager."""
 
-    def __init__(self, manager: Manager, images: ImageStore, copies: Copies, peers: Peers) -> None:
-        """Keep the parts."""
+    def __init__(
+        self,
+        manager: Manager,
+        images: ImageStore,
+        copies: Copies,
+        peers: Peers,
+        access: ImageAccess = FULL_ACCESS,
+    ) -> None:
+        """Keep the parts; `access` has the rights of the caller."""
+        self._access = access
         self._manager = manager
-        self._images = images
+        self._images = images.within(access)
         self._copies = copies
         self._peers = peers
 
@@ -67,9 +80,12 @@ class Publisher:
             exported = await export(content, self._images.resolve(name))
         else:
             sources = [self._peers.node(self._manager, node_id)]
-            exported = await export_of(sources[0], name)
+            exported = await export_of(sources[0], name, self._access)
         view = self._manager.store.view()
         image = _known_version(view, exported.image) or exported.image
+        tag, collection = view.image_tags.get(name), self._access.collection
+        if tag is not None and (tag.digest, tag.collection) != (image.id, collection):
+            check_name(view, self._access, name)  # The leader decides; this saves the upload.
         if is_durable(image, managers_of(view)):
             # If that has changed meanwhile, the image is uploaded again.
             with contextlib.suppress(NotFoundError, PreconditionError):
@@ -78,7 +94,8 @@ class Publisher:
             if image.id == exported.image.id:
                 await self._copies.add_bytes(image.blobs[0], exported.manifest)
             await self._store_here(image, sources)
-            await self._upload(msgspec.structs.replace(image, name=name))
+            owners = () if collection == ROOT else (collection,)
+            await self._upload(msgspec.structs.replace(image, name=name, collections=owners))
             return await self._named(name, image)
 
     async def _store_here(self, image: ClusterImage, sources: list[Peer] | None) -> None:
@@ -97,7 +114,7 @@ class Publisher:
             ) from error
 
     async def _named(self, name: str, image: ClusterImage) -> Publication:
-        copies = await self._peers.tell_leader(self._manager, SetName(name, image.id))
+        copies = await self._peers.tell_leader(self._manager, SetName(name, image.id, self._access))
         return Publication(name=name, digest=image.id, copies=copies)
 
     async def _upload(self, image: ClusterImage) -> None:
@@ -145,9 +162,10 @@ def _problems_of(view: View, image: ClusterImage) -> str:
     return f"too few managers can store it ({'; '.join(problems)})"
 
 
-async def export_of(peer: Peer, name: str) -> Export:
+async def export_of(peer: Peer, name: str, access: ImageAccess = FULL_ACCESS) -> Export:
     """Ask another node for the description of one of its images."""
-    body = await request(peer, "GET", f"/export?name={quote(name, safe='')}", read_all)
+    query = urlencode({"name": name, "access": msgspec.json.encode(access)}, quote_via=quote)
+    body = await request(peer, "GET", f"/export?{query}", read_all)
     try:
         exported = msgspec.msgpack.decode(body, type=Export)
     except msgspec.MsgspecError as error:
@@ -155,6 +173,19 @@ async def export_of(peer: Peer, name: str) -> Export:
     image = exported.image
     is_valid = all(is_digest(blob.digest) and blob.size >= 0 for blob in image.blobs)
     digests = [blob.digest for blob in image.blobs]
-    if not is_valid or digests[:2] != [image.id, image.image_id]:
+    if (
+        not is_valid
+        or digests[:2] != [image.id, image.image_id]
+        or digests != _digests_in(exported.manifest, name)
+    ):
         raise InvalidError(f"{peer.name} has sent an invalid description of {name}")
-    return Export(msgspec.structs.replace(image, holders=(), problems={}), exported.manifest)
+    return Export(
+        msgspec.structs.replace(image, holders=(), problems={}, collections=()), exported.manifest
+    )
+
+
+def _digests_in(manifest: bytes, name: str) -> list[str]:
+    """Return the blobs of a manifest. A row with others would pass for another image."""
+    parts = manifests.image_manifest(manifests.parse_manifest(manifest, name), name)
+    blobs = (digest_of(manifest), parts.config.digest, *(layer.digest for layer in parts.layers))
+    return list(dict.fromkeys(blobs))

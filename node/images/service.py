@@ -19,6 +19,7 @@ from node.images.copies import Copies, Downloads
 from node.images.peers import NO_QUORUM, NodeParts, Peers
 from node.supervisor import Supervisor
 from proto.clock import Clock
+from proto.collections import ROOT
 from proto.errors import (
     InvalidError,
     NotFoundError,
@@ -29,8 +30,9 @@ from proto.errors import (
     with_message,
 )
 from proto.ids import ImageID, NodeID
-from proto.imagestore import Export, Publication
-from proto.levels import IMAGE_STORE_LEVEL
+from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.imagestore import Export, MoveName, Publication
+from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import ImageBlob
 from proto.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
 from worker.images.api import Image
@@ -116,7 +118,7 @@ class ClusterImages:
     # --- publishing ---
 
     async def publish(
-        self, names: Sequence[str], node_id: NodeID | None = None
+        self, names: Sequence[str], node_id: NodeID | None = None, access: ImageAccess = FULL_ACCESS
     ) -> list[Publication]:
         """Publish built images; those that stay local have the reason in their outcome."""
         if self._parts.life.identity is None:
@@ -124,13 +126,15 @@ class ClusterImages:
         outcomes = []
         for name in names:
             try:
-                outcomes.append(await self.publish_one(name, node_id))
+                outcomes.append(await self.publish_one(name, node_id, access))
             except SwarmError as error:
                 log.info("image_stays_local", image=name, reason=error.message)
                 outcomes.append(Publication(name=_familiar(name), reason=error.message))
         return outcomes
 
-    async def publish_one(self, text: str, node_id: NodeID | None = None) -> Publication:
+    async def publish_one(
+        self, text: str, node_id: NodeID | None = None, access: ImageAccess = FULL_ACCESS
+    ) -> Publication:
         """Put the image with this name on a node, by default this one, into the store.
 
         Raises:
@@ -148,14 +152,22 @@ class ClusterImages:
                 "name without a registry"
             )
         name, other = reference.familiar, None if node_id == self._peers.me.node_id else node_id
-        publisher = Publisher(manager, self._images, self.copies, self._peers)
+        if access.collection != ROOT or not access.is_admin:
+            _require_collections(manager.store.view(), other)
+        publisher = Publisher(manager, self._images, self.copies, self._peers, access)
         # Of two builds of one name, the later one must win.
         async with self._publishing.setdefault(name, asyncio.Lock()):
             outcome = await publisher.publish(name, other)
             if (image := manager.store.view().images.get(outcome.digest)) is not None:
-                await self._images.mark_published([name], image.image_id)
+                await self._images.within(access).mark_published([name], image.image_id)
         log.info("image_published", image=name, digest=outcome.digest, copies=outcome.copies)
         return outcome
+
+    async def move_name(self, name: str, collection: str) -> None:
+        """Move a name of the store, and its image, to another collection."""
+        manager = self._working_manager()
+        _require_collections(manager.store.view(), None)
+        await self._peers.tell_leader(manager, MoveName(name, collection))
 
     def _working_manager(self) -> Manager:
         identity, manager = self._parts.life.identity, self._parts.managing.manager
@@ -178,9 +190,9 @@ class ClusterImages:
             raise UnavailableError(f"{NO_QUORUM}; run swarm image publish when they have one")
         return manager
 
-    async def export(self, name: str) -> Export:
+    async def export(self, name: str, access: ImageAccess = FULL_ACCESS) -> Export:
         """Describe an image of this node for a manager that publishes it."""
-        return await export(self._images.content, self._images.resolve(name))
+        return await export(self._images.content, self._images.within(access).resolve(name))
 
     # --- fetching ---
 
@@ -230,6 +242,8 @@ class ClusterImages:
 
         peer = self._peers.node(self._working_manager(), node_id)
         exported = await export_of(peer, image_id)
+        if exported.image.image_id != image_id:
+            raise InvalidError(f"{peer.name} has sent another image than {image_id}")
         digest = digest_of(exported.manifest)
 
         async def obtain(blob: ImageBlob, target: Path, consume: Consume) -> None:
@@ -294,10 +308,10 @@ class ClusterImages:
 
     # --- serving other nodes ---
 
-    async def digest_of(self, name: str) -> str:
+    async def digest_of(self, name: str, access: ImageAccess = FULL_ACCESS) -> str:
         """Return the digest of an image in the store; "" if this manager knows none of the name."""
         manager = self._parts.managing.manager
-        image = None if manager is None else find_image(await _fresh_view(manager), name)
+        image = None if manager is None else find_image(await _fresh_view(manager), name, access)
         return "" if image is None else image.id
 
     @contextlib.contextmanager
@@ -329,6 +343,18 @@ class ClusterImages:
         if digest not in self._verifying:
             task = self._verifying[digest] = asyncio.create_task(self.copies.verify(digest))
             task.add_done_callback(lambda _: self._verifying.pop(digest))
+
+
+def _require_collections(view: View, node_id: NodeID | None) -> None:
+    """Refuse a cluster or a node whose version would take every image for an administrator's."""
+    if view.feature_level < ACCESS_LEVEL:
+        raise PreconditionError(
+            f"collections require feature level {ACCESS_LEVEL}, but the cluster has level "
+            f"{view.feature_level}: finish the upgrade first"
+        )
+    node = None if node_id is None else view.nodes.get(node_id)
+    if node is not None and node.description.engine.feature_level < ACCESS_LEVEL:
+        raise PreconditionError(f"node {node.name} does not know collections: upgrade swarmd on it")
 
 
 async def _fresh_view(manager: Manager) -> View:

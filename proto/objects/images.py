@@ -25,6 +25,7 @@ class ClusterImage(Stored, frozen=True):
         holders: the managers that have all its blobs on their disks, sorted.
         problems: why other managers cannot store it, by node ID.
         leased_until: an upload keeps it until this time, in seconds since the epoch.
+        collections: those that have published it, sorted; () if that is only `/`.
     """
 
     id: str
@@ -41,6 +42,7 @@ class ClusterImage(Stored, frozen=True):
     holders: tuple[NodeID, ...] = ()
     problems: Mapping[NodeID, str] = {}
     leased_until: float = 0.0
+    collections: tuple[str, ...] = ()
 
     @property
     def size_bytes(self) -> int:
@@ -49,7 +51,11 @@ class ClusterImage(Stored, frozen=True):
 
 
 class ImageTag(Stored, frozen=True):
-    """A name in the cluster's store. Its ID is the name in the familiar form: `shop:1`."""
+    """A name in the cluster's store. Its ID is the name in the familiar form: `shop:1`.
+
+    Attributes:
+        is_set_by_user: whether it counts only where `ImageAccess.trusts` its collection.
+    """
 
     id: str
     version: int = 0
@@ -57,3 +63,4 @@ class ImageTag(Stored, frozen=True):
     updated_at: float = 0.0
     digest: str = ""
     collection: str = "/"
+    is_set_by_user: bool = False

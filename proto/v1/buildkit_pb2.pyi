@@ -520,6 +520,7 @@ class SolveRequest(_message.Message):
     FRONTEND_FIELD_NUMBER: _builtins.int
     FRONTEND_ATTRIBUTES_FIELD_NUMBER: _builtins.int
     CACHE_FIELD_NUMBER: _builtins.int
+    ENTITLEMENTS_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
     SOURCE_POLICY_FIELD_NUMBER: _builtins.int
     EXPORTERS_FIELD_NUMBER: _builtins.int
@@ -540,6 +541,8 @@ class SolveRequest(_message.Message):
     @_builtins.property
     def cache(self) -> Global___CacheOptions: ...
     @_builtins.property
+    def entitlements(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
     def exporters(self) -> _containers.RepeatedCompositeFieldContainer[Global___Entry]: ...
     def __init__(
         self,
@@ -552,6 +555,7 @@ class SolveRequest(_message.Message):
         frontend: _builtins.str = ...,
         frontend_attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         cache: Global___CacheOptions | None = ...,
+        entitlements: _abc.Iterable[_builtins.str] | None = ...,
         internal: _builtins.bool = ...,
         source_policy: _builtins.bytes = ...,
         exporters: _abc.Iterable[Global___Entry] | None = ...,
@@ -559,7 +563,7 @@ class SolveRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["cache", b"cache", "definition", b"definition"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cache", b"cache", "definition", b"definition", "exporter", b"exporter", "exporter_attributes", b"exporter_attributes", "exporters", b"exporters", "frontend", b"frontend", "frontend_attributes", b"frontend_attributes", "internal", b"internal", "ref", b"ref", "session", b"session", "source_policy", b"source_policy", "source_policy_session", b"source_policy_session"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cache", b"cache", "definition", b"definition", "entitlements", b"entitlements", "exporter", b"exporter", "exporter_attributes", b"exporter_attributes", "exporters", b"exporters", "frontend", b"frontend", "frontend_attributes", b"frontend_attributes", "internal", b"internal", "ref", b"ref", "session", b"session", "source_policy", b"source_policy", "source_policy_session", b"source_policy_session"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

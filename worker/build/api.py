@@ -9,7 +9,9 @@ from typing import Protocol
 
 import msgspec
 
+from proto.collections import ROOT
 from proto.ids import ImageID
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.objects import RegistryAuth
 
 
@@ -26,6 +28,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
         push: the tags are pushed to their registries, with the client's credentials.
         local: the image does not enter the cluster's store.
         scope: whose cache is used. Builds of different scopes share nothing.
+        access: the rights of the caller, and the collection of the image.
     """
 
     dockerfile: bytes
@@ -47,6 +50,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     push: bool = False
     local: bool = False
     scope: str = ""
+    access: ImageAccess = FULL_ACCESS
 
 
 class BuildInputs(Protocol):
@@ -154,6 +158,7 @@ class CacheRecord(msgspec.Struct, frozen=True, kw_only=True):
     usage_count: int = 0
     in_use: bool = False
     shared: bool = False
+    scope: str = ""
 
 
 class CacheSource(Protocol):
@@ -201,7 +206,7 @@ class Builder(Protocol):
             SwarmError: the build failed; a `DockerfileError` has the instruction's lines.
         """
 
-    async def mark_published(self, result: BuildResult) -> None:
+    async def mark_published(self, result: BuildResult, access: ImageAccess = FULL_ACCESS) -> None:
         """Note that another node has entered a build's tags into the cluster's store."""
 
     def add_cache_source(self, source: CacheSource) -> None:
@@ -214,10 +219,15 @@ class Builder(Protocol):
             ResourceExhaustedError: there is not enough spare space.
         """
 
-    async def cache_records(self) -> list[CacheRecord]:
-        """List the build cache."""
+    async def cache_records(self, subtrees: Sequence[str] = (ROOT,)) -> list[CacheRecord]:
+        """List the build cache of some collections."""
 
     async def prune(
-        self, *, everything: bool, keep_bytes: int, filters: Mapping[str, Sequence[str]]
+        self,
+        *,
+        everything: bool,
+        keep_bytes: int,
+        filters: Mapping[str, Sequence[str]],
+        subtrees: Sequence[str] = (ROOT,),
     ) -> list[CacheRecord]:
         """Remove entries of the build cache, and return them."""

@@ -11,13 +11,15 @@ from typing import Any
 
 from proto import references
 from proto.clock import Clock
+from proto.collections import ROOT, is_within_any
 from proto.errors import InvalidError
 from proto.ids import ImageID
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.linux import trim_heap
 from proto.text import quoted
 from proto.ulimits import check_ulimit
 from proto.validation.texts import check_extra_host
-from worker.build import imageconfig, messages, plan
+from worker.build import allowlist, imageconfig, messages, plan
 from worker.build.api import (
     BuildInputs,
     BuildRequest,
@@ -41,6 +43,7 @@ from worker.build.steps.session import Services, Session
 from worker.build.steps.sources import find_image
 from worker.build.steps.stages import Stages
 from worker.build.workdir import remove_with_mounts
+from worker.images.addresses import needs_host_access
 from worker.images.config import host_platform, parse_platform
 from worker.images.work import to_the_end
 
@@ -142,7 +145,11 @@ class LocalBuilder:
     async def _run(self, session: Session, export: RootExport | None) -> BuildResult:
         request = session.request
         epoch = imageconfig.source_date_epoch(request.build_args)
+        begin = messages.BeginBuild(build=session.number, access=request.access, tags=request.tags)
+        await session.host.call(begin, None)
         whole = await self._plan(session)
+        if not request.access.has_host_access:
+            _check_steps(session, whole)
         for text in whole.warnings:
             session.progress(BuildWarning(text=text))
         stages = Stages(session, whole)
@@ -195,17 +202,18 @@ class LocalBuilder:
                 return found
             await asyncio.gather(*itertools.starmap(resolve, found.images.items()))
 
-    async def mark_published(self, result: BuildResult) -> None:
+    async def mark_published(self, result: BuildResult, access: ImageAccess = FULL_ACCESS) -> None:
         """Note that another node has entered a build's tags into the cluster's store."""
         host, number = self._services.host, next(self._numbers)
         try:
+            await host.call(messages.BeginBuild(build=number, access=access), None)
             call = messages.MarkPublished(build=number, tags=result.tags, image_id=result.image_id)
             await host.call(call, None)
         finally:
             await host.release(messages.EndBuild(build=number))
 
-    async def cache_records(self) -> list[CacheRecord]:
-        """List the build cache."""
+    async def cache_records(self, subtrees: Sequence[str] = (ROOT,)) -> list[CacheRecord]:
+        """List the build cache of some collections."""
         await asyncio.gather(*map(asyncio.shield, self._chores))
         host, number = self._services.host, next(self._numbers)
         diff_ids = tuple(
@@ -216,14 +224,20 @@ class LocalBuilder:
             in_images = await host.call(call, dict[str, str])
         finally:
             await host.release(messages.EndBuild(build=number))
-        return await self._upkeep.records(in_images)
+        records = await self._upkeep.records(in_images)
+        return [record for record in records if is_within_any(record.scope, subtrees)]
 
     async def prune(
-        self, *, everything: bool, keep_bytes: int, filters: Mapping[str, Sequence[str]]
+        self,
+        *,
+        everything: bool,
+        keep_bytes: int,
+        filters: Mapping[str, Sequence[str]],
+        subtrees: Sequence[str] = (ROOT,),
     ) -> list[CacheRecord]:
         """Remove entries of the build cache, and return them."""
         wanted = prune_filter(filters, self._clock.wall(), everything=everything)
-        return await self._upkeep.prune(await self.cache_records(), wanted, keep_bytes)
+        return await self._upkeep.prune(await self.cache_records(subtrees), wanted, keep_bytes)
 
 
 async def _push(session: Session, tag: str) -> str:
@@ -232,6 +246,14 @@ async def _push(session: Session, tag: str) -> str:
         call = messages.PushImage(build=session.number, tag=tag, auth=auth)
         digest: str = await session.host.call(call, str, session.notes_to(report))
         return digest
+
+
+def _check_steps(session: Session, whole: plan.Plan) -> None:
+    """Deny a plan with a step that needs `host.access`."""
+    for step in (step for stage in whole.stages for step in stage.steps):
+        if step.operation is not None and (found := allowlist.host_options(step.operation)):
+            with session.located(step.location):
+                raise needs_host_access(", ".join(found))
 
 
 def _check(request: BuildRequest) -> None:

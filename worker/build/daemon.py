@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
+from proto.imageaccess import ImageAccess
 from worker.build.settings import BuilderSettings
 from worker.images.store import ImageStore
 
@@ -21,11 +22,11 @@ class Publication(Protocol):
         """A line for the user; "" if there is nothing to say."""
 
 
-Publish = Callable[[Sequence[str]], Awaitable[Sequence[Publication]]]
+Publish = Callable[[Sequence[str], ImageAccess], Awaitable[Sequence[Publication]]]
 """Enters images into the cluster's store."""
 Fetch = Callable[[str], Awaitable[str | None]]
 """Brings an image of the cluster's store to this node; returns its ID, or None without one."""
-DigestOf = Callable[[str], Awaitable[str]]
+DigestOf = Callable[[str, ImageAccess], Awaitable[str]]
 """Returns the digest of a name in the cluster's store; "" if this node knows none."""
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from proto.ids import ContainerID, ImageID
+from proto.imageaccess import ImageAccess
 from proto.objects import RegistryAuth
 from worker.runtime.api import ContainerConfig, ContainerFile
 
@@ -16,6 +17,13 @@ class _Call(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """A call on behalf of the build with this number."""
 
     build: int
+
+
+class BeginBuild(_Call, frozen=True, kw_only=True):
+    """Give a build its rights, and refuse tags that are taken. Without this it reaches no image."""
+
+    access: ImageAccess
+    tags: tuple[str, ...] = ()
 
 
 class FindImage(_Call, frozen=True, kw_only=True):
@@ -117,7 +125,8 @@ class EndBuild(_Call, frozen=True, kw_only=True):
 
 
 Call = (
-    FindImage
+    BeginBuild
+    | FindImage
     | PullImage
     | LeaseLayers
     | CreateStep

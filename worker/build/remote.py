@@ -2,6 +2,9 @@
 
 Messages never contain the credentials of a URL, and git gets them in its environment, not as an
 argument.
+
+Without `host.access`, each host is looked up once, its addresses are checked, and the connection
+goes to exactly those.
 """
 
 from __future__ import annotations
@@ -27,17 +30,31 @@ from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError,
 from proto.text import printable, quoted
 from worker.build.dockerfile.sources import is_url, without_credentials
 from worker.build.plan import GitSource, UrlSource
+from worker.images.addresses import check_addresses, needs_host_access
+from worker.images.distribution.dns import Resolver
 from worker.images.distribution.proxies import proxy_for
 
 CONNECT_SECONDS = 30
 SILENCE_SECONDS = 120
 REDIRECTS_MAX = 10
+SUBMODULE_DEPTH_MAX = 8
 
 _COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+# The forms of a remote in which git, curl and ssh all find the same host.
+_HOST = r"[A-Za-z0-9][A-Za-z0-9_.-]*|\[[0-9A-Fa-f:.]+\]"
+_PATH = r"(?:[\w./~+-]|%20)+"
+_REMOTE = re.compile(
+    rf"(?P<scheme>https?|git|ssh)://(\w[\w.:-]*@)?(?P<host>{_HOST})(?P<port>:[0-9]{{1,5}})?/{_PATH}"
+    rf"|\w[\w.-]*@(?P<scp_host>{_HOST}):{_PATH}",
+    re.ASCII,
+)
+_GITLINK_MODE = "160000 "
 _REDIRECTS = frozenset({301, 302, 303, 307, 308})
 
 
-async def download(source: UrlSource, directory: Path, *, bytes_max: int) -> str:
+async def download(
+    source: UrlSource, directory: Path, *, bytes_max: int, has_host_access: bool = True
+) -> str:
     """Write a file into an existing directory, and return the SHA-256 digest of its content.
 
     The file has mode 0600, and the time of the server's `Last-Modified`, or else 0.
@@ -49,13 +66,19 @@ async def download(source: UrlSource, directory: Path, *, bytes_max: int) -> str
     timeout = aiohttp.ClientTimeout(connect=CONNECT_SECONDS, sock_read=SILENCE_SECONDS)
     # Some servers label a .tar.gz file as encoded, and it must stay as it is.
     headers = {"Accept-Encoding": "identity"}
+    resolver = None if has_host_access else Resolver()
     try:
         async with aiohttp.ClientSession(
-            timeout=timeout, headers=headers, auto_decompress=False
+            connector=aiohttp.TCPConnector(resolver=resolver),
+            timeout=timeout,
+            headers=headers,
+            auto_decompress=False,
         ) as session:
             url = URL(source.url)
             for _ in range(REDIRECTS_MAX + 1):
                 proxy = proxy_for(url, os.environ)
+                if resolver is not None:
+                    await _checked(url.raw_host or "", resolver, is_proxied=proxy is not None)
                 async with session.get(url, proxy=proxy, allow_redirects=False) as response:
                     if response.status not in _REDIRECTS or "Location" not in response.headers:
                         return await _save(response, source, directory, bytes_max, shown)
@@ -64,6 +87,21 @@ async def download(source: UrlSource, directory: Path, *, bytes_max: int) -> str
         reason = without_credentials(reason_of(error))
         raise UnavailableError(f"cannot download {shown}: {printable(reason, 300)}") from None
     raise UnavailableError(f"cannot download {shown}: more than {REDIRECTS_MAX} redirects")
+
+
+async def _checked(host: str, resolver: Resolver, *, is_proxied: bool) -> list[str]:
+    """Return a host's addresses, unless one is the node's own; none if only the proxy knows it."""
+    try:
+        async with asyncio.timeout(CONNECT_SECONDS):
+            addresses = [address for _, address in await resolver.addresses(host)]
+    except OSError as error:
+        if is_proxied:
+            return []
+        raise UnavailableError(
+            f"cannot look up {printable(host, 300)}: {reason_of(error)}"
+        ) from None
+    check_addresses(host, addresses)
+    return addresses
 
 
 async def _save(
@@ -102,7 +140,12 @@ def _time_of(header: str) -> float:
 
 
 async def checkout(
-    source: GitSource, directory: Path, *, ssh_socket: Path | None = None, token: str = ""
+    source: GitSource,
+    directory: Path,
+    *,
+    ssh_socket: Path | None = None,
+    token: str = "",
+    has_host_access: bool = True,
 ) -> str:
     """Fill a missing or empty directory with a checkout and its submodules; return the commit.
 
@@ -113,6 +156,7 @@ async def checkout(
         directory: gets the files of `source.subdirectory`.
         ssh_socket: the client's SSH agent. The node's own keys are never used.
         token: for a repository that is reached by HTTP.
+        has_host_access: whether the node's own addresses may be reached, and redirects followed.
 
     Raises:
         SwarmError: git is not installed or fails, or the commit is not the expected one.
@@ -126,6 +170,9 @@ async def checkout(
         tree.chmod(0o755)
         git = _Git(tree, {**environment, "HOME": scratch}, printable(remote, 300))
         await git("init", "--quiet", "--template=")
+        resolver = None if has_host_access else Resolver()
+        if resolver is not None:
+            remote = await git.confine(remote, resolver)
         await git("remote", "add", "--", "origin", remote)
         await _fetch(git, source.ref)
         commit = await git("rev-parse", "HEAD")
@@ -133,7 +180,9 @@ async def checkout(
             raise InvalidError(
                 f"expected checksum to match {quoted(source.checksum)}, got {commit}"
             )
-        if (tree / ".gitmodules").exists():
+        if resolver is not None:
+            await _confined_submodules(git, tree, resolver)
+        elif (tree / ".gitmodules").exists():
             await git("submodule", "update", "--quiet", "--init", "--recursive")
         if not source.keep_git_dir:
             _remove_metadata(tree)
@@ -142,6 +191,25 @@ async def checkout(
             raise InvalidError(f"the repository has no directory {quoted(source.subdirectory)}")
         wanted.rename(directory)
     return commit
+
+
+async def _confined_submodules(git: _Git, tree: Path, resolver: Resolver, depth: int = 0) -> None:
+    """Check out the submodules of a directory level by level, so that each URL can be checked."""
+    if not (tree / ".gitmodules").exists():
+        return
+    if depth >= SUBMODULE_DEPTH_MAX:
+        raise InvalidError(f"the submodules are nested more than {SUBMODULE_DEPTH_MAX} deep")
+    here = ("-C", str(tree))
+    await git(*here, "submodule", "--quiet", "init")
+    for entry in (await git(*here, "config", "--local", "--null", "--list")).split("\0"):
+        key, _, url = entry.partition("\n")
+        if key.startswith("submodule.") and key.endswith(".url"):
+            await git(*here, "config", "--local", key, await git.confine(url, resolver))
+    await git(*here, "submodule", "--quiet", "update")
+    for entry in (await git(*here, "ls-files", "--stage", "-z")).split("\0"):
+        if entry.startswith(_GITLINK_MODE):
+            below = tree / entry.partition("\t")[2]
+            await _confined_submodules(git, below, resolver, depth + 1)
 
 
 async def _fetch(git: _Git, ref: str) -> None:
@@ -215,10 +283,34 @@ class _Git:
         self._tree = tree
         self._environment = environment
         self._shown = shown
+        self._options: list[str] = []
+
+    async def confine(self, remote: str, resolver: Resolver) -> str:
+        """Check a remote's addresses; return a URL by which git reaches only those."""
+        match = _REMOTE.fullmatch(remote)
+        if match is None:
+            raise needs_host_access(f"the git remote {quoted(without_credentials(remote))}")
+        scheme, host = match["scheme"] or "", match["host"] or match["scp_host"]
+        try:
+            url = URL(f"{scheme}://{host}{match['port'] or ''}") if is_url(remote) else None
+        except ValueError:
+            raise InvalidError(f"invalid URL {quoted(without_credentials(remote))}") from None
+        is_proxied = url is not None and proxy_for(url, os.environ) is not None
+        found = await _checked(host.strip("[]"), resolver, is_proxied=is_proxied)
+        addresses = [f"[{address}]" if ":" in address else address for address in found]
+        if url is None:  # The keys of SSH servers are not checked, so their names do not matter.
+            start, end = match.span("host" if scheme else "scp_host")
+            return remote[:start] + addresses[0] + remote[end:]
+        settings = ["http.followRedirects=false"]
+        if addresses and not host.startswith("["):
+            settings.append(f"http.curloptResolve={host}:{url.port}:{','.join(addresses)}")
+        self._options += (word for setting in settings for word in ("-c", setting))
+        return remote
 
     async def __call__(self, *arguments: str) -> str:
         process = await asyncio.create_subprocess_exec(
             "git",
+            *self._options,
             *arguments,
             cwd=self._tree,
             env=self._environment,

@@ -7,8 +7,12 @@ from contextlib import AbstractAsyncContextManager
 
 import msgspec
 
+from proto.collections import ROOT
 from proto.ids import ImageID
 from proto.objects import HealthConfig
+
+HINT_MARK = "; note: "
+"""In the error of a pull, it begins the reason why this node's images were of no use."""
 
 
 class ImageConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +57,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         parent: the image from which it was made on this node, as long as that exists; "" for none.
         pulled_tags: those of `repo_tags` that a pull has set. The others were loaded, imported,
             built or tagged on this node.
+        collections: those that have it, as far as the caller may know, the nearest first.
     """
 
     id: ImageID
@@ -71,6 +76,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     history: tuple[HistoryEntry, ...] = ()
     parent: ImageID = ImageID("")
     pulled_tags: tuple[str, ...] = ()
+    collections: tuple[str, ...] = (ROOT,)
 
 
 class TagCheck(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,3 +112,4 @@ class Deletion(msgspec.Struct, frozen=True, kw_only=True):
 
     untagged: str = ""
     deleted: str = ""
+    collection: str = ROOT

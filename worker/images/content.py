@@ -8,11 +8,14 @@ are missing.
 An operation *pins* the layers and blobs that it will need, so that a removal meanwhile keeps them
 until the last pin is released. It *locks* each layer while it creates it, so that two operations do
 not create the same layer twice.
+
+A `Content` acts for one collection: `state` and `commit` have only its part of the metadata.
 """
 
 from __future__ import annotations
 
 import asyncio
+import copy
 import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
@@ -26,7 +29,9 @@ import structlog
 
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError, SwarmError, reason_of
 from proto.ids import ImageID
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.references import Reference, hex_of, parse_reference
+from worker.images import holdings
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage
 from worker.images.compression import is_gzip
@@ -44,11 +49,26 @@ _REPORT_STEPS = 50
 _REPORT_BYTES_MIN = 512 * 1024
 
 
+class _Shared(msgspec.Struct):
+    """What changes in a store, for all collections.
+
+    Attributes:
+        loose: blobs that may not belong to an image: they were stored for one that is being added,
+            or were pinned when their image was removed.
+        spared: layers and blobs that the last change has kept only because they were pinned.
+    """
+
+    state: StoreState
+    fault: str
+    loose: set[str] = set()
+    spared: set[str] = set()
+
+
 class Content:
     """The content of one store.
 
     Attributes:
-        fault: the reason why the newest metadata is not on the disk yet; "" if it is.
+        access: the rights with which it is used.
         pending_manifests: the manifests of pulls that have not succeeded yet, by digest.
     """
 
@@ -61,19 +81,43 @@ class Content:
         fault: str = "",
     ) -> None:
         """Take over the state that `recovered` has read."""
-        self.fault = fault
+        self.access = FULL_ACCESS
         self.disk = disk
-        self.state = state
         self.parsed = parsed
         self.pending_manifests: dict[str, bytes] = {}
+        self._shared = _Shared(state, fault)
         self._mutex = asyncio.Lock()
         self._pins: Counter[str] = Counter()
-        # Blobs that may not belong to an image: they were stored for one that is being added, or
-        # were pinned when their image was removed.
-        self._loose: set[str] = set()
-        # Layers and blobs that the last change has kept only because they were pinned.
-        self._spared: set[str] = set()
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def within(self, access: ImageAccess) -> Content:
+        """Return the same content for an operation with these rights."""
+        other = copy.copy(self)
+        other.access = access
+        if not access.reaches_all:
+            other.pending_manifests = {}
+        return other
+
+    @property
+    def state(self) -> StoreState:
+        """The images and names of the collection, and all layers."""
+        return holdings.part(self._shared.state, self.access.collection)
+
+    @property
+    def whole(self) -> StoreState:
+        """The metadata of all collections."""
+        return self._shared.state
+
+    @property
+    def fault(self) -> str:
+        """The reason why the newest metadata is not on the disk yet; "" if it is."""
+        return self._shared.fault
+
+    def proven(self, served: str = "") -> holdings.Proven | None:
+        """Return the content that may be taken without its data; None means all."""
+        if self.access.reaches_all:
+            return None
+        return holdings.proven(self.whole, self.access, served)
 
     async def in_thread(self, function: Callable[[threading.Event], T]) -> T:
         """Run a blocking function in a thread; errors of the disk name the store's directory."""
@@ -109,7 +153,7 @@ class Content:
             for key in keys:
                 if self._pins[key] <= 0:
                     del self._pins[key]
-            if any(key in self._spared and key not in self._pins for key in keys):
+            if any(key in self._shared.spared and key not in self._pins for key in keys):
                 await self.collect()
 
     @asynccontextmanager
@@ -130,7 +174,7 @@ class Content:
         documents: Mapping[str, bytes] | None = None,
         parsed: Parsed | None = None,
     ) -> Garbage:
-        """Change the metadata, on the disk first, and then remove unused layers and blobs.
+        """Change the collection's metadata, on the disk first; remove unused layers and blobs.
 
         Args:
             change: returns the new state for the present one. If it raises an error, nothing
@@ -140,8 +184,19 @@ class Content:
 
         Returns:
             The layers and blobs that were removed.
+
+        Raises:
+            ConflictError: the change sets a name that is taken.
         """
-        return await to_the_end(self._commit(change, documents or {}, parsed))
+
+        def checked(whole: StoreState) -> StoreState:
+            return holdings.changed(whole, self.access, change)
+
+        return await to_the_end(self._commit(checked, documents or {}, parsed))
+
+    async def commit_whole(self, change: Callable[[StoreState], StoreState]) -> Garbage:
+        """Change the metadata of several collections; `change` has to keep within `access`."""
+        return await to_the_end(self._commit(change, {}, None))
 
     async def _commit(
         self,
@@ -150,22 +205,22 @@ class Content:
         parsed: Parsed | None,
     ) -> Garbage:
         async with self._mutex:
-            before = self.state
+            before = self.whole
             changed = change(before)
             after, garbage = states.collected(changed, self._pins)
             needed = states.needed_blobs(after)
-            candidates = (states.needed_blobs(before) | self._loose) - needed
+            candidates = (states.needed_blobs(before) | self._shared.loose) - needed
             dead = candidates - self._pins.keys()
-            self._spared = (candidates - dead) | set(states.unused_layers(after))
+            self._shared.spared = (candidates - dead) | set(states.unused_layers(after))
             # The metadata on the disk may still list unused layers. So they can be removed even if
             # the disk is full and the metadata cannot be written.
             if changed is not before or documents:
                 await self._store(before, after, documents)
-            self.state = after
-            self._loose = candidates - dead
+            self._shared.state = after
+            self._shared.loose = candidates - dead
             if parsed is not None:
                 self.parsed[parsed.id] = parsed
-            for image_id in before.images.keys() - after.images.keys():
+            for image_id in dict(before.records()).keys() - dict(after.records()).keys():
                 del self.parsed[image_id]
             paths = [self.disk.layer(layer.directory) for layer in garbage.layers]
             paths += [self.disk.blob(digest) for digest in dead]
@@ -191,23 +246,23 @@ class Content:
         except ResourceExhaustedError as error:
             if documents or not states.is_reduction(before, after):
                 raise
-            self.fault = error.message
+            self._shared.fault = error.message
             log.warning("image_metadata_not_written", error=error.message)
         else:
-            self.fault = ""
+            self._shared.fault = ""
 
     async def save_again(self) -> None:
         """Try again to write metadata for which there was no room."""
         if not self.fault:
             return
         async with self._mutex:
-            state = self.state
+            state = self.whole
             try:
                 await self.in_thread(lambda _: self.disk.store(state))
             except SwarmError as error:
-                self.fault = error.message
+                self._shared.fault = error.message
             else:
-                self.fault = ""
+                self._shared.fault = ""
                 log.info("image_metadata_written_again")
 
     async def collect(self) -> None:
@@ -222,10 +277,12 @@ class Content:
         *,
         blob_digest: str,
         report: Callable[[int], None] | None = None,
+        is_proven: bool = True,
     ) -> None:
         """Unpack a layer if the store does not have it, and move its blob into the store.
 
-        The caller must have pinned the diff ID.
+        The caller must have pinned the diff ID. Unless it `is_proven` that the caller may have
+        this layer, the blob is checked even if the store has the layer.
 
         Raises:
             InvalidError: the layer is damaged, refused, or has another digest.
@@ -233,6 +290,8 @@ class Content:
         assert self._pins[diff_id] > 0, "a layer that is not pinned may be collected at once"
         async with self.locked([f"layer {diff_id}"]):
             if diff_id in self.state.layers:
+                if not is_proven:
+                    await self._check(diff_id, blob_digest, blob)
                 return
             target = scratch / f"unpacked-{hex_of(diff_id)}"
 
@@ -267,12 +326,12 @@ class Content:
                 self.disk.take_blob(unpacked.blob_digest, blob)
                 self.disk.take_layer(record.directory, directory)
 
-            self._loose.add(unpacked.blob_digest)
+            self._shared.loose.add(unpacked.blob_digest)
             await self.in_thread(move)
             # No image has the layer yet, so it need not be on the disk before the image is
             # committed.
             layers = {**self.state.layers, unpacked.diff_id: record}
-            self.state = msgspec.structs.replace(self.state, layers=layers)
+            self._shared.state = msgspec.structs.replace(self.whole, layers=layers)
 
     async def ensure_blob(self, diff_id: str, digest: str, file: Path) -> None:
         """Store another blob for an existing layer; the caller must have pinned both digests.
@@ -282,11 +341,13 @@ class Content:
         """
         if self.disk.blob(digest).exists():
             return
-        what = f"the layer {diff_id}"
-        checked = await self.in_thread(lambda stop: check_blob(file, what, stop))
-        check_digests(checked, diff_id, digest)
-        self._loose.add(digest)
+        await self._check(diff_id, digest, file)
+        self._shared.loose.add(digest)
         await self.in_thread(lambda _: self.disk.take_blob(digest, file))
+
+    async def _check(self, diff_id: str, digest: str, file: Path) -> None:
+        checked = await self.in_thread(lambda stop: check_blob(file, f"the layer {diff_id}", stop))
+        check_digests(checked, diff_id, digest)
 
     async def add_image(
         self,
@@ -323,32 +384,37 @@ class Content:
             parsed=parsed,
         )
 
-    def _visible(self, image_id: ImageID) -> ImageID:
-        """Return the ID of an image; "" if that does not exist any more."""
-        record = self.state.images.get(image_id)
-        return ImageID("") if record is None or record.is_hidden else image_id
-
-    def image(self, image_id: ImageID) -> Image:
-        """Return an image with all its attributes.
+    def image(self, image_id: ImageID, parts: Mapping[str, StoreState] | None = None) -> Image:
+        """Return an image with the names that it has in `parts`, by default in all in reach.
 
         Raises:
             NotFoundError: the image does not exist; another client may just have removed it.
         """
-        if image_id not in self.state.images:
+        if parts is None:
+            parts = holdings.in_reach(self.whole, self.access) | {
+                self.access.collection: self.state
+            }
+        holders = {path: held for path, held in parts.items() if _is_visible(held, image_id)}
+        holders = holders or {path: held for path, held in parts.items() if image_id in held.images}
+        if not holders:
             raise NotFoundError(
                 "image", image_id, f"image {image_id} was removed during the operation"
             )
-        parsed, record = self.parsed[image_id], self.state.images[image_id]
-        layers = [self.state.layers[diff_id] for diff_id in record.diff_ids]
-        names = [parse_reference(name) for name in states.names_of(self.state, image_id)]
+        parsed, record = self.parsed[image_id], next(iter(holders.values())).images[image_id]
+        layers = [self.whole.layers[diff_id] for diff_id in record.diff_ids]
+        is_pulled: dict[Reference, bool] = {}
+        for held in holders.values():
+            for name in states.names_of(held, image_id):
+                is_pulled.setdefault(parse_reference(name), name in held.pulled_tags)
+        names = list(is_pulled)
+        has_parent = any(_is_visible(held, record.parent) for held in parts.values())
         sizes = iter(layer.size_bytes for layer in layers)
         return Image(
             id=image_id,
             repo_tags=tuple(sorted(name.familiar for name in names if not name.digest)),
             repo_digests=tuple(sorted(name.familiar for name in names if name.digest)),
-            pulled_tags=tuple(
-                sorted(name.familiar for name in names if name.full() in self.state.pulled_tags)
-            ),
+            pulled_tags=tuple(sorted(name.familiar for name in names if is_pulled[name])),
+            collections=tuple(holders),
             config=parsed.config,
             architecture=parsed.platform.architecture,
             os=parsed.platform.os,
@@ -358,11 +424,11 @@ class Content:
             created=parsed.created,
             diff_ids=record.diff_ids,
             layer_dirs=tuple(
-                str(self.disk.layer(self.state.layers[diff_id].directory))
+                str(self.disk.layer(self.whole.layers[diff_id].directory))
                 for diff_id in states.overlay_order(record.diff_ids)
             ),
             size_bytes=sum(layer.size_bytes for layer in layers),
-            parent=self._visible(record.parent),
+            parent=record.parent if has_parent else ImageID(""),
             history=tuple(
                 entry
                 if entry.empty_layer
@@ -370,6 +436,11 @@ class Content:
                 for entry in parsed.history
             ),
         )
+
+
+def _is_visible(held: StoreState, image_id: ImageID) -> bool:
+    record = held.images.get(image_id)
+    return record is not None and not record.is_hidden
 
 
 class ProgressReporter:
@@ -434,11 +505,29 @@ def recovered(disk: StoreDirectory, stop: threading.Event) -> Content:
         if disk.layer(layer.directory).is_dir() or _unpacked_again(disk, diff_id, layer, stop)
     }
     parsed: dict[ImageID, Parsed] = {}
+    state = holdings.with_all_parts(
+        msgspec.structs.replace(stored, layers=layers),
+        lambda held: _without_damaged(disk, held, parsed),
+    )
+    for layer in layers.values():
+        disk.reset_layer_root(layer.directory)
+    state, dropped = states.collected(state, ())
+    fault = _stored(disk, state) if state != loaded else ""
+    removed = disk.sweep(state)
+    if removed or garbage.layers or dropped.layers:
+        log.info("image_leftovers_removed", count=len(removed))
+    return Content(disk, state, parsed, fault=fault)
+
+
+def _without_damaged(
+    disk: StoreDirectory, held: StoreState, parsed: dict[ImageID, Parsed]
+) -> StoreState:
+    """Remove a collection's images that lack a part, and add the others to `parsed`."""
     lost: list[ImageID] = []
     images: dict[ImageID, ImageRecord] = {}
-    for image_id, record in stored.images.items():
-        config = _sound_config(disk, image_id)
-        if config is None or not set(record.diff_ids) <= layers.keys():
+    for image_id, record in held.images.items():
+        config = parsed.get(image_id) or _sound_config(disk, image_id)
+        if config is None or not set(record.diff_ids) <= held.layers.keys():
             part = "configuration" if config is None else "layers"
             log.warning("image_dropped_damaged", image_id=image_id, error=f"its {part} are lost")
             lost.append(image_id)
@@ -448,17 +537,10 @@ def recovered(disk: StoreDirectory, stop: threading.Event) -> Content:
         images[image_id] = (
             record if has_manifest else msgspec.structs.replace(record, manifest="", blobs=())
         )
-    state = msgspec.structs.replace(stored, images=images, layers=layers)
+    held = msgspec.structs.replace(held, images=images)
     for image_id in lost:
-        state = states.without_names(state, states.names_of(state, image_id))
-    for layer in layers.values():
-        disk.reset_layer_root(layer.directory)
-    state, dropped = states.collected(state, ())
-    fault = _stored(disk, state) if state != loaded else ""
-    removed = disk.sweep(state)
-    if removed or garbage.layers or dropped.layers:
-        log.info("image_leftovers_removed", count=len(removed))
-    return Content(disk, state, parsed, fault=fault)
+        held = states.without_names(held, states.names_of(held, image_id))
+    return held
 
 
 def _stored(disk: StoreDirectory, state: StoreState) -> str:

@@ -3,7 +3,9 @@
 A tag is resolved to a digest by a request that registries do not meter. Manifests, configurations
 and layers are fetched only if this node lacks them. Layers are downloaded in parallel, and each is
 unpacked as soon as it is complete. If a pull is interrupted, its complete layers are kept for a
-day, for the next attempt. This module is imported on first use, as it loads the registry client.
+day, for the next attempt. Content that is out of the caller's reach counts as lacking, unless the
+registry names exactly the image that it has served before. This module is imported on first use,
+as it loads the registry client.
 """
 
 from __future__ import annotations
@@ -84,6 +86,7 @@ async def pull(
             sources.transfer_limits(),
             scratch=scratch,
             on_retry=retry_progress(progress),
+            has_host_access=content.access.has_host_access,
         ) as repository,
     ):
         progress(ProgressMessage(status=f"Pulling from {reference.path}", id=label))
@@ -120,6 +123,7 @@ class _Pull:
         self._scratch = scratch
         self._progress = progress
         self._fetched: dict[str, bytes] = {}
+        self._proven = content.proven(reference.with_digest(reference.digest).full())
         self._downloads = asyncio.Semaphore(DOWNLOADS_MAX)
         self._unpacks = asyncio.Semaphore(UNPACKS_MAX)
 
@@ -131,6 +135,7 @@ class _Pull:
             return digest
         limits = None if check is None else sources.quick_limits(check.connect_seconds)
         digest, data = await self._repository.resolve(limits)
+        self._proven = self._content.proven(self._reference.with_digest(digest).full())
         if data is not None:
             self._remember(digest, data)
         return digest
@@ -203,6 +208,8 @@ class _Pull:
         known = self._fetched.get(digest) or self._content.pending_manifests.get(digest)
         if known is not None:
             return known
+        if not self._may_take(digest):
+            return None
         try:
             with self._content.disk.blob(digest).open("rb") as file:
                 # The digest may be that of a layer.
@@ -210,6 +217,14 @@ class _Pull:
         except FileNotFoundError:
             return None
         return data if digest_of(data) == digest else None
+
+    def _may_take(self, digest: str) -> bool:
+        """Tell whether this node's copy of a blob, if there is one, saves its download."""
+        return self._proven is None or digest in self._proven.blobs
+
+    def _stored(self, digest: str) -> Path:
+        """Return where this node's copy of a blob is; no file is there unless it may be taken."""
+        return self._content.disk.blob(digest) if self._may_take(digest) else self._scratch / "none"
 
     def _remember(self, digest: str, data: bytes) -> None:
         self._fetched[digest] = data
@@ -227,13 +242,15 @@ class _Pull:
         try:
             async with content.pinned([*parsed.diff_ids, *digests, parsed.id]):
                 if isinstance(self._repository, sources.SkopeoRepository):
-                    await self._repository.copy(found.exact, found.manifest, content.disk.blob)
+                    await self._repository.copy(found.exact, found.manifest, self._stored)
                 pairs = zip(parsed.diff_ids, layers, strict=True)
                 unique = {(diff_id, layer.digest): layer for diff_id, layer in pairs}
                 await _all(self._layer(key[0], layer) for key, layer in unique.items())
                 names = [reference.with_digest(top_digest)]
                 # A check must not undo a `docker tag` or `load` that came during its download.
-                is_wanted = not is_check or reference.full() in content.state.pulled_tags
+                state, tag = content.state, reference.full()
+                is_inherited = tag not in state.tags and bool(content.whole.collections)
+                is_wanted = not is_check or tag in state.pulled_tags or is_inherited
                 if not reference.digest and is_wanted:
                     names.append(reference)
                 await content.add_image(
@@ -262,8 +279,12 @@ class _Pull:
         # The lock keeps two pulls from fetching the same layer. Each registry has its own, so that
         # a slow one does not delay others.
         async with content.locked([f"blob {self._reference.domain} {layer.digest}"]):
-            is_stored = content.disk.blob(layer.digest).exists()
-            if is_stored and diff_id in content.state.layers:
+            is_proven = self._proven is None or diff_id in self._proven.diff_ids
+            if (
+                is_proven
+                and self._stored(layer.digest).exists()
+                and diff_id in content.state.layers
+            ):
                 self._progress(ProgressMessage(status="Already exists", id=label))
                 return
             file = self._scratch / hex_of(diff_id) / hex_of(layer.digest)
@@ -271,7 +292,12 @@ class _Pull:
             async with self._unpacks:
                 report = ProgressReporter(self._progress, "Extracting", label, layer.size)
                 await content.ensure_layer(
-                    diff_id, file, self._scratch, blob_digest=layer.digest, report=report
+                    diff_id,
+                    file,
+                    self._scratch,
+                    blob_digest=layer.digest,
+                    report=report,
+                    is_proven=is_proven,
                 )
                 # The existing layer may have been unpacked from another blob than this manifest's.
                 await content.ensure_blob(diff_id, layer.digest, file)
@@ -283,7 +309,8 @@ class _Pull:
 
         def link(_: object) -> bool:
             file.parent.mkdir(exist_ok=True)
-            for path in (disk.blob(layer.digest), disk.kept_blob(layer.digest)):
+            copies = (disk.blob(layer.digest), disk.kept_blob(layer.digest))
+            for path in copies if self._may_take(layer.digest) else ():
                 try:
                     os.link(path, file)
                 except FileNotFoundError:

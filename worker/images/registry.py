@@ -1,4 +1,4 @@
-"""The store's transfers to and from registries: pulls (see `pulling`), and pushes by skopeo.
+"""The store's transfers to and from registries: pulls (see `pulling`), and pushes.
 
 A push sends the original manifest of the image, if this node has all its blobs. Otherwise a
 manifest is created once and stored, so that the same image always has the same digest.
@@ -17,7 +17,7 @@ import msgspec
 from proto.errors import CorruptError, InvalidError, NotFoundError
 from proto.ids import ImageID
 from proto.objects import RegistryAuth
-from proto.references import Reference, parse_reference
+from proto.references import Reference, hex_of, parse_reference
 from worker.images import manifests
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage, PushedManifest, TagCheck
@@ -73,9 +73,10 @@ async def tags(
     """
     from worker.images import sources  # noqa: PLC0415 -- loaded on first use
 
-    del content
     limits, on_retry = sources.transfer_limits(), retry_progress(progress)
-    async with sources.open_repository(repository, auth, limits, on_retry=on_retry) as source:
+    async with sources.open_repository(
+        repository, auth, limits, on_retry=on_retry, has_host_access=content.access.has_host_access
+    ) as source:
         names = await source.tags()
     if not names:
         name = repository.familiar
@@ -97,8 +98,6 @@ async def push(
         DeniedError: the registry does not accept the credentials.
         UnavailableError: the registry cannot be reached.
     """
-    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
-
     if reference.digest:
         raise InvalidError(f"cannot push a digest reference ({reference.familiar}); push a tag")
     missing = nothing_tagged(reference)
@@ -116,16 +115,8 @@ async def push(
         if image_id not in content.state.images:
             raise missing
         record = await _with_manifest(content, image_id, scratch, progress)
-        source = await content.in_thread(
-            lambda _: _laid_out(content.disk, image_id, record, scratch)
-        )
-        sink = _push_progress(record, progress)
-        registry = Registry(
-            *(reference, scratch, auth, content.disk.root, retry_progress(progress)),
-            is_insecure=await sources.is_in_insecure_network(reference.domain),
-        )
-        await registry.push(source, sink)
-        size_bytes = (source / "manifest.json").stat().st_size
+        await _send(content, reference, image_id, record, scratch, auth=auth, progress=progress)
+        size_bytes = (scratch / "image" / "manifest.json").stat().st_size
         for blob in record.blobs:
             # This message has no numbers: clients without progress bars show only such lines.
             progress(ProgressMessage(status="Pushed", id=short_id(blob.digest)))
@@ -139,6 +130,40 @@ async def push(
         )
     )
     return PushedManifest(digest=record.manifest, size_bytes=size_bytes)
+
+
+async def _send(
+    content: Content,
+    reference: Reference,
+    image_id: ImageID,
+    record: ImageRecord,
+    scratch: Path,
+    *,
+    auth: RegistryAuth | None,
+    progress: ProgressSink,
+) -> None:
+    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
+
+    source = await content.in_thread(lambda _: _laid_out(content.disk, image_id, record, scratch))
+    sink, domain = _push_progress(record, progress), reference.domain
+    if not content.access.has_host_access and (
+        rules := await sources.rules_for_confined_push(domain)
+    ):
+        from worker.images.distribution import upload  # noqa: PLC0415 -- loaded on first use
+
+        digests = (*(blob.digest for blob in record.blobs), image_id)
+        await upload.push(
+            *(reference, rules, auth, sources.transfer_limits()),
+            manifest=(source / "manifest.json").read_bytes(),
+            blobs={digest: source / hex_of(digest) for digest in digests},
+            on_blob=lambda digest: sink(f"Copying blob {digest}"),
+        )
+        return
+    registry = Registry(
+        *(reference, scratch, auth, content.disk.root, retry_progress(progress)),
+        is_insecure=await sources.is_in_insecure_network(domain),
+    )
+    await registry.push(source, sink)
 
 
 def nothing_tagged(reference: Reference) -> NotFoundError:

@@ -17,17 +17,19 @@ from pathlib import Path
 from yarl import URL
 
 from disk import jobthread
-from proto.errors import InvalidError, UnavailableError
+from proto.errors import InvalidError, UnavailableError, reason_of
 from proto.objects import RegistryAuth
 from proto.references import Reference, hex_of
 from worker.images import manifests, skopeo
+from worker.images.addresses import needs_host_access
 from worker.images.config import digest_of
 from worker.images.distribution import client, hostconfig, server
 from worker.images.distribution.client import RepositoryClient
 from worker.images.distribution.dns import Resolver
-from worker.images.distribution.endpoints import Endpoint
+from worker.images.distribution.endpoints import Endpoint, RegistryRules
 from worker.images.distribution.failures import Limits, RequestError
 from worker.images.distribution.proxies import proxy_for
+from worker.images.distribution.transport import Confinement
 from worker.images.manifests import Descriptor
 from worker.images.signaturepolicy import accepts_unsigned
 
@@ -125,6 +127,7 @@ async def open_repository(
     *,
     scratch: Path | None = None,
     on_retry: Callable[[str, float], None] = lambda _reason, _seconds: None,
+    has_host_access: bool = True,
 ) -> AsyncIterator[Repository]:
     """Provide access to a repository.
 
@@ -135,6 +138,7 @@ async def open_repository(
         scratch: a private directory for layers. Without it only documents can be read, to which
             the signature policy does not apply.
         on_retry: called before a request is repeated, with the reason and the pause in seconds.
+        has_host_access: whether the node's own addresses and credentials may be used.
 
     Raises:
         InvalidError: a configuration file is malformed, or blocks the registry.
@@ -142,6 +146,8 @@ async def open_repository(
     rules = await jobthread.begin(hostconfig.read_rules)
     is_restricted = scratch is not None and await jobthread.begin(partial(_has_policy, reference))
     if is_restricted or any(map(_has_socks_proxy, rules.endpoints(reference))):
+        if not has_host_access:
+            await _confine_skopeo(reference.domain, rules)
         with tempfile.TemporaryDirectory(prefix="swarm-registry-") as directory:
             scratch = scratch or Path(directory)
             is_insecure = await is_in_insecure_network(reference.domain)
@@ -150,14 +156,39 @@ async def open_repository(
             )
             yield SkopeoRepository(registry, reference, scratch)
         return
-    repository = RepositoryClient(reference, rules, auth, limits, on_retry)
+    repository = RepositoryClient(
+        reference, rules, auth, limits, on_retry, has_host_access=has_host_access
+    )
     try:
         yield repository
     finally:
         await repository.close()
 
 
-async def log_in(domain: str, auth: RegistryAuth, limits: Limits) -> str:
+async def rules_for_confined_push(domain: str) -> RegistryRules | None:
+    """Return the rules for `distribution.upload`; None if a SOCKS proxy needs skopeo instead."""
+    rules = await jobthread.begin(hostconfig.read_rules)
+    if not _has_socks_proxy(rules.registry(domain)):
+        return rules
+    await _confine_skopeo(domain, rules)
+    return None
+
+
+async def _confine_skopeo(domain: str, rules: RegistryRules) -> None:
+    """Check what can be checked before skopeo runs for a caller without `host.access`."""
+    if rules.credential_helpers:
+        raise needs_host_access(f"using the node's credential helpers for the registry {domain}")
+    endpoint = rules.registry(domain)
+    url = URL(f"https://{endpoint.authority}")
+    try:
+        await Confinement(url, rules.is_configured(endpoint)).check(url, Resolver())
+    except OSError as error:
+        raise UnavailableError(f"cannot reach the registry {domain}: {reason_of(error)}") from None
+
+
+async def log_in(
+    domain: str, auth: RegistryAuth, limits: Limits, *, has_host_access: bool = True
+) -> str:
     """Check credentials with a registry; return the identity token that it offers, or "".
 
     Raises:
@@ -167,10 +198,12 @@ async def log_in(domain: str, auth: RegistryAuth, limits: Limits) -> str:
     rules = await jobthread.begin(hostconfig.read_rules)
     if not _has_socks_proxy(rules.registry(domain)):
         try:
-            return await client.log_in(domain, rules, auth, limits)
+            return await client.log_in(domain, rules, auth, limits, has_host_access=has_host_access)
         except UnavailableError as error:
             message = f"cannot log in to the registry {domain}: {error.message}"
             raise UnavailableError(message) from None
+    if not has_host_access:
+        await _confine_skopeo(domain, rules)
     with tempfile.TemporaryDirectory(prefix="swarm-registry-") as directory:
         await skopeo.check_login(domain, auth, Path(directory))
     return ""

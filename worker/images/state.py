@@ -7,7 +7,7 @@ it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
@@ -85,6 +85,9 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
         layers: all layers by diff ID.
         pulled_tags: the keys of `tags` that a pull has set; the others originate on this node.
         published_tags: the keys of `tags` that have entered the cluster's store as they are.
+        collections: the images and names of each collection but `/`, whose own are the fields
+            above; see `holdings`. They have no layers and no collections themselves.
+        admin_names: in these, the names that an administrator has set.
     """
 
     version: int = VERSION
@@ -94,16 +97,24 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
     layers: dict[str, LayerRecord] = {}
     pulled_tags: frozenset[str] = frozenset()
     published_tags: frozenset[str] = frozenset()
+    collections: dict[str, StoreState] = {}
+    admin_names: frozenset[str] = frozenset()
+
+    def records(self) -> Iterator[tuple[ImageID, ImageRecord]]:
+        """Yield the images of all collections; one that several have occurs several times."""
+        for held in (self, *self.collections.values()):
+            yield from held.images.items()
 
     def check(self) -> None:
         """Assert that every name leads to a visible image and every image has its layers."""
-        for image_id in (*self.tags.values(), *self.digests.values()):
-            assert image_id in self.images, f"a name leads to {image_id}, which is not there"
-            assert not self.images[image_id].is_hidden, f"a name leads to the hidden {image_id}"
-        for record in self.images.values():
+        for held in (self, *self.collections.values()):
+            for image_id in (*held.tags.values(), *held.digests.values()):
+                assert image_id in held.images, f"a name leads to {image_id}, which is not there"
+                assert not held.images[image_id].is_hidden, f"a name leads to the hidden {image_id}"
+            assert held.pulled_tags <= held.tags.keys(), "a tag that is not there has an origin"
+        for _, record in self.records():
             for diff_id in record.diff_ids:
                 assert diff_id in self.layers, f"an image needs {diff_id}, which is not there"
-        assert self.pulled_tags <= self.tags.keys(), "a tag that is not there has an origin"
         directories = [layer.directory for layer in self.layers.values()]
         assert len(set(directories)) == len(directories), "two layers share a directory"
 
@@ -121,6 +132,10 @@ def is_reduction(before: StoreState, after: StoreState) -> bool:
         and after.digests.items() <= before.digests.items()
         and after.images.keys() <= before.images.keys()
         and after.layers.keys() <= before.layers.keys()
+        and all(
+            is_reduction(before.collections.get(path, StoreState()), held)
+            for path, held in after.collections.items()
+        )
     )
 
 
@@ -225,7 +240,7 @@ def names_of(state: StoreState, image_id: ImageID) -> list[str]:
 
 def unused_layers(state: StoreState) -> list[str]:
     """Return the diff IDs of the layers that no image has."""
-    needed = {diff_id for record in state.images.values() for diff_id in record.diff_ids}
+    needed = {diff_id for _, record in state.records() for diff_id in record.diff_ids}
     return [diff_id for diff_id in state.layers if diff_id not in needed]
 
 
@@ -242,7 +257,7 @@ def collected(state: StoreState, pinned: Collection[str]) -> tuple[StoreState, G
 def needed_blobs(state: StoreState) -> set[str]:
     """Return the digests of all blobs that belong to the state."""
     blobs = {layer.blob for layer in state.layers.values()}
-    for image_id, record in state.images.items():
+    for image_id, record in state.records():
         blobs.add(image_id)
         blobs.update(record.documents)
         if record.manifest:
@@ -330,16 +345,17 @@ def find_image(state: StoreState, text: str) -> tuple[ImageID, references.Refere
         if found is None:
             raise
         return found, None
-    if reference.digest:
-        # If the reference has a digest, its tag does not matter.
-        reference = reference.with_digest(reference.digest)
-        named = state.digests.get(reference.full())
-    else:
-        named = state.tags.get(reference.full())
+    reference = name_key(reference)
+    named = (state.digests if reference.digest else state.tags).get(reference.full())
     if named is not None:
         return named, reference
     found = _by_prefix(visible, text)
     return (found, None) if found is not None else None
+
+
+def name_key(reference: references.Reference) -> references.Reference:
+    """Return the name under which an image is stored: with a digest, the tag does not matter."""
+    return reference.with_digest(reference.digest) if reference.digest else reference
 
 
 def _by_prefix(images: Collection[ImageID], text: str) -> ImageID | None:

@@ -2,6 +2,9 @@
 
 The store's state changes only in the event loop's thread, by `Content.commit`. Long operations run
 in threads or in skopeo. An image is visible only if all its parts are on the disk.
+
+`within` gives the store as one request, build or task may use it. Without that it is an
+administrator's who names no collection: it has all images, and new ones belong to `/`.
 """
 
 from __future__ import annotations
@@ -11,18 +14,22 @@ import platform as machines
 import tarfile
 import threading
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Self, TypeVar
 
+import msgspec
+
 from proto import references
 from proto.clock import Clock
-from proto.errors import InvalidError, NotFoundError
+from proto.errors import DeniedError, InvalidError, NotFoundError, UnavailableError, with_message
 from proto.ids import ImageID
+from proto.imageaccess import ImageAccess
 from proto.objects import RegistryAuth
 from proto.references import Reference
-from worker.images import archive, registry, removal, saving
+from worker.images import archive, holdings, registry, removal, saving
 from worker.images import state as states
-from worker.images.api import Deletion, Image, ProgressMessage, PushedManifest, TagCheck
+from worker.images.api import HINT_MARK, Deletion, Image, ProgressMessage, PushedManifest, TagCheck
 from worker.images.changes import apply_changes
 from worker.images.compression import Hashing, decompressed
 from worker.images.config import (
@@ -38,7 +45,7 @@ from worker.images.config import (
 from worker.images.content import Content, ProgressReporter, ProgressSink, recovered
 from worker.images.disk import StoreDirectory
 from worker.images.removal import Uses, no_such_image, short_id
-from worker.images.state import LayerRecord, StoreState
+from worker.images.state import ImageRecord, StoreState
 from worker.images.unpack import LayerUnpacker, Unpacked
 from worker.images.work import Reader, StreamReader, Watched, in_thread
 
@@ -56,8 +63,11 @@ def _ignore(_: ProgressMessage) -> None:
 class ImageStore:
     """The images of this node."""
 
-    def __init__(self, content: Content, clock: Clock, host: ImagePlatform) -> None:
+    def __init__(
+        self, content: Content, clock: Clock, host: ImagePlatform, *, for_use: bool = True
+    ) -> None:
         """Create the store for `content`; callers use `open` instead."""
+        self._for_use = for_use
         self._content = content
         self._clock = clock
         self._host = host
@@ -92,6 +102,19 @@ class ImageStore:
         """Release the directory. All operations must have ended."""
         self._content.disk.close()
 
+    def within(self, access: ImageAccess, *, for_use: bool = True) -> ImageStore:
+        """Return the store for an operation with these rights.
+
+        Unless it is `for_use`, the operation only shows or removes images, so that `resolve` also
+        takes names without trust.
+        """
+        return ImageStore(self._content.within(access), self._clock, self._host, for_use=for_use)
+
+    @property
+    def has_collections(self) -> bool:
+        """Whether any image belongs to another collection than `/`."""
+        return bool(self._content.whole.collections)
+
     @property
     def content(self) -> Content:
         """The blobs and layers, for the builder and the cluster's store."""
@@ -111,21 +134,48 @@ class ImageStore:
     def has_repository(self, ref: str) -> bool:
         """Tell whether this node has an image of the same repository, in whatever version."""
         name = references.parse_reference(ref).name
-        state = self._content.state
-        names = (*state.tags, *state.digests)
+        names = (full for held in self._parts().values() for full in (*held.tags, *held.digests))
         return any(references.parse_reference(full).name == name for full in names)
 
-    def resolve(self, ref: str) -> Image:
-        """Return an image by its name, digest, ID or a unique beginning of its ID.
+    def _parts(self) -> dict[str, StoreState]:
+        return holdings.in_reach(self._content.whole, self._content.access)
+
+    def find(self, ref: str, *, for_use: bool = True) -> holdings.Found:
+        """Find an image by its name, digest, ID or a unique beginning of its ID.
+
+        Args:
+            ref: one of these.
+            for_use: whether something is run or built from it, so that its name must be trusted.
 
         Raises:
-            NotFoundError: the image does not exist.
+            NotFoundError: the image does not exist, or is out of reach.
             InvalidError: `ref` has none of these forms.
         """
-        found = states.find_image(self._content.state, ref)
-        if found is None:
-            raise no_such_image(ref)
-        return self._content.image(found[0])
+        whole, access = self._content.whole, self._content.access
+        found = holdings.find(whole, access, ref, for_use=for_use)
+        if found is not None:
+            return found
+        other = holdings.find(whole, access, ref, for_use=False) if whole.collections else None
+        if other is not None and other.name is not None:
+            raise access.untrusted(other.name.familiar, other.collection)
+        raise no_such_image(ref)
+
+    def has(self, ref: str) -> bool:
+        """Tell whether `find` finds an image, be it by a name without trust."""
+        whole, access = self._content.whole, self._content.access
+        return holdings.find(whole, access, ref, for_use=False) is not None
+
+    def resolve(self, ref: str) -> Image:
+        """Return the image that `find` finds."""
+        found, parts = self.find(ref, for_use=self._for_use), self._parts()
+        return self._content.image(
+            found.image_id, {found.collection: parts[found.collection]} | parts
+        )
+
+    def _holder(self, found: holdings.Found) -> Content:
+        """Return the content of the collection in which an image was found."""
+        access = msgspec.structs.replace(self._content.access, collection=found.collection)
+        return self._content.within(access)
 
     def check_platform(self, ref: str, platform: str) -> None:
         """Refuse an image whose programs are for another platform than a user asks for.
@@ -147,12 +197,14 @@ class ImageStore:
 
     def images(self) -> list[Image]:
         """Return all images, the newest first."""
-        visible = [
+        parts = self._parts()
+        visible = {
             image_id
-            for image_id, record in self._content.state.images.items()
+            for held in parts.values()
+            for image_id, record in held.images.items()
             if not record.is_hidden
-        ]
-        found = [self._content.image(image_id) for image_id in visible]
+        }
+        found = [self._content.image(image_id, parts) for image_id in visible]
         return sorted(found, key=lambda image: (-image.created, image.id))
 
     def layer_bytes(self) -> dict[str, int]:
@@ -181,6 +233,8 @@ class ImageStore:
             images = await self._content.in_thread(
                 lambda _: archive.images_of(contents, self._host)
             )
+            for image in images:
+                self._check_loadable(image)
             for image in images:
                 await self._add(image, scratch, progress)
                 loaded += [name.familiar for name in image.names] or [image.parsed.id]
@@ -221,6 +275,8 @@ class ImageStore:
         name = references.parse_new_name(ref) if ref else None
         if name is not None and name.digest:
             raise InvalidError("cannot import digest reference")
+        if name is not None:
+            self.check_tag(name)
         command = " ".join(config.cmd or ()) if config is not None else ""
         config = apply_changes(changes, config)
         wanted = parse_platform(platform, self._host)
@@ -270,15 +326,15 @@ class ImageStore:
                 names = saved.setdefault(image_id, [])
                 if name is not None and name not in names:
                     names.append(name)
-        state = self._content.state
+        state, records = self._content.whole, dict(self._content.whole.records())
         return self._saved(
             [
                 saving.Saved(
                     id=image_id,
-                    config_bytes=state.images[image_id].config_bytes,
-                    layers=self._layers(image_id),
+                    config_bytes=records[image_id].config_bytes,
+                    layers=tuple((diff, state.layers[diff]) for diff in records[image_id].diff_ids),
                     names=tuple(names),
-                    created=self._content.image(image_id).created,
+                    created=self._content.parsed[image_id].created,
                 )
                 for image_id, names in saved.items()
             ]
@@ -306,15 +362,34 @@ class ImageStore:
         reference = references.parse_tagged(ref)
         oldest = self._clock.wall() - KEPT_SECONDS
         await self._content.in_thread(lambda _: self._content.disk.drop_all_kept(older_than=oldest))
-        return await registry.pull(
-            self._content,
-            reference,
-            auth=auth,
-            platform=platform,
-            host=self._host,
-            progress=progress,
-            check=check,
-        )
+        try:
+            return await registry.pull(
+                self._content,
+                reference,
+                auth=auth,
+                platform=platform,
+                host=self._host,
+                progress=progress,
+                check=check,
+            )
+        except (NotFoundError, DeniedError, UnavailableError) as error:
+            if hint := self._hint(ref):
+                raise with_message(error, f"{error.message}{HINT_MARK}{hint}") from error
+            raise
+
+    def _hint(self, ref: str) -> str:
+        """Say why an image that no registry has may not have been found here; "" if there is none.
+
+        The text does not depend on images that are out of reach.
+        """
+        whole, access = self._content.whole, self._content.access
+        if holdings.find(whole, access, ref, for_use=True) is not None:
+            return ""
+        if (other := holdings.find(whole, access, ref, for_use=False)) is not None:
+            return f"the image of this name in {other.collection} is used only there, or by its ID"
+        if access.reaches_all or references.has_host(ref):
+            return ""
+        return "an image that others have built or loaded needs image.use on its collection"
 
     async def push(
         self, ref: str, *, auth: RegistryAuth | None = None, progress: ProgressSink = _ignore
@@ -327,7 +402,15 @@ class ImageStore:
             UnavailableError: the registry cannot be reached.
         """
         reference = references.parse_tagged(ref)
-        return await registry.push(self._content, reference, auth=auth, progress=progress)
+        whole, access = self._content.whole, self._content.access
+        found = holdings.find(whole, access, reference.full(), for_use=True)
+        if found is None and not reference.digest:
+            other = holdings.find(whole, access, reference.full(), for_use=False)
+            if other is not None:
+                raise access.untrusted(reference.familiar, other.collection)
+            raise registry.nothing_tagged(reference)
+        content = self._content if found is None else self._holder(found)
+        return await registry.push(content, reference, auth=auth, progress=progress)
 
     async def registry_tags(
         self,
@@ -350,32 +433,62 @@ class ImageStore:
         raise registry.nothing_tagged(repository)
 
     def _tagged(self, repository: Reference) -> list[tuple[Reference, ImageID]]:
-        named = (
-            (references.parse_reference(full), image_id)
-            for full, image_id in self._content.state.tags.items()
+        tags = {full for held in self._parts().values() for full in held.tags}
+        names = sorted(
+            name for name in map(references.parse_reference, tags) if name.name == repository.name
         )
-        return sorted((name, image_id) for name, image_id in named if name.name == repository.name)
+        return [(name, self.find(name.full(), for_use=False).image_id) for name in names]
 
     # Names and removal.
+
+    def check_tag(self, name: Reference) -> None:
+        """Refuse a name that is taken, before an image is made for it."""
+        if not self._content.access.is_admin:
+            holdings.check_tag(self._content.whole, self._content.access, name)
 
     async def tag(self, source: str, target: str) -> None:
         """Give an image another name; if another image has that name, it loses it.
 
+        The collection gets the image, if that is another one's.
+
         Raises:
             NotFoundError: the image `source` does not exist.
             InvalidError: `target` is not a valid name.
+            ConflictError: the name is taken.
         """
         name = references.parse_new_name(target)
         if name.digest:
             raise InvalidError("refusing to create a tag with a digest reference")
 
         def change(state: StoreState) -> StoreState:
-            found = states.find_image(state, source)
-            if found is None:
-                raise no_such_image(source)
-            return states.with_name(state, name, found[0])
+            found = self.find(source)
+            held = holdings.with_copy(state, self._content.whole, found.image_id)
+            return states.with_name(held, name, found.image_id)
 
         await self._content.commit(change)
+
+    async def adopt(self, image_id: ImageID) -> None:
+        """Give the collection an image that the daemon has fetched for it; reach is not checked."""
+        content = self._content
+        await content.commit(lambda state: holdings.with_copy(state, content.whole, image_id))
+
+    async def move(self, ref: str) -> None:
+        """Move an image with its names from its collection to that of this store.
+
+        Raises:
+            NotFoundError: the image does not exist.
+        """
+        access = self._content.access
+        assert access.is_admin
+        await self._content.commit_whole(
+            lambda whole: holdings.moved(whole, self._elsewhere(ref), access)
+        )
+
+    def _elsewhere(self, ref: str) -> holdings.Found:
+        """Find an image, in another collection than the store's own if there is one."""
+        whole, access = self._content.whole, self._content.access
+        others = holdings.with_part(whole, access.collection, _emptied)
+        return holdings.find(others, access, ref, for_use=False) or self.find(ref, for_use=False)
 
     async def mark_published(self, names: Sequence[str], image_id: str) -> None:
         """Note that tags of an image have entered the cluster's store, whose later images win."""
@@ -383,9 +496,17 @@ class ImageStore:
         await self._content.commit(lambda state: states.with_published(state, tags, image_id))
 
     async def remove(
-        self, ref: str, *, force: bool = False, prune: bool = True, in_use: Uses = ()
+        self,
+        ref: str,
+        *,
+        force: bool = False,
+        prune: bool = True,
+        in_use: Uses = (),
+        in_hidden_use: Uses = (),
     ) -> list[Deletion]:
         """Remove a name, and the image with its last name; or by ID, an image with all its names.
+
+        This applies to each collection in reach in which `ref` stands for the same image.
 
         Args:
             ref: a name or an ID; see above.
@@ -394,6 +515,7 @@ class ImageStore:
             prune: has no effect. In Docker it is about unnamed parent images, which do not exist
                 here.
             in_use: the images that containers use. If it is a mapping, errors name the containers.
+            in_hidden_use: those of containers that the caller may not see. They only keep layers.
 
         Raises:
             NotFoundError: the image does not exist.
@@ -402,9 +524,14 @@ class ImageStore:
         del prune
 
         def decide(state: StoreState) -> removal.Removal:
-            return removal.remove(state, ref, force=force, in_use=in_use)
+            found = self.find(ref, for_use=False)
+            key = found.image_id if found.name is None else found.name.full()
+            if states.find_image(state, key) != (found.image_id, found.name):
+                return removal.Removal(state=state, deleted=())
+            return removal.remove(state, key, force=force, in_use=in_use)
 
-        deleted, _ = await self._remove(decide, in_use)
+        self.find(ref, for_use=False)
+        deleted, _ = await self._remove(decide, {*in_use, *in_hidden_use})
         return deleted
 
     async def prune(
@@ -413,6 +540,7 @@ class ImageStore:
         all: bool = False,  # noqa: A002 -- the option's name
         in_use: Uses = (),
         filters: Mapping[str, Sequence[str]] | None = None,
+        in_hidden_use: Uses = (),
     ) -> tuple[list[Deletion], int]:
         """Remove images that no container uses: those without a tag, or `all` of them.
 
@@ -420,6 +548,7 @@ class ImageStore:
             all: whether to remove images with tags, too.
             in_use: the images that containers use.
             filters: the filters `until`, `label` and `label!`, as in the Engine API.
+            in_hidden_use: as for `remove`.
 
         Returns:
             The names and images that were removed, and how many bytes that has freed.
@@ -438,42 +567,58 @@ class ImageStore:
             ]
             return removal.prune(state, sorted(candidates), in_use)
 
-        kept_bytes = await self._content.in_thread(lambda _: self._content.disk.drop_all_kept())
-        deleted, freed = await self._remove(decide, in_use)
+        content, kept_bytes = self._content, 0
+        if content.access.reaches_all:
+            kept_bytes = await content.in_thread(lambda _: content.disk.drop_all_kept())
+        deleted, freed = await self._remove(decide, {*in_use, *in_hidden_use})
         return deleted, freed + kept_bytes
 
     @property
     def has_hidden(self) -> bool:
         """Whether layers of images that were removed by force are kept for containers."""
-        return any(record.is_hidden for record in self._content.state.images.values())
+        return any(record.is_hidden for _, record in self._content.whole.records())
 
     async def release(self, in_use: Uses) -> None:
         """Remove the layers of images that were removed by force, if no container uses them now.
 
         This has to be called after containers were removed. `remove` and `prune` do it, too.
         """
-        await self._content.commit(lambda state: states.without_hidden(state, in_use))
+        await self._content.commit_whole(lambda whole: _released(whole, in_use))
 
     async def _remove(
         self, decide: Callable[[StoreState], removal.Removal], in_use: Uses
     ) -> tuple[list[Deletion], int]:
-        done: list[removal.Removal] = []
-        chains: list[str] = []
+        """Apply a removal to each collection in reach."""
+        access = self._content.access
+        deleted: list[Deletion] = []
         configs: list[int] = []
 
-        def change(state: StoreState) -> StoreState:
+        def in_part(path: str, state: StoreState) -> StoreState:
             decided = decide(state)
-            after = states.without_hidden(decided.state, in_use)
-            done.append(decided)
-            chains.extend(_chains_gone(state, after))
-            gone = state.images.keys() - after.images.keys()
-            configs.extend(state.images[image_id].config_bytes for image_id in gone)
-            return after
+            deleted.extend(
+                msgspec.structs.replace(step, collection=path) for step in decided.deleted
+            )
+            return _with_used(decided.state, state, in_use)
 
-        garbage = await self._content.commit(change)
+        def records(whole: StoreState) -> dict[ImageID, ImageRecord]:
+            parts = holdings.in_reach(whole, access).values()
+            return {image_id: record for held in parts for image_id, record in held.images.items()}
+
+        def change(whole: StoreState) -> StoreState:
+            before = records(whole)
+            for collection in holdings.in_reach(whole, access):
+                whole = holdings.with_part(whole, collection, partial(in_part, collection))
+            whole = _released(whole, in_use)
+            after = records(whole)
+            deleted.extend(Deletion(deleted=chain) for chain in _chains_gone(before, after))
+            configs.extend(
+                before[image_id].config_bytes for image_id in before.keys() - after.keys()
+            )
+            return whole
+
+        garbage = await self._content.commit_whole(change)
         freed = sum(configs) + sum(layer.size_bytes + layer.blob_bytes for layer in garbage.layers)
-        (decided,) = done
-        return [*decided.deleted, *(Deletion(deleted=chain) for chain in chains)], freed
+        return deleted, freed
 
     # Helpers.
 
@@ -489,20 +634,42 @@ class ImageStore:
 
         return await self._content.in_thread(run)
 
+    def _check_loadable(self, image: archive.Loadable) -> None:
+        """Refuse names that only a registry can vouch for, and those that are taken."""
+        if self._content.access.is_admin:
+            return
+        for name in image.names:
+            if references.parse_new_name(name.familiar).digest:
+                raise InvalidError(f"the archive names an image by a digest: {name.familiar}")
+        record = ImageRecord(diff_ids=(), config_bytes=0)
+        holdings.changed(
+            self._content.whole,
+            self._content.access,
+            lambda state: states.with_image(state, image.parsed.id, record, image.names),
+        )
+
     async def _add(self, image: archive.Loadable, scratch: Path, progress: ProgressSink) -> None:
         """Add an image from an archive to the store."""
         content, parsed = self._content, image.parsed
         pins = [parsed.id, *parsed.diff_ids, *(blob.digest for blob in image.blobs)]
         try:
             async with content.pinned(pins):
+                proven = content.proven()
+                known = set(content.state.layers if proven is None else proven.diff_ids)
                 for diff_id, file in zip(parsed.diff_ids, image.layers, strict=True):
-                    if diff_id not in content.state.layers:
+                    if diff_id not in known:
                         report = ProgressReporter(
                             progress, "Loading layer", short_id(diff_id), file.size
                         )
                         await content.ensure_layer(
-                            diff_id, file.path, scratch, blob_digest=file.digest, report=report
+                            diff_id,
+                            file.path,
+                            scratch,
+                            blob_digest=file.digest,
+                            report=report,
+                            is_proven=proven is None,
                         )
+                        known.add(diff_id)
                     if image.manifest:
                         await content.ensure_blob(diff_id, file.digest, file.path)
                 manifest = _with_digest(image.manifest) if image.manifest else None
@@ -522,16 +689,15 @@ class ImageStore:
         return parsed.id
 
     def _to_save(self, ref: str) -> list[tuple[ImageID, Reference | None]]:
-        state = self._content.state
-        found = states.find_image(state, ref)
+        found = holdings.find(self._content.whole, self._content.access, ref, for_use=False)
         named = _name_only(ref)
-        if named is not None and (found is None or found[1] is not None):
+        if named is not None and (found is None or found.name is not None):
             of_repository = self._tagged(named)
             if of_repository:
                 return [(image_id, name) for name, image_id in of_repository]
         if found is None:
             raise no_such_image(ref)
-        image_id, name = found
+        _, image_id, name = found
         return [(image_id, name if name is not None and name.tag else None)]
 
     async def _saved(self, images: Sequence[saving.Saved]) -> AsyncIterator[bytes]:
@@ -542,7 +708,7 @@ class ImageStore:
                 pins += [diff_id, layer.blob]
         async with content.pinned(pins):
             for image_id in pins[: len(images)]:
-                if image_id not in content.state.images:
+                if image_id not in content.parsed:
                     raise no_such_image(image_id)
             stop = threading.Event()
             chunks = saving.archive(content.disk, images, stop)
@@ -553,11 +719,23 @@ class ImageStore:
                 stop.set()
                 chunks.close()
 
-    def _layers(self, image_id: ImageID) -> tuple[tuple[str, LayerRecord], ...]:
-        state = self._content.state
-        return tuple(
-            (diff_id, state.layers[diff_id]) for diff_id in state.images[image_id].diff_ids
-        )
+
+def _emptied(held: StoreState) -> StoreState:
+    return StoreState(layers=held.layers, collections=held.collections)
+
+
+def _released(whole: StoreState, in_use: Uses) -> StoreState:
+    return holdings.with_all_parts(whole, lambda held: states.without_hidden(held, in_use))
+
+
+def _with_used(after: StoreState, before: StoreState, in_use: Uses) -> StoreState:
+    """Keep the layers of the removed images that containers use."""
+    kept = {
+        image_id: msgspec.structs.replace(record, is_hidden=True)
+        for image_id, record in before.images.items()
+        if image_id in in_use and image_id not in after.images
+    }
+    return msgspec.structs.replace(after, images=after.images | kept) if kept else after
 
 
 def _name_only(ref: str) -> Reference | None:
@@ -573,12 +751,14 @@ def _with_digest(data: bytes) -> tuple[str, bytes]:
     return digest_of(data), data
 
 
-def _chains_gone(before: StoreState, after: StoreState) -> list[str]:
+def _chains_gone(
+    before: Mapping[ImageID, ImageRecord], after: Mapping[ImageID, ImageRecord]
+) -> list[str]:
     """Return the chain IDs that no image has any more, beginning with the topmost layer."""
-    kept = {chain for record in after.images.values() for chain in chain_ids(record.diff_ids)}
+    kept = {chain for record in after.values() for chain in chain_ids(record.diff_ids)}
     gone: dict[str, None] = {}
-    for image_id, record in before.images.items():
-        if image_id not in after.images:
+    for image_id, record in before.items():
+        if image_id not in after:
             gone |= dict.fromkeys(reversed(chain_ids(record.diff_ids)))
     return [chain for chain in gone if chain not in kept]
 

@@ -212,7 +212,9 @@ class Control:
             exporter = exporter_of(state.request)
             if state.request.cache.exports:  # `exporter_of` accepts only the inline cache.
                 attributes = {**attributes, "build-arg:BUILDKIT_INLINE_CACHE": "1"}
-            options = options_of_frontend(frontend, attributes, inputs, exporter)
+            options = options_of_frontend(
+                frontend, attributes, inputs, exporter, state.request.entitlements
+            )
             sessions = request.shared.sessions
             session = await sessions.find(request.head.caller, state.request.session, Session)
             if state.request.source_policy_session and await session.has_policy():
@@ -271,30 +273,34 @@ class Control:
                 tasks.spawn(serve_session(self._request, inner, stream.headers))
                 await receive_bytes(stream, outer.writer)
 
-    async def _cache_request(self, stream: Stream) -> pb.PruneRequest:
-        if self._request.head.is_restricted:
-            raise DeniedError("access denied: use swarm builder du or swarm builder prune")
+    async def _cache_request(
+        self, stream: Stream, action: str, subtrees: tuple[str, ...]
+    ) -> pb.PruneRequest:
+        if not subtrees:
+            raise DeniedError(f"access denied: the caller lacks the permission {action}")
         return pb.PruneRequest.FromString(await stream.only_message())
 
     async def _disk_usage(self, stream: Stream) -> None:
-        if cache_filters_of((await self._cache_request(stream)).filters):
+        subtrees = self._request.head.listed
+        if cache_filters_of((await self._cache_request(stream, "build.list", subtrees)).filters):
             raise unsupported("filtering the disk usage")
-        records = await self._request.shared.builder.cache_records()
+        records = await self._request.shared.builder.cache_records(subtrees)
         await stream.send([pb.Usage(records=map(usage_of, records)).SerializeToString()])
 
     async def _prune(self, stream: Stream) -> None:
-        asked, shared = await self._cache_request(stream), self._request.shared
+        subtrees, shared = self._request.head.pruned, self._request.shared
+        asked = await self._cache_request(stream, "build.prune", subtrees)
         filters = cache_filters_of(asked.filters)
         if asked.keep_nanoseconds:
             filters["until"] = [f"{asked.keep_nanoseconds}ns"]
         targets = [asked.used_bytes_max] if asked.used_bytes_max else []
         if asked.free_bytes_min:
-            used = sum(record.size_bytes for record in await shared.builder.cache_records())
+            used = sum(record.size_bytes for record in await shared.builder.cache_records(subtrees))
             free = shutil.disk_usage(shared.places.contexts_dir).free
             targets.append(used + free - asked.free_bytes_min)
         keep_bytes = max(0, asked.reserved_bytes, min(targets, default=0))
         removed = await shared.builder.prune(
-            everything=asked.all, keep_bytes=keep_bytes, filters=filters
+            everything=asked.all, keep_bytes=keep_bytes, filters=filters, subtrees=subtrees
         )
         await stream.send(usage_of(record).SerializeToString() for record in removed)
 

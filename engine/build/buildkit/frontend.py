@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from engine.build import allowlist
 from engine.build.options import (
     Options,
     checked_tags,
@@ -59,7 +60,11 @@ def exporter_of(solve: pb.SolveRequest) -> pb.Entry:
 
 
 def options_of_frontend(
-    frontend: str, given: Mapping[str, str], inputs: Mapping[str, pb.Definition], exporter: pb.Entry
+    frontend: str,
+    given: Mapping[str, str],
+    inputs: Mapping[str, pb.Definition],
+    exporter: pb.Entry,
+    entitlements: Sequence[str] = (),
 ) -> Options:
     """Read a frontend's options; `inputs` are the results of other targets of `buildx bake`."""
     if frontend == "gateway.v0":  # The build argument BUILDKIT_SYNTAX has chosen it.
@@ -100,7 +105,12 @@ def options_of_frontend(
         for name, value in _with_prefix(given, "context:").items()
     }
     warnings += limit_warnings(given)
-    options = Options(request=request, remote=given.get("context", ""), warnings=warnings)
+    options = Options(
+        request=request,
+        remote=given.get("context", ""),
+        warnings=warnings,
+        privileged=tuple(allowlist.of_frontend(given, exporter.type, entitlements)),
+    )
     return with_contexts(options, contexts)
 
 

@@ -7,9 +7,13 @@ from typing import assert_never
 
 import msgspec
 
+from manager.access.caller import caller_of
+from manager.control.admission import note_use
+from manager.control.images.access import collections_of
 from manager.control.images.usage import garbage, is_used, unused_since
 from manager.store import Store, Transaction
 from manager.store.imagecopies import REPORTED_MAX, copies_of, is_durable, managers_of
+from proto.collections import ROOT
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -18,7 +22,7 @@ from proto.errors import (
     ResourceExhaustedError,
 )
 from proto.ids import NodeID
-from proto.imagestore import CopyReport, SetName, StoreChange, Upload
+from proto.imagestore import CopyReport, MoveName, SetName, StoreChange, Upload
 from proto.objects import ClusterImage, ImageTag
 from proto.references import is_digest
 from proto.storenames import store_name
@@ -48,6 +52,7 @@ class ImageControl:
 
         Raises:
             NotFoundError: the image to be named is not in the store.
+            ConflictError: the name is taken.
             PreconditionError: too few managers have it.
             ResourceExhaustedError: the store has too many images or names.
         """
@@ -59,8 +64,10 @@ class ImageControl:
             match change:
                 case Upload(image=image):
                     _upload(tx, manager_id, image)
-                case SetName(name=name, digest=digest):
-                    return _set_name(tx, name, digest, managers)
+                case SetName():
+                    return _set_name(tx, change, managers)
+                case MoveName():
+                    _move_name(tx, change)
                 case CopyReport():
                     _record_copies(tx, manager_id, change)
                 case _:
@@ -77,10 +84,11 @@ class ImageControl:
         """
 
         def write(tx: Transaction) -> ImageTag:
-            tag = tx.image_tags.get(store_name(text))
-            if tag is None:
-                shown = printable(text, 300)
-                raise NotFoundError("image", text, f"No such image in the cluster's store: {shown}")
+            tag, caller = tx.image_tags.get(store_name(text)), caller_of(tx)
+            if tag is None or (caller is not None and not caller.knows(tx, tag)):
+                raise no_such_name(text)
+            if caller is not None:
+                caller.rights.require("image.unpublish", tag.collection, f"image {tag.id}")
             tx.delete(ImageTag, tag.id)
             return tag
 
@@ -114,6 +122,12 @@ class ImageControl:
         return deleted
 
 
+def no_such_name(text: str) -> NotFoundError:
+    """Return the error for a name that the store does not have."""
+    shown = printable(text, 300)
+    return NotFoundError("image", text, f"No such image in the cluster's store: {shown}")
+
+
 def _upload(tx: Transaction, manager_id: NodeID, new: ClusterImage) -> None:
     digests = [blob.digest for blob in new.blobs]
     if digests[:1] != [new.id] or not all(map(is_digest, digests)):
@@ -136,7 +150,8 @@ def _full(limit: int, noun: str) -> ResourceExhaustedError:
     )
 
 
-def _set_name(tx: Transaction, name: str, digest: str, managers: Collection[NodeID]) -> int:
+def _set_name(tx: Transaction, change: SetName, managers: Collection[NodeID]) -> int:
+    name, digest, access = change.name, change.digest, change.access
     if not name or store_name(name) != name:
         raise InvalidError(f"{printable(name, 300)} is not a name for the cluster's image store")
     image, tag = tx.images.get(digest), tx.image_tags.get(name)
@@ -145,17 +160,43 @@ def _set_name(tx: Transaction, name: str, digest: str, managers: Collection[Node
     copies = copies_of(image, managers)
     if not is_durable(image, managers):
         raise PreconditionError(f"only {copies} of {len(managers)} managers have the image")
-    if tag is not None and tag.digest == digest:
+    note_use(tx, access.collection)
+    collection, is_same = access.collection, tag is not None and tag.digest == digest
+    image = _in_collections(image, {*collections_of(image), collection})
+    if tag is not None and is_same and tag.collection == collection:
+        if access.is_admin and tag.is_set_by_user:
+            tx.update(replace(tag, is_set_by_user=False))
         tx.update(replace(image, leased_until=0.0))
         return copies
+    new = ImageTag(id=name) if tag is None else tag
+    new = replace(new, digest=digest, collection=collection, is_set_by_user=not access.is_admin)
     if tag is not None:
-        tx.update(replace(tag, digest=digest))
+        access.check_overwrite(name, tag.collection)
+        tx.update(new)
     elif len(tx.image_tags) >= NAMES_MAX:
         raise _full(NAMES_MAX, "names")
     else:
-        tx.create(ImageTag(id=name, digest=digest))
+        tx.create(new)
     tx.update(replace(image, name=name, leased_until=0.0))
     return copies
+
+
+def _move_name(tx: Transaction, change: MoveName) -> None:
+    tag = tx.image_tags.get(change.name)
+    image = None if tag is None else tx.images.get(tag.digest)
+    if tag is None or image is None:
+        raise no_such_name(change.name)
+    note_use(tx, change.collection)
+    tx.update(replace(tag, collection=change.collection, is_set_by_user=False))
+    named = {
+        other.collection for other in tx.image_tags.find("image", image.id) if other.id != tag.id
+    }
+    kept = set(collections_of(image)) - {tag.collection}
+    tx.update(_in_collections(image, {*kept, *named, change.collection}))
+
+
+def _in_collections(image: ClusterImage, paths: set[str]) -> ClusterImage:
+    return replace(image, collections=() if paths == {ROOT} else tuple(sorted(paths)))
 
 
 def _record_copies(tx: Transaction, manager_id: NodeID, report: CopyReport) -> None:

@@ -10,8 +10,11 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from manager.access.caller import caller_of
+from manager.control.images.access import collections_of, image_access
 from manager.store.tables import View
 from proto.errors import InvalidError
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagestore import stored_digest
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import ClusterImage, Node, NodeState, Platform, ServiceSpec
@@ -21,8 +24,11 @@ from proto.storenames import STORE_LABEL, store_name
 replace = msgspec.structs.replace
 
 
-def find_image(view: View, text: str) -> ClusterImage | None:
-    """Return the image that a reference names in the store; one with a registry host names none."""
+def find_image(view: View, text: str, access: ImageAccess = FULL_ACCESS) -> ClusterImage | None:
+    """Return the image that a reference names in the store; one with a registry host names none.
+
+    An image that is out of reach, or whose name is not trusted, is as good as absent.
+    """
     if not len(view.images):
         return None
     try:
@@ -30,9 +36,12 @@ def find_image(view: View, text: str) -> ClusterImage | None:
     except InvalidError:
         return None
     if digest:
-        return None if has_host(text) else view.images.get(digest)
+        image = None if has_host(text) else view.images.get(digest)
+        return image if image and any(map(access.reaches, collections_of(image))) else None
     tag = view.image_tags.get(store_name(text))
-    return None if tag is None else view.images.get(tag.digest)
+    if tag is None or not access.trusts(tag.collection, is_set_by_admin=not tag.is_set_by_user):
+        return None
+    return view.images.get(tag.digest)
 
 
 def pinned(
@@ -41,7 +50,7 @@ def pinned(
     """Return a spec with the digest, the platform and the label of its image in the store.
 
     Args:
-        view: the state of the cluster.
+        view: the state of the cluster. Its caller decides what a name stands for.
         spec: the spec as a client has sent it.
         former: the service's spec until now. If the image is the same text, so is its source:
             scaling a service that uses each node's own image does not move it to the store.
@@ -54,7 +63,7 @@ def pinned(
         if is_stored and not task.placement.platforms:
             spec = _for_platforms(spec, former.task.placement.platforms)
         return _labelled(spec, is_stored=is_stored)
-    image = find_image(view, text)
+    image = find_image(view, text, _access_for(view, spec, former))
     if image is None:
         return _labelled(spec, is_stored=False)
     if "@" not in text:
@@ -64,6 +73,15 @@ def pinned(
     if task.placement.platforms in {(), inherited}:
         spec = _for_platforms(spec, (Platform(os=image.os, architecture=image.architecture),))
     return _labelled(spec, is_stored=True)
+
+
+def _access_for(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ImageAccess:
+    caller = caller_of(view)
+    if caller is None or not len(view.images):
+        return FULL_ACCESS
+    from manager.control.authoring import collection_of_spec  # noqa: PLC0415 -- not on workers
+
+    return image_access(caller.rights, collection_of_spec(view, caller, spec, former))
 
 
 def _for_platforms(spec: ServiceSpec, platforms: tuple[Platform, ...]) -> ServiceSpec:

@@ -3,16 +3,19 @@
 import functools
 import hashlib
 import http.server
+import os
 import stat
 import subprocess
 import threading
 
 import pytest
 
-from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
+from proto.errors import DeniedError, InvalidError, ResourceExhaustedError, UnavailableError
 from tests import needs
 from worker.build.plan import GitSource, UrlSource
 from worker.build.remote import checkout, download
+from worker.images import addresses
+from worker.images.distribution import dns
 
 
 @pytest.fixture
@@ -82,3 +85,96 @@ async def test_checkout(site, tmp_path):
     with pytest.raises(UnavailableError, match="couldn't find remote ref nope"):
         await fetch("d", ref="nope")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a", "b", "c", "site", "work"]
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "2130706433", "[::ffff:127.0.0.1]"])
+async def test_loopback_needs_host_access(site, tmp_path, host):
+    """Under any spelling, for downloads and for each protocol of git."""
+    needs.program("git")
+    root, url = site
+    (root / "f").write_text("content")
+    place = f"{host}:{url.rpartition(':')[2]}"
+    source = UrlSource(url=f"http://{place}/f", filename="f")
+    with pytest.raises(DeniedError, match=r"needs the permission host\.access"):
+        await download(source, tmp_path, bytes_max=100, has_host_access=False)
+    for scheme in ("http", "git", "ssh"):
+        repository = GitSource(remote=f"{scheme}://{place}/r.git")
+        with pytest.raises(DeniedError, match=r"needs the permission host\.access"):
+            await checkout(repository, tmp_path / "a", has_host_access=False)
+    assert [path.name for path in tmp_path.iterdir()] == ["site"]
+
+
+@pytest.fixture
+def outside(site, monkeypatch):
+    """The site under a name that only the first lookup knows, as if that were another machine."""
+    root, inner = site
+
+    async def look_up(host):
+        return [{"git.test": "127.0.0.2"}[host]]
+
+    class Handler(http.server.SimpleHTTPRequestHandler):
+        def do_GET(self):
+            if not self.path.startswith("/moved"):
+                return super().do_GET()
+            self.send_response(302)
+            self.send_header("Location", inner + self.path.removeprefix("/moved"))
+            return self.end_headers()
+
+    monkeypatch.setenv("no_proxy", "127.0.0.1,git.test")
+    monkeypatch.setattr(dns, "_lookup", look_up)
+    monkeypatch.setattr(addresses, "is_node_local", lambda address: address != "127.0.0.2")
+    handler = functools.partial(Handler, directory=root)
+    with http.server.ThreadingHTTPServer(("127.0.0.2", 0), handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        yield f"http://git.test:{server.server_port}"
+        server.shutdown()
+        thread.join()
+
+
+async def test_other_hosts_cannot_lead_to_loopback(site, outside, tmp_path):
+    """Neither by a redirect nor by a submodule, however deep; the checked address is used."""
+    needs.program("git")
+    root, inner = site
+    script = f"""
+        cd {tmp_path}; git config --global user.name t; git config --global user.email t@t.test
+        new() {{
+            git init -qb main $1; cd $1; echo $1 >file
+            if [ -n "$2" ]; then
+                git update-index --add --cacheinfo 160000,$(git -C ../$2 rev-parse HEAD),sub
+                printf '[submodule "a b"]\\npath = sub\\nurl = %s\\n' $3 >.gitmodules
+                git add .gitmodules
+            fi
+            git add file; git commit -qm m; git clone -q --bare . {root}/$1.git
+            git -C {root}/$1.git update-server-info; cd ..
+        }}
+        new leaf; new good leaf ../leaf.git; new top good {outside}/good.git
+        new bad leaf {inner}/leaf.git; new deep bad ../bad.git; new path leaf {root}/leaf.git"""
+    environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
+    subprocess.run(["sh", "-ec", script], env=environment, check=True)  # noqa: ASYNC221 -- set-up
+
+    async def fetch(name):
+        source = GitSource(remote=f"{outside}/{name}.git")
+        return await checkout(source, tmp_path / "out", has_host_access=False)
+
+    for name in ("bad", "deep", "path"):
+        with pytest.raises(DeniedError, match=r"host\.access"):
+            await fetch(name)
+    with pytest.raises(UnavailableError, match="302"):
+        await fetch("moved/leaf")
+    await fetch("top")
+    assert (tmp_path / "out/sub/sub/file").read_text() == "leaf\n"
+    direct, moved = (
+        UrlSource(url=f"{outside}/{p}leaf.git/HEAD", filename="f") for p in ("", "moved/")
+    )
+    with pytest.raises(DeniedError, match=r"host\.access"):
+        await download(moved, tmp_path, bytes_max=100, has_host_access=False)
+    await download(direct, tmp_path, bytes_max=100, has_host_access=False)
+    assert (tmp_path / "f").read_text() == "ref: refs/heads/main\n"
+
+
+def test_addresses_of_the_node():
+    """Nothing is sent to them here."""
+    own = ["127.9.9.9", "::1", "0.0.0.0", "::", "169.254.1.1", "::ffff:169.254.1.1", "fe80::1%eth0"]
+    others = ["10.0.0.1", "192.0.2.1", "2001:db8::1"]
+    assert [text for text in own + others if addresses.is_node_local(text)] == own

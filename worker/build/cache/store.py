@@ -156,6 +156,7 @@ class CacheStore:
             usage_count=entry.uses,
             in_use=bool(self.holders(entry)),
             shared=shared,
+            scope=entry.scope,
         )
 
     async def measure(self) -> None:

@@ -14,31 +14,52 @@ from pathlib import Path
 import msgspec
 
 from proto import references
+from proto.collections import ROOT
 from proto.errors import NotFoundError
+from proto.imageaccess import ImageAccess
 from worker.build.messages import AddedImage, BaseImage, NewLayer
-from worker.images import manifests
+from worker.images import holdings, manifests
 from worker.images import state as states
 from worker.images.api import Image
 from worker.images.blobs import exchange
 from worker.images.config import digest_of, parse_config
+from worker.images.content import Content
 from worker.images.manifests import Descriptor
 from worker.images.store import ImageStore
 from worker.images.unpack import Unpacked
 
 
 class BuildImages:
-    """The leases of one build."""
+    """The leases of one build.
+
+    Attributes:
+        store: the node's images, as the build may use them.
+    """
 
     def __init__(self, store: ImageStore) -> None:
-        """Begin without leases."""
-        self._store = store
-        self._content = store.content
+        """Begin without leases, and without rights."""
+        self._all = store
         self._pins = AsyncExitStack()
+        self.store = store.within(ImageAccess(collection=ROOT, subtrees=()))
+
+    @property
+    def _content(self) -> Content:
+        return self.store.content
+
+    def begin(self, access: ImageAccess, tags: Iterable[str]) -> None:
+        """Take the rights of the build.
+
+        Raises:
+            ConflictError: one of its tags is taken.
+        """
+        self.store = self._all.within(access)
+        for tag in tags:
+            self.store.check_tag(references.parse_new_name(tag))
 
     async def close(self) -> None:
         """Release all layers, and remove those that no image has."""
         await self._pins.aclose()
-        if states.collected(self._content.state, ())[1].layers:
+        if states.collected(self._content.whole, ())[1].layers:
             await self._content.collect()
 
     async def lease_layers(self, diff_ids: Iterable[str]) -> dict[str, str]:
@@ -54,19 +75,27 @@ class BuildImages:
 
     def find(self, reference: str, platform: str) -> Image | None:
         """Return the image with a name or a whole ID, if it is for this platform."""
-        found = states.find_image(self._content.state, reference)
+        found = self._found(reference)
         is_id = references.is_digest(reference) or references.is_hex_id(reference)
-        if found is None or (found[1] is None and not is_id):
+        if found is None or (found.name is None and not is_id):
             return None
-        try:
-            self._store.check_platform(found[0], platform)
-        except NotFoundError:
-            return None
-        return self._content.image(found[0])
+        return _for_platform(self.store, found.image_id, platform)
+
+    def fetched(self, image_id: str, platform: str) -> Image | None:
+        """Return an image that the cluster's store has given to this build, if it fits."""
+        return _for_platform(self._all, image_id, platform)
+
+    def _found(self, reference: str) -> holdings.Found | None:
+        return holdings.find(self._content.whole, self._content.access, reference, for_use=True)
 
     def is_published(self, reference: str) -> bool:
         """Tell whether a tag of this node has entered the cluster's store since it was set."""
-        return references.parse_tagged(reference).full() in self._content.state.published_tags
+        found = self._found(reference)
+        if found is None or found.name is None:
+            return False
+        return (
+            found.name.full() in holdings.part(self._content.whole, found.collection).published_tags
+        )
 
     async def has_digest(self, image: Image, digest: str) -> bool:
         """Tell whether an image is the one with a digest in the cluster's store."""
@@ -82,7 +111,7 @@ class BuildImages:
             NotFoundError: it has just been removed.
         """
         directories = await self.lease_layers([image.id, *image.diff_ids])
-        self._content.image(image.id)
+        self._all.content.image(image.id)
         return BaseImage(
             id=image.id,
             config=self._content.disk.blob(image.id).read_bytes(),
@@ -155,6 +184,14 @@ class BuildImages:
         layer = self._content.state.layers[diff_id]
         suffix = "" if layer.blob == diff_id else "+gzip" if layer.is_gzip else "+zstd"
         return states.Blob(layer.blob, layer.blob_bytes, manifests.OCI_LAYER + suffix)
+
+
+def _for_platform(store: ImageStore, image_id: str, platform: str) -> Image | None:
+    try:
+        store.check_platform(image_id, platform)
+    except NotFoundError:
+        return None
+    return store.resolve(image_id)
 
 
 def _is_on_disk_of(file: Path, directory: Path) -> bool:

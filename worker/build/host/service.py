@@ -8,6 +8,8 @@ import msgspec
 import structlog
 
 from proto.errors import SwarmError
+from proto.imageaccess import ImageAccess
+from proto.references import parse_reference
 from worker.build import messages
 from worker.build.channel import Notify
 from worker.build.daemon import Daemon
@@ -35,7 +37,6 @@ class HostService:
     def __init__(self, daemon: Daemon, standalone: StandaloneContainers) -> None:
         """Begin without builds."""
         self._daemon = daemon
-        self._store = daemon.images
         self._standalone = standalone
         self._builds: dict[int, _Build] = {}
 
@@ -47,19 +48,24 @@ class HostService:
     async def handle(self, call: messages.Call, notify: Notify) -> object:  # noqa: C901, PLR0911, PLR0912 -- a table
         """Carry out a call."""
         build = self._build(call.build)
+        store = build.images.store
+        own = store.within(store.content.access.only_own())
         match call:
+            case messages.BeginBuild():
+                build.images.begin(call.access, call.tags)
+                return None
             case messages.FindImage():
                 return await self._find(build, call)
             case messages.PullImage():
-                image = await self._store.pull(
+                image = await store.pull(
                     call.reference, auth=call.auth, platform=call.platform, progress=_lines(notify)
                 )
-                self._store.check_platform(image.id, call.platform)
+                own.check_platform(image.id, call.platform)
                 return await build.images.lease(image)
             case messages.LeaseLayers():
                 return await build.images.lease_layers(call.diff_ids)
             case messages.CreateStep():
-                return await build.steps.create(call)
+                return await build.steps.create(call, store.content.access)
             case messages.RunStep():
                 return await build.steps.run(call.container_id)
             case messages.RemoveStep():
@@ -70,12 +76,12 @@ class HostService:
             case messages.AddImage():
                 return await build.images.add_image(call.config, call.tags, is_local=call.is_local)
             case messages.PushImage():
-                pushed = await self._store.push(call.tag, auth=call.auth, progress=_lines(notify))
+                pushed = await own.push(call.tag, auth=call.auth, progress=_lines(notify))
                 return pushed.digest
             case messages.Publish():
-                return await self._publish(call.tags)
+                return await self._publish(call.tags, own.content.access)
             case messages.MarkPublished():
-                await self._store.mark_published(call.tags, call.image_id)
+                await own.mark_published(call.tags, call.image_id)
                 return None
             case messages.EndBuild():
                 return await to_the_end(self._end(call.build))
@@ -85,7 +91,7 @@ class HostService:
     def _build(self, number: int) -> _Build:
         if number not in self._builds:
             steps = StepContainers(self._standalone, self._daemon.settings.steps_cgroup)
-            self._builds[number] = _Build(BuildImages(self._store), steps)
+            self._builds[number] = _Build(BuildImages(self._daemon.images), steps)
         return self._builds[number]
 
     async def _end(self, number: int) -> None:
@@ -101,12 +107,13 @@ class HostService:
         own = None if call.skip_local else images.find(call.reference, call.platform)
         digest = call.granted.partition("@")[2]
         if not digest and daemon.digest_of is not None:
-            digest = await daemon.digest_of(call.reference)
+            digest = await daemon.digest_of(call.reference, images.store.content.access)
         is_other = bool(digest) and (own is None or not await images.has_digest(own, digest))
         if is_other and (own is None or images.is_published(call.reference)):
             fetch = daemon.fetch_granted if call.granted else daemon.fetch
-            fetched = None if fetch is None else await fetch(call.granted or call.reference)
-            if fetched and (stored := images.find(fetched, call.platform)):
+            pinned = parse_reference(call.reference).with_digest(digest).familiar
+            fetched = None if fetch is None else await fetch(pinned)
+            if fetched and (stored := images.fetched(fetched, call.platform)):
                 found = await images.lease(stored)
                 return msgspec.structs.replace(found, origin="the cluster's image store")
         if own is None:
@@ -114,10 +121,10 @@ class HostService:
         found = await images.lease(own)
         return msgspec.structs.replace(found, origin="this node", hides_stored=is_other)
 
-    async def _publish(self, tags: tuple[str, ...]) -> Published:
+    async def _publish(self, tags: tuple[str, ...], access: ImageAccess) -> Published:
         if self._daemon.publish is None:
             return Published()
-        outcomes = await self._daemon.publish(tags)
+        outcomes = await self._daemon.publish(tags, access)
         is_complete = bool(outcomes) and all(outcome.digest for outcome in outcomes)
         return Published(
             digest=outcomes[0].digest if is_complete else "",

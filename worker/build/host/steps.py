@@ -13,6 +13,7 @@ import msgspec
 
 from overlay.api import Attachment
 from proto.ids import ContainerID
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from worker.build.messages import CreateStep
 from worker.networking import NameSettings
 from worker.options.config import hosts_of
@@ -37,15 +38,16 @@ class StepContainers:
         self._namespaces: set[ContainerID] = set()
         self._idle: list[tuple[ContainerID, Attachment]] = []
 
-    async def create(self, call: CreateStep) -> str:
+    async def create(self, call: CreateStep, access: ImageAccess = FULL_ACCESS) -> str:
         """Create a container, and return its directory. `remove` has to follow in any case."""
         config = call.config
+        assert call.network != "host" or access.has_host_access, "the builder has checked that"
         self._containers[config.id] = None
         self._runtime.expect_process()
         users = None if call.network == "host" else await self._runtime.make_namespaces(config.id)
         netns_path, address = "" if call.network == "host" else NEW_NAMESPACE, ""
         if call.network == "default":
-            place = await self._namespace(users.network_path if users else "")
+            place = await self._namespace(users.network_path if users else "", access.collection)
             self._containers[config.id] = place
             netns_path, address = place[1].netns_path, place[1].address
         gateway = self._networks.gateway
@@ -61,7 +63,7 @@ class StepContainers:
         await self._runtime.create(config, call.files)
         return self._runtime.directory_of(config.id)
 
-    async def _namespace(self, own: str) -> tuple[ContainerID, Attachment]:
+    async def _namespace(self, own: str, collection: str) -> tuple[ContainerID, Attachment]:
         """Return a namespace on the bridge: `own`, which a user namespace brings, or any."""
         if self._idle and not own:
             return self._idle.pop()
@@ -69,7 +71,7 @@ class StepContainers:
         name = ContainerID(secrets.token_hex(32))
         self._namespaces.add(name)
         attachment = await self._networks.attach(
-            name, NameSettings(), is_on_bridge=True, namespace=own
+            name, NameSettings(), is_on_bridge=True, namespace=own, collection=collection
         )
         assert attachment is not None
         return name, attachment

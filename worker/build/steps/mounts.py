@@ -158,6 +158,7 @@ class StepMounts:
     async def _new_cache(self, key: str, mount: plan.CacheMount) -> Entry:
         session = self._session
         entry = session.cache.new_entry(CACHE_MOUNT, key, f"cached mount {mount.target}")
+        entry.scope = session.request.scope
         async with session.temporary() as place:
             files = place / "root"
             files.mkdir()

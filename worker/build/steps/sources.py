@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import assert_never
 from urllib.parse import urlsplit
@@ -176,7 +177,12 @@ class Sources:
                 from worker.build.remote import download  # noqa: PLC0415 -- few builds need it
 
                 room = max(spare_bytes(directory), 0)
-                work = download(source, directory, bytes_max=room)
+                work = download(
+                    source,
+                    directory,
+                    bytes_max=room,
+                    has_host_access=session.request.access.has_host_access,
+                )
                 await session.disk.guard(work, written=directory)
             case plan.GitSource():
                 await session.disk.guard(self._checkout(source, directory), written=directory)
@@ -185,9 +191,10 @@ class Sources:
         return directory
 
     async def _checkout(self, source: plan.GitSource, directory: Path) -> None:
-        from worker.build.remote import checkout  # noqa: PLC0415 -- few builds need it
+        from worker.build import remote  # noqa: PLC0415 -- few builds need it
 
-        inputs = self._session.inputs
+        inputs, access = self._session.inputs, self._session.request.access
+        checkout = partial(remote.checkout, has_host_access=access.has_host_access)
         if source.remote.startswith(("http://", "https://")):
             host = urlsplit(source.remote).netloc.rpartition("@")[2]
             token = await inputs.secret(f"{_GIT_TOKEN}.{host}") or await inputs.secret(_GIT_TOKEN)

@@ -41,8 +41,9 @@ def _layer_type(content: Content, diff_id: str, layer: LayerRecord) -> str:
 
 async def export(content: Content, image: Image) -> Export:
     """Describe an image by an OCI manifest of the blobs that this node has, as they are."""
-    state = content.state
-    config = Descriptor(manifests.OCI_CONFIG, image.id, state.images[image.id].config_bytes)
+    state = content.whole
+    config_bytes = dict(state.records())[image.id].config_bytes
+    config = Descriptor(manifests.OCI_CONFIG, image.id, config_bytes)
     records = [(diff_id, state.layers[diff_id]) for diff_id in image.diff_ids]
     layers = await content.in_thread(
         lambda _: [

@@ -60,6 +60,8 @@ class RepositoryClient:
         auth: RegistryAuth | None,
         limits: Limits,
         on_retry: Callable[[str, float], None] = lambda _reason, _seconds: None,
+        *,
+        has_host_access: bool = True,
     ) -> None:
         """Prepare the requests; the caller must `close` this.
 
@@ -69,6 +71,7 @@ class RepositoryClient:
             auth: the caller's credentials, which only the reference's own registry gets.
             limits: how long to wait, and how often to try.
             on_retry: called before a request is repeated, with the reason and the pause in seconds.
+            has_host_access: whether the node's own addresses and credentials may be used.
 
         Raises:
             InvalidError: the registry is blocked.
@@ -78,7 +81,11 @@ class RepositoryClient:
         self._on_retry = on_retry
         self._servers = [
             Server(
-                endpoint, rules, auth if endpoint.domain == reference.domain else None, reference
+                endpoint,
+                rules,
+                auth if endpoint.domain == reference.domain else None,
+                reference,
+                has_host_access=has_host_access,
             )
             for endpoint in rules.endpoints(reference)
         ]
@@ -155,7 +162,9 @@ class RepositoryClient:
         for text in (blob.urls or [])[:FOREIGN_URLS_MAX]:
             try:
                 url, headers = transport.url_of(text, URL()), download.headers()
-                async with transport.request("GET", url, limits, headers=headers) as response:
+                async with transport.request(
+                    "GET", url, limits, headers=headers, is_foreign=True
+                ) as response:
                     if response.status < HTTPStatus.MULTIPLE_CHOICES:
                         chunks = transport.chunks(response, limits)
                         await download.receive(response, chunks, url.host or "")
@@ -261,14 +270,21 @@ class RepositoryClient:
         raise combined(mirrors, registry)
 
 
-async def log_in(domain: str, rules: RegistryRules, auth: RegistryAuth, limits: Limits) -> str:
+async def log_in(
+    domain: str,
+    rules: RegistryRules,
+    auth: RegistryAuth,
+    limits: Limits,
+    *,
+    has_host_access: bool = True,
+) -> str:
     """Check credentials with a registry; return the identity token that it offers, or "".
 
     Raises:
         UnauthorizedError: the registry rejects them.
         UnavailableError: it cannot be asked.
     """
-    server = Server(rules.registry(domain), rules, auth, None)
+    server = Server(rules.registry(domain), rules, auth, None, has_host_access=has_host_access)
     try:
         async with server.request("GET", "", limits):
             return server.identity_token

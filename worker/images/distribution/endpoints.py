@@ -95,6 +95,14 @@ class RegistryRules:
         is_insecure = is_loopback(domain) or self._match(domain)[0].insecure
         return Endpoint(domain=domain, is_insecure=is_insecure)
 
+    def is_configured(self, endpoint: Endpoint) -> bool:
+        """Tell whether the operator has named a server, as a mirror or in an entry of its own."""
+        entries = self._entries.values()
+        named = {
+            text.partition("/")[0] for entry in entries for text in (entry.name, entry.location)
+        }
+        return endpoint.is_mirror or endpoint.domain in named
+
     def _endpoint(self, name: str, is_insecure: bool, *, is_mirror: bool) -> Endpoint:  # noqa: FBT001 -- a field
         domain, _, path = name.partition("/")
         return Endpoint(

@@ -14,6 +14,7 @@ from functools import partial
 from http import HTTPStatus
 
 import aiohttp
+import msgspec
 import structlog
 from yarl import URL
 
@@ -28,6 +29,8 @@ from worker.images.distribution.endpoints import Endpoint, RegistryRules, is_in_
 from worker.images.distribution.failures import Limits, RequestError, status_failure
 from worker.images.distribution.proxies import proxy_for
 from worker.images.distribution.transport import (
+    Body,
+    Confinement,
     ConnectError,
     Transport,
     may_get_credentials,
@@ -54,9 +57,23 @@ class Server:
         rules: RegistryRules,
         auth: RegistryAuth | None,
         reference: Reference | None,
+        *,
+        has_host_access: bool = True,
+        actions: str = "",
     ) -> None:
-        """Prepare requests; `reference` is what errors name, and None for a login."""
+        """Prepare requests.
+
+        Args:
+            endpoint: the server.
+            rules: this node's settings for registries.
+            auth: the caller's credentials.
+            reference: what errors name; None for a login.
+            has_host_access: whether the node's own addresses and credentials may be used.
+            actions: what tokens must allow on the repository, if that is more than `pull`.
+        """
         self.endpoint = endpoint
+        self._has_host_access = has_host_access
+        self._scope = f"repository:{endpoint.repository}:{actions}" if actions else ""
         self.identity_token = ""
         self._rules = rules
         self._auth = auth
@@ -83,21 +100,33 @@ class Server:
 
     @asynccontextmanager
     async def request(
-        self, method: str, path: str, limits: Limits, headers: Mapping[str, str] | None = None
+        self,
+        method: str,
+        path: str | URL,
+        limits: Limits,
+        headers: Mapping[str, str] | None = None,
+        *,
+        body: Body | None = None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Provide the successful response to a request; `path` is relative to `/v2/`.
+        """Provide the successful response to a request; a text `path` is relative to `/v2/`.
 
         Raises:
             RequestError: there was no response, or it reports an error.
         """
         async with self._preparing():
             base = self._base = self._base or await self._connect(limits)
-        url = URL(f"{base}{path}", encoded=True)
+        url = path if isinstance(path, URL) else URL(f"{base}{path}", encoded=True)
+        is_own = may_get_credentials(base, url)
         challengers: set[URL] = set()
         while True:
             sent = self._authorization
             async with self.transport.request(
-                method, url, limits, headers=headers, authorization=sent
+                method,
+                url,
+                limits,
+                headers=headers,
+                authorization=sent if is_own else "",
+                body=body,
             ) as response:
                 if response.status < HTTPStatus.MULTIPLE_CHOICES:
                     self._untried_scopes = None
@@ -165,7 +194,10 @@ class Server:
             tls = await jobthread.begin(
                 partial(hostconfig.tls_context, endpoint.domain, is_insecure=self._is_insecure)
             )
-            self._transport = Transport(endpoint.domain, self._resolver, tls)
+            confinement = None
+            if not self._has_host_access:
+                confinement = Confinement(secure, self._rules.is_configured(endpoint))
+            self._transport = Transport(endpoint.domain, self._resolver, tls, confinement)
         base = secure
         try:
             challenge = await self._ping(base, limits)
@@ -188,7 +220,9 @@ class Server:
             return _challenge(response) if may_get_credentials(base, response.url) else None
 
     async def _authenticate(self, challenge: auths.Challenge, base: URL, limits: Limits) -> None:
-        if self._auth is None and self._rules.credential_helpers:
+        if self._scope:
+            challenge = msgspec.structs.replace(challenge, scope=f"{challenge.scope} {self._scope}")
+        if self._auth is None and self._rules.credential_helpers and self._has_host_access:
             helpers, domain = self._rules.credential_helpers, self.endpoint.domain
             try:
                 self._auth = await jobthread.begin(

@@ -2,6 +2,9 @@
 
 Credentials go only to the origin of the first URL, never to one to which it redirects. Messages
 name no URL, since those of redirects carry signatures, and those of proxies passwords.
+
+For a caller without `host.access`, each URL is checked before it is requested. The check and the
+connection use the same lookup, so a name cannot change its address in between.
 """
 
 from __future__ import annotations
@@ -10,16 +13,18 @@ import asyncio
 import os
 import socket
 import ssl
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 import aiohttp
+import msgspec
 from yarl import URL
 
-from proto.errors import InvalidError, UnavailableError
+from proto.errors import DeniedError, InvalidError, UnavailableError
 from proto.objects import RegistryAuth
 from proto.text import printable
 from proto.waiting import closing
+from worker.images.addresses import are_loopback, check_addresses
 from worker.images.distribution.auth import basic_header
 from worker.images.distribution.dns import Resolver
 from worker.images.distribution.failures import Limits, RequestError
@@ -32,6 +37,42 @@ _READ_BYTES = 1024 * 1024
 _HEADER_BYTES_MAX = 64 * 1024
 _NOT_TLS = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"})
 _HEADERS = {"User-Agent": "swarmd", "Accept-Encoding": "identity"}
+
+
+Body = Callable[[], bytes | AsyncIterator[bytes]]
+"""Returns the body of a request, again for each redirect or challenge."""
+
+
+class Confinement(msgspec.Struct, frozen=True):
+    """What a caller without `host.access` may reach of the node's own addresses.
+
+    A registry may be on loopback, as one that is published by the routing mesh is. It can send the
+    client to other such addresses only if the operator has configured it. The URLs in a manifest,
+    which its author has chosen, never can.
+
+    Attributes:
+        registry: the URL of the registry.
+        is_configured: whether the operator has named it.
+    """
+
+    registry: URL
+    is_configured: bool
+
+    async def check(self, url: URL, resolver: Resolver, *, is_foreign: bool = False) -> None:
+        """Deny a URL, or raise `OSError` if its host is unknown."""
+        if self.is_configured and not is_foreign:
+            return
+        host = url.raw_host or ""
+        try:
+            addresses = [address for _, address in await resolver.addresses(host)]
+        except OSError:
+            if proxy_for(url, os.environ) is None:
+                raise
+            return  # Only the proxy knows the name.
+        is_default = url.is_default_port() and self.registry.is_default_port()
+        is_same = host == self.registry.raw_host and (is_default or url.port == self.registry.port)
+        if is_foreign or not is_same or not are_loopback(addresses):
+            check_addresses(host, addresses)
 
 
 class ConnectError(RequestError):
@@ -56,9 +97,17 @@ class Transport:
         anonymous_tokens: the values of Authorization for other origins, obtained without a login.
     """
 
-    def __init__(self, domain: str, resolver: Resolver, tls: ssl.SSLContext) -> None:
+    def __init__(
+        self,
+        domain: str,
+        resolver: Resolver,
+        tls: ssl.SSLContext,
+        confinement: Confinement | None = None,
+    ) -> None:
         """Prepare requests on behalf of the registry `domain`; the caller must `close` this."""
         self._domain = domain
+        self._resolver = resolver
+        self._confinement = confinement
         self.anonymous_tokens: dict[URL, str] = {}
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(resolver=resolver, ssl=tls),
@@ -84,8 +133,12 @@ class Transport:
         headers: Mapping[str, str] | None = None,
         authorization: str = "",
         form: Mapping[str, str] | None = None,
+        body: Body | None = None,
+        is_foreign: bool = False,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send a request, follow redirects, and provide the response, whatever its status.
+
+        `is_foreign` says that the URL comes from a manifest.
 
         Raises:
             RequestError: there was no response.
@@ -102,12 +155,16 @@ class Transport:
             if url.scheme == "http":  # Without a tunnel, the request itself goes to the proxy.
                 sent |= proxy_headers
             with translated(self._domain, limits, url):
-                async with asyncio.timeout(limits.connect_seconds + limits.stalled_seconds):
+                async with asyncio.timeout(
+                    limits.connect_seconds + limits.stalled_seconds
+                ) as timer:
+                    await self._check(url, is_foreign=is_foreign)
+                    data = None if body is None else _watched(body(), timer, limits)
                     response = await self._session.request(
                         method,
                         url,
                         headers=sent,
-                        data=form if is_trusted else None,
+                        data=form if is_trusted and form is not None else data,
                         allow_redirects=False,
                         proxy=proxy,
                         proxy_headers=proxy_headers or None,
@@ -126,6 +183,13 @@ class Transport:
                 f"the registry {self._domain} redirected more than {REDIRECTS_MAX} times"
             )
         )
+
+    async def _check(self, url: URL, *, is_foreign: bool) -> None:
+        if self._confinement is not None:
+            try:
+                await self._confinement.check(url, self._resolver, is_foreign=is_foreign)
+            except DeniedError as error:
+                raise RequestError(error) from None
 
     def url_of(self, text: str, base: URL) -> URL:
         """Read a URL that the registry has sent; its encoding is kept, as it may be signed.
@@ -214,6 +278,21 @@ def translated(domain: str, limits: Limits, url: URL | None = None) -> Iterator[
     except (aiohttp.ClientError, OSError, UnicodeError) as error:
         broken = UnavailableError(f"{unreachable}: {_reason(error)}")
         raise RequestError(broken, is_temporary=True) from None
+
+
+def _watched(
+    body: bytes | AsyncIterator[bytes], timer: asyncio.Timeout, limits: Limits
+) -> bytes | AsyncIterator[bytes]:
+    """Return a body that extends the time for the response as long as it is being sent."""
+
+    async def pieces(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        async with closing(source):
+            async for piece in source:
+                with suppress(RuntimeError):  # The response has come early, or the time is over.
+                    timer.reschedule(asyncio.get_running_loop().time() + limits.stalled_seconds)
+                yield piece
+
+    return body if isinstance(body, bytes) else pieces(body)
 
 
 def _proxy(url: URL) -> tuple[URL | None, dict[str, str]]:

@@ -1,0 +1,52 @@
+"""Decides, in the daemon that the client has asked, what each build of a request may do.
+
+One connection can carry many builds, and only the builder reads their options. So it asks here
+before each build, and gets the caller's rights of that moment.
+"""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from engine.build.link import Authorize, Authorized
+from engine.gate.call import CALL
+from engine.gate.rights import collection_for, rights_of, state_of
+from engine.routes.imageaccess import access_in
+from manager.control.images.access import check_name
+from proto.collections import COLLECTION_LABEL, ROOT
+from proto.errors import DeniedError, PreconditionError, SwarmError
+from proto.imageaccess import ImageAccess
+from proto.levels import ACCESS_LEVEL
+from proto.objects import Node
+
+PUBLISH = "image.publish"
+
+
+def build_access(request: web.Request, node: Node | None, label: str) -> ImageAccess:
+    """Return the rights of a build with this collection label, on a node or, for None, on this."""
+    collection = collection_for(request, "build.create", {COLLECTION_LABEL: label})
+    return access_in(request, collection, node=node)
+
+
+def authorized(request: web.Request, node: Node | None, asked: Authorize) -> Authorized:
+    """Answer a builder that is about to begin a build."""
+    try:
+        access, rights = build_access(request, node, asked.label), rights_of(request)
+        if asked.pushes:
+            rights.require("image.push", access.collection)
+        if (view := state_of(request)) is not None:
+            for tag in asked.tags:
+                check_name(view, access, tag)
+    except SwarmError as error:
+        if isinstance(error, DeniedError):
+            request[CALL].denial = error.message
+        return Authorized(error=error.message, status=error.http_status)
+    return Authorized(access=access, may_publish=rights.allows(PUBLISH, access.collection))
+
+
+def check_builder(request: web.Request, node: Node) -> None:
+    """Refuse a node whose version would build with an administrator's rights, and for `/`."""
+    names_collection = request.query.get("collection", ROOT) not in {"", ROOT}
+    is_needed = names_collection or not rights_of(request).is_admin
+    if is_needed and node.description.engine.feature_level < ACCESS_LEVEL:
+        raise PreconditionError(f"node {node.name} does not know collections: upgrade swarmd on it")

@@ -1,0 +1,67 @@
+"""Who may use the images of the cluster's store, and set its names. Pure.
+
+A name belongs to one collection. An image belongs to each that has published it, also after the
+name has moved on, because services and their rollbacks refer to it by its digest.
+"""
+
+from __future__ import annotations
+
+from manager.access.actions import HOST_ACCESS
+from manager.access.rights import Rights, denial
+from manager.store.tables import View
+from proto.collections import ROOT
+from proto.imageaccess import ImageAccess
+from proto.imagestore import stored_digest
+from proto.objects import ClusterImage, ContainerSpec, Node
+from proto.storenames import store_name
+from proto.text import printable
+
+USE = "image.use"
+
+
+def image_access(
+    rights: Rights, collection: str, action: str = USE, node: Node | None = None
+) -> ImageAccess:
+    """Return a caller's rights for an operation on behalf of a collection.
+
+    Args:
+        rights: the caller's.
+        collection: where new images and names go.
+        action: what the operation does with the images that it reads.
+        node: where it runs. Access to that node takes the right to place workloads there, too.
+    """
+    may_reach_node = rights.is_admin or (node is not None and rights.may_schedule(node))
+    return ImageAccess(
+        collection=collection,
+        subtrees=rights.collections(action),
+        is_admin=rights.is_admin,
+        may_replace=rights.allows("image.remove", collection)
+        and rights.allows("image.unpublish", collection),
+        has_host_access=may_reach_node and rights.allows(HOST_ACCESS, collection),
+    )
+
+
+def collections_of(image: ClusterImage) -> tuple[str, ...]:
+    """Return the collections that an image of the store belongs to."""
+    return image.collections or (ROOT,)
+
+
+def check_name(view: View, access: ImageAccess, text: str) -> None:
+    """Refuse a name that the store has, unless the caller may give it to another image."""
+    tag = view.image_tags.get(store_name(text))
+    if tag is not None:
+        access.check_overwrite(tag.id, tag.collection)
+
+
+def check_image_use(view: View, rights: Rights, container_spec: ContainerSpec) -> None:
+    """Deny a task template whose image is in the store, unless the caller may use that image.
+
+    Nodes fetch such an image without further checks. They decide about all others themselves.
+    """
+    digest = stored_digest(container_spec)
+    if not digest or rights.is_admin:
+        return
+    image = view.images.get(digest)
+    if image is None or not any(rights.allows(USE, path) for path in collections_of(image)):
+        name = printable(container_spec.image.partition("@")[0], 300)
+        raise denial(rights.name, USE, f"image {name}")
