@@ -70,10 +70,10 @@ async def check_objects(request: web.Request, route: Route, found: Resource | No
 
 
 def _is_left_to_handler(request: web.Request, route: Route, target: Target, body: object) -> bool:
-    """Tell whether a list names no object, or a deployment a stack that need not exist yet."""
+    """Tell whether a list names no object, or a request one that need not exist."""
     if route.resource.scope is Scope.LISTED:
         return not target.references(request, body)
-    return route.action == "stack.deploy"
+    return target.may_be_absent
 
 
 async def _resources(

@@ -38,6 +38,8 @@ class Target(msgspec.Struct, frozen=True):
             the handler cannot find another object under the same name.
         is_exact: whether a reference is always the object's full name, so that the audit log needs
             no lookup.
+        may_be_absent: whether a request works without the object too. For a user the gate then
+            leaves the decision to the handler, which must treat a hidden object as an absent one.
         check: may deny a restricted caller that has the action on a resource; gets the body, too.
     """
 
@@ -48,6 +50,7 @@ class Target(msgspec.Struct, frozen=True):
     pinned: str = ""
     is_exact: bool = False
     check: Callable[[web.Request, Resource, Any], Awaitable[None]] | None = None
+    may_be_absent: bool = False
 
 
 def in_path(

@@ -109,7 +109,6 @@ FILTERED = frozenset(action for action in GRANTABLE if action.endswith(".list"))
 
 HANDLER_CHECKED = _actions(
     service="create validate",
-    stack="deploy",
     network="create validate prune",
     container="create prune",
     volume="create prune",

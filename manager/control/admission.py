@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from manager.access.caller import Caller, caller_of
+from manager.access.caller import Caller, caller_of, rights_in
 from manager.access.places import (
     asked_collection,
     checked_collection,
@@ -146,6 +146,14 @@ def require_on_named(view: View, row: Service | Network | File, verb: str) -> No
         caller.rights.require(f"{kind}.{verb}", collection, f"{kind} {quoted(row.spec.name)}")
 
 
+def knows_stack(view: View, stack: str) -> bool:
+    """Tell whether the caller may see all objects of a stack, if it has any."""
+    rights = rights_in(view)
+    return rights.is_admin or all(
+        rights.knows("stack", path) for path in stack_collections(view, stack)
+    )
+
+
 def require_on_stack(view: View, stack: str, action: str) -> None:
     """Check that the caller has an action on all collections in which a stack has objects.
 
@@ -153,13 +161,10 @@ def require_on_stack(view: View, stack: str, action: str) -> None:
         NameConflictError: the caller may not see the stack, and learns only that the name is taken.
         DeniedError: the caller sees it, but lacks the action.
     """
-    caller = caller_of(view)
-    if caller is None or (rights := caller.rights).is_admin:
-        return
-    collections = stack_collections(view, stack)
-    if not all(rights.knows("stack", path) for path in collections):
+    if not knows_stack(view, stack):
         raise NameConflictError("stack", stack)
-    for path in collections:
+    rights = rights_in(view)
+    for path in () if rights.is_admin else stack_collections(view, stack):
         rights.require(action, path, f"stack {quoted(stack)}")
 
 

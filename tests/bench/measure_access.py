@@ -16,13 +16,11 @@ import gc
 import json
 import os
 import random
-import ssl
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
@@ -38,12 +36,12 @@ from engine.gate.policy import Access, Resource
 from engine.gate.principal import Principal
 from lab.engine import HostEngine
 from lab.lab import Lab
-from lab.netns import inside
 from manager.access.actions import BUILT_IN_ROLES
 from manager.store import Transaction, View
 from proto.clock import SystemClock
 from proto.levels import FEATURE_LEVEL
 from proto.objects import Account, ApiToken, Cluster, Grant, Group, Membership
+from tests.bundles import Bundle
 
 ROOT = Path(__file__).parents[2]
 BEFORE_ACCESS_CONTROL = "65199a4a"
@@ -139,14 +137,11 @@ class Remote:
         command = [Path(sys.executable).with_name("swarm"), "-H", f"unix://{self.socket}"]
         command += ["client", "create", name, "-o", bundle, *(("--user", user) if user else ())]
         subprocess.run(command, check=True, capture_output=True)
-        self._context = ssl.create_default_context(cafile=bundle / "ca.pem")
-        self._context.load_cert_chain(bundle / "cert.pem", bundle / "key.pem")
+        self._bundle = Bundle(bundle)
 
     def connect(self, _path=None):
         """Return a `Caller` on a new connection."""
-        with ThreadPoolExecutor(1) as thread:
-            plain = thread.submit(inside, self.host, (self.host.address, 2377)).result()
-        return Caller(self._context.wrap_socket(plain, server_hostname=self.host.address))
+        return Caller(self._bundle.connect(self.host))
 
 
 def measure_list(folder):
@@ -161,7 +156,9 @@ def measure_list(folder):
             caller("POST", url, spec(f"z{number}"))
 
         pound(path, 16, create, range(SERVICES))
-        callers = {user or "admin": Remote(lab, folder, user).connect() for user in ("", "all", "some")}
+        callers = {
+            user or "admin": Remote(lab, folder, user).connect() for user in ("", "all", "some")
+        }
         times = {name: [] for name in callers}
         for _ in range(ROUNDS):
             for name, caller in callers.items():
@@ -186,7 +183,9 @@ def write_round(remote, query):
     daemons = daemons_of(remote.lab)
     before = cpu_seconds(daemons)
     with mock.patch.object(measure_api, "Caller", remote.connect):
-        rate, _ = pound("", 32, lambda caller, n: caller("POST", f"/services/create{query}", spec(f"z{n}")))
+        rate, _ = pound(
+            "", 32, lambda caller, n: caller("POST", f"/services/create{query}", spec(f"z{n}"))
+        )
     used = cpu_seconds(daemons) - before
     clear(remote.socket)
     return used / TOTAL, rate
@@ -215,7 +214,10 @@ def measure_writes(folder):
             for name in sorted(cases, reverse=number % 2):
                 found[name].append(write_round(*cases[name]))
     # The first round warms the daemons up.
-    medians = {name: [*map(statistics.median, zip(*rounds[1:], strict=True))] for name, rounds in found.items()}
+    medians = {
+        name: [*map(statistics.median, zip(*rounds[1:], strict=True))]
+        for name, rounds in found.items()
+    }
     cpu, rate = medians.pop("before")
     figures = {"before_us": round(1e6 * cpu), "before_rate": round(rate)}
     for name, (own_cpu, own_rate) in medians.items():

@@ -34,11 +34,17 @@ class Caller:
     """One kept connection; says no more HTTP than it must, so that it costs the server no core."""
 
     def __init__(self, path):
-        self._socket = socket.socket(socket.AF_UNIX)
-        self._socket.connect(path)
+        """Connect with the socket at a path, or take a socket that is connected."""
+        self._socket = path if isinstance(path, socket.socket) else socket.socket(socket.AF_UNIX)
+        if self._socket is not path:
+            self._socket.connect(path)
         self._file = self._socket.makefile("rb")
 
     def __call__(self, method, url, body=None):
+        answer = self.raw(method, url, body)
+        return json.loads(answer) if answer.strip() else None
+
+    def raw(self, method, url, body=None):
         data = b"" if body is None else json.dumps(body).encode()
         head = f"{method} {API}{url} HTTP/1.1\r\nHost: swarm\r\nContent-Length: {len(data)}\r\n"
         if data:
@@ -53,7 +59,7 @@ class Caller:
         answer = self._chunks() if is_chunked else self._file.read(length)
         if status >= 300:
             raise SystemExit(f"{method} {url}: {status} {answer!r}")
-        return json.loads(answer) if answer.strip() else None
+        return answer
 
     def _chunks(self):
         parts = []

@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from manager.control.admission import finish_admission, require_on_stack
+from manager.control.admission import finish_admission, knows_stack, require_on_stack
 from manager.control.networks import NetworkControl
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.request import Deployment, check_deployment
@@ -84,8 +84,12 @@ class StackControl:
         return view
 
     def history(self, stack: str) -> list[StackRevision]:
-        """Return the revisions of a stack, the newest first."""
-        return history_of(self._view(), stack)
+        """Return the revisions of a stack, the newest first; none if the caller may not see it."""
+        view = self._view()
+        if not knows_stack(view, stack):
+            return []
+        require_on_stack(view, stack, "stack.inspect")
+        return history_of(view, stack)
 
     def revision(self, stack: str, number: int) -> tuple[StackRevision, StackState]:
         """Return a revision with its state; 0 means the previous one.

@@ -91,6 +91,7 @@ async def test_a_foreign_stack_is_only_a_name_that_is_taken(world):
     with taken:
         await world.as_("bob").services.create(spec_of("intruder", labels={NAMESPACE_LABEL: "app"}))
     assert [service.spec.name for service in world.view.services] == ["app_web"]
+    assert [len(world.as_(name).stacks.history("app")) for name in ("alice", "bob")] == [1, 0]
 
 
 @pytest.mark.parametrize("guess", [b"x", b"wrong"])
