@@ -37,6 +37,7 @@ nav:
       - daemon.md
       - upgrade.md
       - security.md
+      - sign-in.md
       - access-containers.md
       - service-accounts.md
   - Reference: [commands.md, options.md, labels.md, limits.md, api.md, endpoints.md]

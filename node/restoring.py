@@ -28,7 +28,7 @@ from proto.clock import Clock
 from proto.csr import new_key_and_csr
 from proto.errors import ConflictError, DeniedError
 from proto.levels import RESTORE_LEVEL
-from proto.objects import ClientCertificate, JoinTokens, Node
+from proto.objects import ApiToken, ClientCertificate, JoinTokens, Node
 
 PROBES_MAX = 256
 """How many nodes are asked at the same time whether they are managers."""
@@ -87,8 +87,9 @@ async def restore(
 ) -> Credentials:
     """Fill an empty store from a backup, with a new node as the only manager.
 
-    Join tokens are replaced and clients are revoked, since either may have been withdrawn after the
-    backup was taken. Runs of jobs that were due since then are left out, as they may have run.
+    Join tokens are replaced, and clients and API tokens are revoked, since any of them may have
+    been withdrawn after the backup was taken. Runs of jobs that were due since then are left out,
+    as they may have run.
 
     Returns:
         The certificate of the new manager.
@@ -109,6 +110,7 @@ async def restore(
     )
     await load_state(store, cluster, manager, view)
     await store.batch(view.clients, lambda tx, client: tx.delete(ClientCertificate, client.id))
+    await store.batch(view.tokens, lambda tx, token: tx.delete(ApiToken, token.id))
     await store.batch(view.services, lambda tx, one: tx.update(without_overdue(one, tx.now)))
     await store.update(lambda tx: demote_others(tx, manager.id))
     key_pem, csr_pem = new_key_and_csr()

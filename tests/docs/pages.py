@@ -56,7 +56,13 @@ def shell_in(directory):
         return subprocess.run(
             ["sh", "-c", line],
             cwd=directory,
-            env={**os.environ, "PATH": path_inside(), "SHELL": "/bin/sh", "no_proxy": "*"},
+            env={
+                **os.environ,
+                "PATH": path_inside(),
+                "SHELL": "/bin/sh",
+                "no_proxy": "*",
+                "DOCKER_CONFIG": f"{directory}/.docker",
+            },
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

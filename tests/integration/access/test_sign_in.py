@@ -42,16 +42,16 @@ class Site:
         """Run a script on the worker's machine, without access to a daemon's socket."""
         return self.sh("w1", f"unset DOCKER_HOST\n{script}", **options)
 
-    def web(self):
+    def web(self, manager="m1"):
         """Return what `web inspect` says."""
-        return json.loads(self.sh("m1", "swarm web inspect --format '{{json .}}'").stdout)
+        return json.loads(self.sh(manager, "swarm web inspect --format '{{json .}}'").stdout)
 
-    def log_in(self, user, manager="m2"):
+    def log_in(self, user, manager="m2", **more):
         """Create a context with the user's name."""
-        options = (
-            f"--name {user} -u {user} --password-stdin --fingerprint {self.web()['Fingerprint']}"
+        options = f"--name {user} -u {user} --password-stdin --fingerprint {self.web(manager)['Fingerprint']}"
+        return self.remote(
+            f"swarm context login https://{manager}:8443 {options}", data=PASSWORD, **more
         )
-        return self.remote(f"swarm context login https://{manager}:8443 {options}", data=PASSWORD)
 
     def add_user(self, name):
         """Create a user with the password."""
@@ -82,6 +82,7 @@ def site():
         eventually(
             lambda: site.sh("m2", "swarm web enable --port 8443", check=False).returncode == 0
         )
+        eventually(lambda: site.is_open("m1") and site.is_open("m2"))
         yield site
     finally:
         Lab(lab.name).down()
@@ -190,5 +191,20 @@ def test_port_follows_roles_restarts_and_ca_rotation(site):
     before = site.web()["Fingerprint"]
     site.sh("m1", "swarm ca --rotate --quiet")
     eventually(lambda: site.web()["Fingerprint"] != before)
-    site.log_in("carol", "m1")
+    # Each manager renews its certificate by itself, and then drops the former root.
+    eventually(lambda: site.log_in("carol", "m1", check=False).returncode == 0)
     assert site.remote("docker --context carol service ls -q").stdout == ""
+
+
+def test_restored_swarm_has_the_port_and_passwords_but_no_tokens(site):
+    """A token may have been revoked after the backup. This test ends the lab, so it is the last."""
+    site.add_user("dora")
+    site.sh("m1", "swarm token create old --user dora")
+    site.sh("m1", "swarm backup --passphrase-file - dora.backup", data=PASSWORD)
+    eventually(lambda: site.sh("w1", "swarm leave --force", check=False).returncode == 0)
+    for name in ("m1", "m2"):
+        site.lab.host(name).kill_daemon()
+    site.sh("w1", "swarm restore --passphrase-file - dora.backup", data=PASSWORD)
+    eventually(lambda: site.is_open("w1"))
+    assert site.sh("w1", "swarm token ls -q").stdout == ""
+    site.log_in("dora", "w1")
