@@ -25,6 +25,7 @@ nav:
       - dockerfile.md
       - build-cache.md
       - cluster-images.md
+      - access-images.md
       - placement.md
       - containers.md
       - cli.md

@@ -188,6 +188,11 @@ def test_compose_and_stack_builds(site, tmp_path):
     write(tmp_path, {"Dockerfile": "FROM base:1\nENV A=1\n", "compose.yml": compose})
     site.alice.run("compose", "compose", "-p", "dev", "-f", tmp_path / "compose.yml", "build")
     assert site.root.inspect("dev-app")["Collection"] == "/Shared/Private/alice"
+    deploy = ("stack", "deploy", "--detach", "--collection", "/Shared/shop")
+    site.alice.swarm(*deploy, "-c", tmp_path / "compose.yml", "web")
+    site.admin("stack", "deploy", "--detach", "-c", tmp_path / "compose.yml", "web")
+    listed = site.admin("image", "ls", "--cluster", "--format", "{{.Collection}}", "web*")
+    assert listed == "/Shared/shop\n"
 
 
 def test_cache_is_the_collections(site):
