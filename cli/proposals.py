@@ -29,7 +29,21 @@ SERVICES = "services"
 STACKS = "stacks"
 VOLUMES = "volumes"
 
+ACCESS_LISTS = {
+    "ACCOUNT": ("/access/v1/service-accounts", "Name"),
+    "COLLECTION": ("/access/v1/collections", "Path"),
+    "GRANT": ("/access/v1/grants", "ID"),
+    "ORG": ("/access/v1/orgs", "Name"),
+    "PROVIDER": ("/providers/v1", "Name"),
+    "ROLE": ("/access/v1/roles", "Name"),
+    "TEAM": ("/access/v1/teams", "Name"),
+    "TOKEN": ("/tokens/v1", "Name"),
+    "USER": ("/access/v1/users", "Name"),
+}
+"""The kinds of access control, each with the route that lists it and the member that names one."""
+
 OPERANDS = {
+    **{kind: kind for kind in ACCESS_LISTS},
     "CLIENT": CLIENTS,
     "CONFIG": CONFIGS,
     "CONTAINER": CONTAINERS,
@@ -51,18 +65,22 @@ OPERANDS = {
 }
 """The words for operands in the usage of commands, and what each stands for."""
 
-_NAMED_BY_USER = frozenset({CLIENTS, CONFIGS, CONTEXTS, NETWORKS, SECRETS, VOLUMES})
+_NAMED_BY_USER = frozenset({CLIENTS, CONFIGS, CONTEXTS, NETWORKS, SECRETS, VOLUMES, *ACCESS_LISTS})
 """What a command `create` makes: its name is new."""
 
 _FLAGS = {
     "ca-cert": FILES,
+    "ca-file": FILES,
     "ca-key": FILES,
+    "cert": FILES,
+    "collection": "COLLECTION",
     "compose-file": FILES,
     "config": CONFIGS,
     "config-from": NETWORKS,
     "env-file": FILES,
     "image": IMAGES,
     "input": FILES,
+    "key": FILES,
     "network": NETWORKS,
     "output": FILES,
     "secret": SECRETS,

@@ -216,6 +216,17 @@ def _clients(console: Console, _beginning: str) -> Iterator[str]:
         yield client["Name"]
 
 
+def _listed(path: str, member: str) -> Callable[[Console, str], Iterator[str]]:
+    """Make a source of one member of the objects in a list, or of their specs."""
+
+    def names(console: Console, _beginning: str) -> Iterator[str]:
+        yield from filter(
+            None, (item.get("Spec", item)[member] for item in console.engine.get(path))
+        )
+
+    return names
+
+
 def _contexts(_console: Console, _beginning: str) -> Iterator[str]:
     from cli.contexts import names  # noqa: PLC0415 -- only for these commands
     from cli.endpoint import DEFAULT_CONTEXT  # noqa: PLC0415 -- the same
@@ -235,6 +246,7 @@ def _networks(console: Console, _beginning: str) -> Iterator[str]:
 
 
 SOURCES: dict[str, Callable[[Console, str], Iterator[str]]] = {
+    **{kind: _listed(*source) for kind, source in proposals.ACCESS_LISTS.items()},
     proposals.CLIENTS: _clients,
     proposals.CONFIGS: _specified("/configs"),
     proposals.CONTAINERS: _containers,

@@ -199,7 +199,7 @@ LOGIN = Spec(
         Flag("use", "", "Make it the current context"),
         Flag("username", "string", "User name", "u"),
     ),
-    "[OPTIONS] https://HOST:PORT",
+    "[OPTIONS] URL\n\nURL has the form https://HOST:PORT.",
     least=1,
     most=1,
 )

@@ -56,7 +56,7 @@ CREATE = Spec(
         Flag("role", "list", "Allow only the actions of this role", many=True),
         Flag("user", "string", "User who gets the token (default: the caller)"),
     ),
-    "[OPTIONS] NAME",
+    "[OPTIONS] TOKEN",
     least=1,
     most=1,
 )

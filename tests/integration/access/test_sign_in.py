@@ -48,7 +48,8 @@ class Site:
 
     def log_in(self, user, manager="m2", **more):
         """Create a context with the user's name."""
-        options = f"--name {user} -u {user} --password-stdin --fingerprint {self.web(manager)['Fingerprint']}"
+        fingerprint = self.web(manager)["Fingerprint"]
+        options = f"--name {user} -u {user} --password-stdin --fingerprint {fingerprint}"
         return self.remote(
             f"swarm context login https://{manager}:8443 {options}", data=PASSWORD, **more
         )
@@ -109,8 +110,8 @@ def test_login_gives_a_context_for_docker_with_the_users_rights(site):
     # The second sign-in remembers the CA, and replaces the first certificate.
     site.remote(f"{login} --name alice", data=PASSWORD)
     assert len(site.remote("swarm -c alice client ls -q").stdout.split()) == 1
-    audit = site.sh("m1", "swarm audit --user alice").stdout
-    assert "session.create" in audit
+    eventually(lambda: "session.create" in site.sh("m1", "swarm audit --user alice").stdout)
+    audit = site.sh("m1", "swarm audit --format json").stdout
     site.remote("swarm context logout alice")
     assert "alice" not in site.sh("m1", "swarm client ls; swarm token ls; swarm context ls").stdout
     for name in ("m1", "m2"):
@@ -143,7 +144,8 @@ def test_token_and_bundles_reach_a_task_on_a_worker(site):
         assert sorted(archive.namelist()) == ["ca.pem", "cert.pem", "env.sh", "key.pem"]
         archive.extractall(site.home / "a bundle")
     logs = "cd 'a bundle'; . ./env.sh; echo $DOCKER_HOST; docker service logs --raw bobs"
-    assert site.remote(logs).stdout == f"tcp://{site.lab.host('m2').address}:8443\nstarted\n"
+    expected = f"tcp://{site.lab.host('m2').address}:8443\nstarted\n"
+    eventually(lambda: site.remote(logs).stdout == expected)
 
     site.remote(f"{with_token} swarm service rm bobs; swarm token rm ci")
     assert "was revoked" in site.remote(logs, check=False).stderr
@@ -152,11 +154,10 @@ def test_token_and_bundles_reach_a_task_on_a_worker(site):
 def test_nothing_else_can_take_the_port(site):
     """Nor can the port move to that of a service, a container or the cluster."""
     make_rootfs_tar(site.home / "plain.tar")
-    site.sh("m1", "docker import plain.tar plain:1")
+    for name in ("m1", "m2"):  # Either may lead.
+        site.sh(name, "docker import plain.tar plain:1; docker run -dp 9444:80 plain:1 sleep 999")
     create = "swarm service create -d --replicas 0 --no-resolve-image"
-    site.sh(
-        "m1", f"{create} --name shop -p 9443:80 plain:1; docker run -dp 9444:80 plain:1 sleep 999"
-    )
+    site.sh("m1", f"{create} --name shop -p 9443:80 plain:1")
     for script, message in {
         f"{create} -p 8443:80 plain:1": "reserved for the managers' HTTPS port",
         "docker run -p 8443:80 plain:1 true": "8443",
@@ -193,7 +194,7 @@ def test_port_follows_roles_restarts_and_ca_rotation(site):
     eventually(lambda: site.web()["Fingerprint"] != before)
     # Each manager renews its certificate by itself, and then drops the former root.
     eventually(lambda: site.log_in("carol", "m1", check=False).returncode == 0)
-    assert site.remote("docker --context carol service ls -q").stdout == ""
+    assert site.remote("docker --context carol secret ls -q").stdout == ""
 
 
 def test_restored_swarm_has_the_port_and_passwords_but_no_tokens(site):

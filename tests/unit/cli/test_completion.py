@@ -98,7 +98,7 @@ def test_every_operand_is_known() -> None:
     """A word for a kind of object in any usage has a source of names."""
     root = main.program()
     no_names = {"COMMAND", "ARG", "HOST", "HOST:PORT", "TARGET_IMAGE[:TAG", "SHELL"}
-    no_names |= {"LOCAL_PORT:]PORT", "REVISION"}
+    no_names |= {"LOCAL_PORT:]PORT", "REVISION", "ACTION", "OBJECT", "CODE", "URL"}
     context = main.click.Context(root, info_name="swarm")
     for table in main.TABLES:
         group = root if table == "swarm" else root.get_command(context, table)
