@@ -125,8 +125,8 @@ def _move(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 MOVE = Spec(
     _move,
-    (COLLECTION._replace(help="The new collection"),),
-    "--collection PATH IMAGE [IMAGE...]",
+    (COLLECTION._replace(help="The new collection (required)"),),
+    "[OPTIONS] IMAGE [IMAGE...]",
     least=1,
     most=None,
 )
