@@ -330,11 +330,29 @@ def _tls_advice(folder: str, error: Exception) -> str:
     if expiry := _expiry_notice(folder):
         return expiry
     if type(error).__name__.startswith("SSL"):
+        if user := user_of_certificate(folder):
+            from proto.signin import renewal_advice  # noqa: PLC0415 -- only for this message
+
+            return f"{error}; the swarm's CA may have changed: {renewal_advice('NAME', user)}"
         return (
             f"{error}; the certificates in {folder} belong to another swarm, or its root CA has "
             "been rotated: issue new ones on a manager with: swarm client create --renew NAME"
         )
     return ""
+
+
+def user_of_certificate(folder: str) -> str:
+    """Return the user whom the certificate in a directory is bound to; "" if there is none."""
+    from pathlib import Path  # noqa: PLC0415 -- only for this message
+
+    from cryptography import x509  # noqa: PLC0415 -- the same
+
+    try:
+        subject = x509.load_pem_x509_certificate(Path(folder, "cert.pem").read_bytes()).subject
+    except (OSError, ValueError):
+        return ""  # The directory need not have a certificate.
+    users = subject.get_attributes_for_oid(x509.NameOID.USER_ID)
+    return str(users[0].value) if users else ""
 
 
 def _expiry_notice(folder: str) -> str:
@@ -344,6 +362,7 @@ def _expiry_notice(folder: str) -> str:
     from cryptography import x509  # noqa: PLC0415 -- the same
 
     from proto.clock import SystemClock  # noqa: PLC0415 -- the same
+    from proto.signin import renewal_advice  # noqa: PLC0415 -- the same
 
     path = Path(folder, "cert.pem")
     try:
@@ -352,10 +371,8 @@ def _expiry_notice(folder: str) -> str:
         return ""  # The caller reports the connection's own error.
     if SystemClock().wall() < end.timestamp():
         return ""
-    return (
-        f"the client certificate {path} expired on {end:%Y-%m-%d %H:%M} UTC; on a manager, issue "
-        "a new one with: swarm client create --renew NAME"
-    )
+    advice = renewal_advice("NAME", user_of_certificate(folder))
+    return f"the client certificate {path} expired on {end:%Y-%m-%d %H:%M} UTC; {advice}"
 
 
 def _group_advice(path: str) -> str:

@@ -117,18 +117,17 @@ def check_client(
             f"cluster {cluster.id}"
         )
     if row is None:
-        hint = client_renewal_hint(identity.name or "NAME")
+        hint = client_renewal_hint(identity.name or "NAME", identity.user)
         raise DeniedError(
             f"the certificate of client {identity.name or identity.node_id} was revoked; {hint}"
         )
+    hint = client_renewal_hint(row.name, identity.user)
     if now >= identity.valid_until:
-        raise DeniedError(
-            f"the certificate of client {row.name} has expired; {client_renewal_hint(row.name)}"
-        )
+        raise DeniedError(f"the certificate of client {row.name} has expired; {hint}")
     if not is_trusted(row, cluster):
         raise DeniedError(
             f"the certificate of client {row.name} was issued by a root CA that has since been "
-            f"rotated; {client_renewal_hint(row.name)}"
+            f"rotated; {hint}"
         )
 
 

@@ -21,6 +21,7 @@ from typing_extensions import override
 from proto.errors import DeniedError
 from proto.ids import ClusterID, NodeID
 from proto.objects import NodeRole
+from proto.signin import renewal_advice
 
 MANAGER_ROLE = "swarm-manager"
 WORKER_ROLE = "swarm-worker"
@@ -63,6 +64,7 @@ class CertificateIdentity(msgspec.Struct, frozen=True):
         cluster_id: the cluster's ID.
         valid_until: when the certificate ends, in seconds since the epoch.
         name: a client's name, for messages and the audit log; older certificates have none.
+        user: the name of the account that a client is bound to, only for messages.
     """
 
     node_id: NodeID
@@ -70,6 +72,7 @@ class CertificateIdentity(msgspec.Struct, frozen=True):
     cluster_id: ClusterID
     valid_until: float
     name: str = ""
+    user: str = ""
 
     @property
     def is_manager(self) -> bool:
@@ -116,18 +119,20 @@ def read_identity(certificate_pem: bytes) -> CertificateIdentity:
         found.append(values[0].value)
     node_id, role, cluster_id = found
     names = certificate.subject.get_attributes_for_oid(NameOID.PSEUDONYM)
+    users = certificate.subject.get_attributes_for_oid(NameOID.USER_ID)
     return CertificateIdentity(
         NodeID(node_id),
         role,
         ClusterID(cluster_id),
         certificate.not_valid_after_utc.timestamp(),
         str(names[0].value) if names else "",
+        str(users[0].value) if users else "",
     )
 
 
-def client_renewal_hint(name: str = "NAME") -> str:
+def client_renewal_hint(name: str = "NAME", user: str = "") -> str:
     """Return the end of an error message that tells a client how to get a new certificate."""
-    return f"on a manager, issue a new one with: swarm client create --renew {name}"
+    return renewal_advice(name, user)
 
 
 def check_manager(identity: CertificateIdentity, cluster_id: ClusterID, now: float) -> None:
@@ -171,5 +176,5 @@ def check_identity(
             f"only a {' or '.join(sorted(roles))} may {action}"
         )
     if now >= identity.valid_until:
-        remedy = client_renewal_hint() if is_client else "it must renew it"
+        remedy = client_renewal_hint(user=identity.user) if is_client else "it must renew it"
         raise DeniedError(f"the certificate of {caller} has expired; {remedy}")

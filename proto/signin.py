@@ -18,6 +18,14 @@ _CERTIFICATE = re.compile(
 )
 
 
+def renewal_advice(client: str, user: str) -> str:
+    """Say how to get a new client certificate. For a user's, it never leads to an unbound one."""
+    command = f"swarm client create --renew {client}"
+    if not user:
+        return f"on a manager, issue a new one with: {command}"
+    return f"sign in again with swarm context login, or on a manager run: {command} --user {user}"
+
+
 def certificates_in(pem: str) -> list[str]:
     """Split a PEM text into its certificates."""
     return [f"{found[0]}\n" for found in _CERTIFICATE.finditer(pem)]

@@ -10,12 +10,12 @@ from shutil import rmtree
 from typing import Any
 
 from cli.commands import common
-from cli.contexts import DOCKER, StoredContext, check_name, exists, made, read, write
+from cli.contexts import DOCKER, StoredContext, check_name, exists, made, read, tls_folder, write
 from cli.errors import CommandError
 from cli.flags import Flag, Flags
 from cli.privatefile import DIRECTORY_MODE, write_private
 from cli.program import Console, Spec
-from cli.transport import Engine, quoted
+from cli.transport import Engine, quoted, user_of_certificate
 from gotext.durations import parse_instant, parse_positive_duration
 from proto.address import MANAGER_PORT, join_port
 from proto.csr import new_key_and_csr
@@ -87,6 +87,10 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     folder = Path(flags.text("output") or name).absolute()
     if is_in_folder:
         _make_folder(folder, is_renewal=is_renewal)
+    files_at = folder if is_in_folder else tls_folder(context) / DOCKER
+    # A revoked certificate has no row that says whose it was.
+    if is_renewal and (former := user_of_certificate(str(files_at))):
+        flags = Flags({"user": former} | flags)
     client_id = ""
     # Now, as a client that renews its own certificate is cut off afterwards.
     host = _address(console)

@@ -166,7 +166,7 @@ def _log_out(console: Console, flags: Flags, arguments: list[str]) -> None:
     try:
         with contextlib.closing(Engine(contexts.endpoint_in(name), is_versioned=False)) as engine:
             engine.delete(_SESSION_PATH)
-    except CommandError as error:
+    except (CommandError, DaemonError) as error:
         status = error.status if isinstance(error, DaemonError) else None
         is_void = status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}
         if not is_void and not flags.is_on("force"):

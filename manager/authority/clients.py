@@ -54,6 +54,7 @@ def issue_client_certificate(
     until: float,
     now: float,
     name: str = "",
+    user: str = "",
 ) -> bytes:
     """Issue a client's certificate; return it in PEM, with the intermediate ones after it.
 
@@ -64,6 +65,7 @@ def issue_client_certificate(
         until: when the certificate expires, in seconds since the epoch.
         now: seconds since the epoch.
         name: the client's name.
+        user: the name of its account. It serves only messages; the client's row binds it.
 
     Raises:
         InvalidError: the request is malformed, or the root certificate has ended.
@@ -71,6 +73,7 @@ def issue_client_certificate(
     """
     # With its name in the certificate, the audit log can name a client that was revoked.
     named = [x509.NameAttribute(x509.NameOID.PSEUDONYM, name)] if name else []
+    named += [x509.NameAttribute(x509.NameOID.USER_ID, user)] if user else []
     return sign_certificate(
         client_signer(cluster),
         load_csr(csr_pem),

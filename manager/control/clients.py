@@ -12,6 +12,7 @@ from manager.control.references import find_client
 from manager.control.signin.creators import (
     LOCAL_ADMINISTRATOR,
     Creator,
+    account_named,
     bounds_of,
     check_lifetime,
     owner_for,
@@ -189,9 +190,6 @@ class ClientControl:
         def change(tx: Transaction) -> IssuedClient:
             cluster, bounds = tx.require_cluster(), bounds_of(tx, creator, is_certificate=True)
             until = float(int(min(tx.now + expiry_seconds, bounds.until)))
-            certificate_pem = issue_client_certificate(
-                cluster, csr_pem, client_id=new, until=until, now=tx.now, name=name
-            )
             if (earlier := tx.clients.get(new)) is not None:
                 tx.delete(ClientCertificate, new)
             # An earlier attempt at a renewal has replaced the row that says whose it is.
@@ -199,6 +197,10 @@ class ClientControl:
             owner, was_session = _replace_named(tx, name, creator, asked, renews=renews)
             if owner:
                 check_lifetime("an account's certificate", expiry_seconds)
+            user = account_named(tx, owner).name if owner else ""
+            certificate_pem = issue_client_certificate(
+                cluster, csr_pem, client_id=new, until=until, now=tx.now, name=name, user=user
+            )
             row = ClientCertificate(
                 id=new,
                 name=name,

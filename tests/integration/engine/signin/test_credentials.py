@@ -9,6 +9,8 @@ from manager.control import clients
 from manager.control.signin import tokens
 from pki.identity import Credentials
 from proto.clock import SystemClock
+from proto.signin import fingerprint_of
+from tests.integration.engine.signin.conftest import PASSWORD
 
 DAY = 86_400
 
@@ -193,3 +195,37 @@ async def test_expired_credentials_are_refused_and_collected(web):
     assert await web.status(token) == 401
     await Upkeep(web.managers.store, SystemClock()).run_due()
     assert (list(web.view.tokens), owners(web)) == ([token_row(web, session)], {"plain": None})
+
+
+async def test_revoked_certificate_does_not_come_back_as_an_administrators(web):
+    """Neither by the advice in the error, nor by a renewal of its files; and logging out works."""
+    await web.user("alice")
+    login = ("swarm", "context", "login", web.url, "--name", "shop", "-u", "alice")
+    await web.run(
+        *login, "--password-stdin", "--fingerprint", fingerprint_of(web.ca_pem), data=PASSWORD
+    )
+    await web.run("swarm", "client", "revoke", *owners(web))
+    assert "--user alice" in await web.run("swarm", "-c", "shop", "secret", "ls", fails=True)
+    assert await web.run("swarm", "context", "logout", "shop") == "shop\n"
+
+    (web.folder / "bundle").mkdir()
+    (web.folder / "bundle/cert.pem").write_bytes(await web.certify(None, "laptop", User="alice"))
+    await web.admin("DELETE", "/clients/v1/laptop")
+    admin = web.folder / "admin"
+    admin.mkdir()
+    pair = await web.certify(None, "root")
+    for name, content in {"ca.pem": web.ca_pem.encode(), "cert.pem": pair, "key.pem": pair}.items():
+        (admin / name).write_bytes(content)
+    await web.run("swarm", "context", "create", "admin", "--host", web.url, "--cert-path", admin)
+    renew = ("client", "create", "--renew", "laptop", "-o", web.folder / "bundle")
+    assert "the rights of alice" in await web.run("swarm", "-c", "admin", *renew)
+    assert owners(web) == {"root": None, "laptop": "alice"}
+
+
+async def test_shell_completes_the_names_of_tokens_and_users(web):
+    """A session has no name."""
+    await web.token(await web.user("alice"))
+    for line, name in (("token rm", "ci"), ("totp reset", "alice")):
+        typed = "".join(f"{word}\0" for word in (*line.split(), ""))
+        proposed = await web.run("swarm", "__complete", "fish", data=typed)
+        assert proposed.split("\n")[1:] == [f"{name}\t", ""]
