@@ -24,7 +24,7 @@ from engine.serverlog import SERVER_LOGGER
 from engine.takeover import keeping_early_input
 from manager.access.resolve import task_account
 from manager.store import View
-from proto.errors import DeniedError, ResourceExhaustedError, SwarmError, UnavailableError
+from proto.errors import DeniedError, SwarmError, TooManyRequestsError, UnavailableError
 from proto.ids import NodeID, TaskID
 from proto.text import printable
 
@@ -121,7 +121,7 @@ class TaskApi:
 
         Raises:
             DeniedError: see `task_principal`.
-            ResourceExhaustedError: there are too many connections.
+            TooManyRequestsError: there are too many connections.
             UnavailableError: this node is not a manager with a quorum.
         """
         await self._confirm()
@@ -136,7 +136,7 @@ class TaskApi:
         }
         for whose, limit in limits.items():
             if self._admitted[whose] >= limit:
-                raise ResourceExhaustedError(
+                raise TooManyRequestsError(
                     f"this manager already serves {limit} API connections of {whose}: close some"
                 )
         counted = Counter(limits.keys())

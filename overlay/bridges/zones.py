@@ -6,6 +6,8 @@ takes over traffic that the node sends to another zone. Containers of `/` are in
 use any address but those of the zones, and without zones the table does not exist.
 
 Published ports stay open to all, because clients address them to the node.
+
+The table is replaced as a whole, so a change costs in proportion to the containers in zones.
 """
 
 from __future__ import annotations
@@ -180,7 +182,9 @@ class Zones:
                 zones.setdefault(self._collections[container_id], []).append(owner)
             chains = []
             if self._gateway is not None:
-                chains = zone_chains(list(zones.values()), self._gateway, is_open=self._is_open)
+                chains = await asyncio.to_thread(
+                    zone_chains, list(zones.values()), self._gateway, is_open=self._is_open
+                )
             self._in_force = None
             await self._write(chains)
             self._in_force, self._chains = wanted, chains

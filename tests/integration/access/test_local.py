@@ -30,7 +30,6 @@ def cluster(tmp_path_factory):
     """One manager, on which users may therefore run containers."""
     folder = tmp_path_factory.mktemp("image")
     with cluster_with_teams("tl", 1, 0, folder) as made:
-        made.rootfs = folder / "rootfs.tar"
         yield made
 
 
@@ -42,9 +41,8 @@ def admin(cluster):
 
 def member(cluster, name, role, collection):
     """Return a user whose collection has the image."""
-    made = user(cluster, name, role, collection)
-    made("import", str(cluster.rootfs), IMAGE)
-    return made
+    cluster.swarm("m1", "image", "tag", "--collection", collection, IMAGE, IMAGE)
+    return user(cluster, name, role, collection)
 
 
 @pytest.fixture(scope="module")
