@@ -7,8 +7,8 @@ Prints one JSON line; ONLY selects among its parts.
 - `list`: `GET /services` of 10,000 services over TLS, in ms, for an administrator, for a user who
   sees all of them through a grant on each collection, and for one who sees a hundredth.
 - `writes`: `service create` by 32 callers over TLS at the leader of three managers, against the
-  release before access control, in turns. `admin` and `user` are ratios of the daemons' CPU time for
-  each request, and `admin_rate` and `user_rate` of the requests a second.
+  release before access control, in turns. `admin` and `user` are ratios of the daemons' CPU time
+  for each request, and `admin_rate` and `user_rate` of the requests a second.
 - `burst`: see `signin_burst.py`.
 """
 
@@ -25,6 +25,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
+
+sys.path.insert(0, str(Path(__file__).parents[2]))
 
 import measure_api
 from measure_api import TOTAL, Caller, clear, pound, spec
