@@ -44,7 +44,13 @@ ROLES = {
 }
 STREAMING = ("/wait", "/attach", "/attach/ws", "/connect", "/start", "/stats", "/grpc", "/session")
 GRANTED = [route for route in ROUTES if route.action in GRANTABLE]
-ON_OBJECTS = [route for route in GRANTED if route.resource.scope in {Scope.EXISTING, Scope.NEW}]
+# Validation stores nothing, so it has no collection.
+ON_OBJECTS = [
+    route
+    for route in GRANTED
+    if route.resource.scope in {Scope.EXISTING, Scope.NEW}
+    and not route.action.endswith(".validate")
+]
 DENIAL = re.compile(r"lacks the permission ([a-z.-]+)")
 
 
@@ -290,9 +296,12 @@ def test_each_route_gives_a_role_what_the_manual_says(world, role):
     before = {word: world.state(word) for word in ("own", "foreign")}
     assert len(before["foreign"]) >= 10
     assert len(ON_OBJECTS) > 80
-    assert list(wrong_on_foreign(world, bundle)) == []
-    assert list(wrong_on_own(world, bundle, role)) == []
-    assert list(wrong_elsewhere(world, bundle, role)) == []
+    wrong = [
+        *wrong_on_foreign(world, bundle),
+        *wrong_on_own(world, bundle, role),
+        *wrong_elsewhere(world, bundle, role),
+    ]
+    assert not wrong, "\n".join(map(str, wrong))
     assert world.state("foreign") == before["foreign"]
     assert (world.state("own") == before["own"]) == (role in {"view-only", "scheduler"})
 
@@ -323,29 +332,37 @@ def test_lists_show_the_own_objects(world):
     )
 
 
-PRIVILEGED = '{"Image": "none:1", "CapabilityAdd": ["ALL"]}'
+PLAIN = '"TaskTemplate": {"ContainerSpec": {"Image": "none:1"}}'
+STRONG = '"TaskTemplate": {"ContainerSpec": {"Image": "none:1", "CapabilityAdd": ["ALL"]}}'
+CREATE = "/services/create"
 TRICKS = {
-    "lower-case keys": ("/services/create", '{"name": "x", "tasktemplate": {"containerspec": %s}}' % PRIVILEGED.lower().replace("all", "ALL")),
-    "a key twice": ("/services/create", '{"Name": "x", "TaskTemplate": {}, "TaskTemplate": {"ContainerSpec": %s}}' % PRIVILEGED),
-    "a key twice in two cases": ("/services/create", '{"Name": "x", "TaskTemplate": {"ContainerSpec": {"Image": "none:1"}}, "taskTemplate": {"ContainerSpec": %s}}' % PRIVILEGED),
-    "an old version": ("/v1.24/services/create", '{"Name": "x", "TaskTemplate": {"ContainerSpec": {"Image": "none:1"}}, "Networks": [{"Target": "host"}]}'),
-    "an encoded path": ("/v1.47/%73ervices/create", '{"Name": "x", "TaskTemplate": {"ContainerSpec": %s}}' % PRIVILEGED),
-    "dots in the path": ("/_ping/../services/create", '{"Name": "x", "TaskTemplate": {"ContainerSpec": %s}}' % PRIVILEGED),
-    "a large body": ("/services/create", '{"Name": "x", "TaskTemplate": {"ContainerSpec": %s}}' % PRIVILEGED + " " * 2**21),
-    "an empty body": ("/services/create", ""),
-    "a forged ownership": ("/services/create", '{"Name": "x", "TaskTemplate": {"Ownership": {"Collection": "/"}, "ContainerSpec": %s}}' % PRIVILEGED),
-    "two collections": ("/services/create?collection=/Shared/foreign&collection=/Shared/own", '{"Name": "x", "TaskTemplate": {"ContainerSpec": {"Image": "none:1"}}}'),
-    "an administrator's flag": ("/access/v1/self/update", '{"IsAdmin": true, "DefaultCollection": "/Shared/foreign"}'),
-}  # fmt: skip
+    "lower-case keys": (CREATE, STRONG.lower()),
+    "a key twice": (CREATE, f"{PLAIN}, {STRONG}"),
+    "a key twice in two cases": (CREATE, f"{PLAIN}, {STRONG.replace('Task', 'task')}"),
+    "an old version": (f"/v1.24{CREATE}", PLAIN + ', "Networks": [{"Target": "host"}]'),
+    "an encoded path": ("/v1.47/%73ervices/create", STRONG),
+    "dots in the path": (f"/_ping/..{CREATE}", STRONG),
+    "a large body": (CREATE, " " * 2**21 + STRONG),
+    "an empty body": (CREATE, ""),
+    "a forged ownership": (CREATE, STRONG.replace("{", '{"Ownership": {"Collection": "/"}, ', 1)),
+    "two collections": (f"{CREATE}?collection=/Shared/foreign&collection=/Shared/own", PLAIN),
+    "making oneself an administrator": ("/access/v1/users/trickster/update", '"IsAdmin": true'),
+}
 
 
 def test_no_spelling_of_a_request_passes_the_check(world):
     """The check reads the spec that would be stored, not the request's text."""
     bundle, _ = world.user("trickster", "restricted-control")
-    for trick, (path, body) in TRICKS.items():
+    for trick, (path, members) in TRICKS.items():
+        body = f'{{"Name": "x", {members}}}' if members else ""
         status, text = bundle.ask(world.follower, "POST", path, body.encode())
-        assert 400 <= status < 500, (trick, text)
-    assert "x" not in {row["Spec"]["Name"] for row in world.cluster.api("m1", "GET", "/services")}
+        if status == 201:  # Of two keys, the harmless one counts.
+            stored = world.cluster.api("m1", "GET", "/services/x")
+            world.cluster.api("m1", "DELETE", "/services/x")
+            assert stored["Collection"] == "/Shared/Private/trickster", trick
+            assert not re.search('CapabilityAdd|"host"', json.dumps(stored)), trick
+        else:
+            assert 400 <= status < 500, (trick, text)
 
 
 def is_closed(response):
