@@ -42,6 +42,7 @@ class Bundle:
 
     def ask(self, host, method, path, body=None, *, is_stream=False):
         """Return the status and the text of a response; no text if it is a stream that began."""
+        print(method, path)  # A timeout does not say which request it was.
         connection, response = self.open(host, method, path, body)
         try:
             is_open = is_stream and response.status < http.HTTPStatus.MULTIPLE_CHOICES

@@ -34,7 +34,13 @@ def pytest_part(name, *arguments, only_computes=False):
     return Part(name, command, only_computes)
 
 
-NETWORKS = ("tests/netns", "tests/docs", "tests/integration/bench", "tests/integration/cli")
+NETWORKS = (
+    "tests/netns",
+    "tests/docs",
+    "tests/integration/access",
+    "tests/integration/bench",
+    "tests/integration/cli",
+)
 CLUSTERS = ("tests/integration/cluster", "tests/integration/engine", "tests/integration/images")
 # A new directory in tests/integration belongs here until it is named above.
 NODES = (

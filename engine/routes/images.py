@@ -126,7 +126,7 @@ def _pushed(request: web.Request, _body: object) -> list[str]:
     try:
         return [reference.familiar for reference in _tags_to_push(request)[1]]
     except SwarmError:
-        return []  # The handler reports the error.
+        return [request.match_info["name"]]  # The lookup or the handler reports the error.
 
 
 def _bounds(request: web.Request, filters: Filters) -> ImageBounds:

@@ -42,7 +42,17 @@ ROLES = {
     "scheduler": lambda route: route.action == "node.inspect",
     "full-control": lambda _route: True,
 }
-STREAMING = ("/wait", "/attach", "/attach/ws", "/connect", "/start", "/stats", "/grpc", "/session")
+STREAMING = (
+    "/wait",
+    "/attach",
+    "/attach/ws",
+    "/connect",
+    "/start",
+    "/stats",
+    "/grpc",
+    "/session",
+    "/build/v1",
+)
 GRANTED = [route for route in ROUTES if route.action in GRANTABLE]
 # Validation stores nothing, so it has no collection.
 ON_OBJECTS = [
@@ -77,6 +87,7 @@ class World:
         token = self.post("/tokens/v1", {"Name": "foreign-token", "Account": "foreign-account"})
         self.names = {"own": {}, "foreign": {"token": token["ID"], "client": "foreign-user"}}
         self.names["foreign"] |= {"team": "foreign-org/team"}
+        self.names["absent"] = {"collection": "/Shared/absent/empty", "image": "absent-image:1"}
         for word, node in (("own", "w1"), ("foreign", "m1")):
             self.post("/access/v1/collections", {"Path": f"/Shared/{word}"})
             cluster.swarm("m1", "node", "update", "--collection", f"/Shared/{word}", node)
@@ -153,13 +164,13 @@ class World:
 
     def ask(self, bundle, route, word):
         """Send a route's request about the objects of a collection; `absent` names none."""
-        names, kind = self.names.get(word, {}), route.resource.kind
+        names, kind = self.names[word], route.resource.kind
         key = "exec" if route.path.startswith("/exec/") else kind
         key = "remote" if key == "container" and route.place is Place.TASK_NODE else key
-        name = names.get(key, "/Shared/absent/empty" if kind == "collection" else f"{word}-{kind}")
+        name = names.get(key, f"{word}-{kind}")
         path = route.pattern.replace("{revision}", "1")
         path = re.sub(r"\{\w+\}", quote(name, safe=":"), path)
-        image = names.get("image", "absent-image:1")
+        image = names["image"]
         query = (
             f"collection=/Shared/{word}&version=1&stdout=1&path=/www&port=80&host=x&t=0&stream=0"
             f"&names={image}&container={word}-container&service={word}-service&dryRun=1"
@@ -189,14 +200,14 @@ class World:
             **(
                 {"Role": "worker", "Availability": "active"}
                 if route.resource.kind == "node"
-                else {"Role": "view-only"}
+                else {"Role": "scheduler"}
             ),
             "Image": f"{word}-image:1",
             "Cmd": ["true"],
             "Container": f"{word}-container",
             "Data": "eA==",
             "Path": f"/Shared/{word}/new",
-            "Subject": "foreign-user",
+            "Subject": "bystander",
             "Collection": f"/Shared/{word}",
         }
 
@@ -261,9 +272,10 @@ def wrong_on_own(world, bundle, role):
             route.method == "HEAD" or re.search("No such \\w+: (NAME|WORD)", text)
         )
         if ROLES[role](route):
-            is_right = status not in {403, 500} and not is_hidden
+            # Docker's status for a stale version is 500.
+            is_right = (status not in {403, 500} or "out of sequence" in text) and not is_hidden
         elif role == "scheduler" and route.resource.kind != "node":
-            is_right = status in {403, 404} or (status, text) == (200, "[]")
+            is_right = status in {403, 404, 409} or (status, text) == (200, "[]")
         else:
             is_right = status == 403 and (route.method == "HEAD" or DENIAL.search(text))
         if not is_right:

@@ -75,6 +75,7 @@ class World:
             "image": "hidden-image:1",
             "node": "w1",
             "task": task["ID"],
+            "collection": "%2FShared",
         }
         name = names.get(route.resource.kind, f"hidden-{route.resource.kind}")
         if route.path.startswith("/exec/"):
