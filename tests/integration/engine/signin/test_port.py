@@ -8,7 +8,6 @@ import ssl
 import subprocess
 import sys
 import zipfile
-from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -22,10 +21,12 @@ from tests.certificates import issue
 from tests.integration.engine.signin.conftest import PASSWORD
 
 
-async def test_strangers_reach_only_the_sign_in_routes(web):
+async def test_strangers_reach_only_the_sign_in_routes(web, monkeypatch):
     """The routes for nodes are absent, also for an administrator."""
     admin = await web.certify(None, "root")
-    web.managers.all["m2"].images = SimpleNamespace(local_tags=lambda _name: [])  # for the audit
+    # The audit log looks for the tags of a push, and this manager has no images.
+    manager = type(web.managers.all["m2"])
+    monkeypatch.setattr(manager, "images", manager.standalone, raising=False)
     context, found = web.tls(), {}
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session:
         for route in ROUTES:
