@@ -25,10 +25,10 @@ nav:
       - dockerfile.md
       - build-cache.md
       - cluster-images.md
-      - access-images.md
       - placement.md
       - containers.md
       - cli.md
+  - Teams: [access.md, sign-in.md, access-containers.md, access-images.md, service-accounts.md]
   - Administration:
       - operations.md
       - monitoring.md
@@ -38,8 +38,5 @@ nav:
       - daemon.md
       - upgrade.md
       - security.md
-      - sign-in.md
-      - access-containers.md
-      - service-accounts.md
   - Reference: [commands.md, options.md, labels.md, limits.md, api.md, endpoints.md]
   - Design and performance: [architecture.md, figures.md, scale.md, private-apis.md]

@@ -20,7 +20,7 @@ from proto.errors import SwarmError
 from proto.levels import FEATURE_LEVEL
 from tests.packages import PACKAGES, ROOT
 
-FORMER_COMMIT = "e3a44d73"
+FORMER_COMMIT = "65199a4a"
 UNGATED_COMMIT = "7c2bdb07"
 LEVELS = {UNGATED_COMMIT: 3, FORMER_COMMIT: FEATURE_LEVEL - 1}
 PRESENT = ROOT

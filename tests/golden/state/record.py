@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 from lab.image import make_rootfs_tar
-from proto.levels import IMAGE_STORE_LEVEL, RESTORE_LEVEL, STACK_LEVEL
+from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL, RESTORE_LEVEL, STACK_LEVEL
 from tests.integration.cluster.conftest import Cluster
 
 HERE = Path(__file__).parent
@@ -18,6 +18,20 @@ services: {db: {image: "bb:1", networks: [back], secrets: [password], deploy: {r
 networks: {back: {external: true}}
 secrets: {password: {external: true}}
 """
+ACCESS = (
+    "user create alice --password-stdin",
+    "service-account create robot",
+    "token create ci --account robot",
+    "org create ops",
+    "team create ops/web",
+    "team add ops/web alice",
+    "role create reader --action service.list",
+    "collection create /Shared/shop --quota-tasks 5",
+    "grant create --subject ops/web --role reader --collection /Shared/shop",
+    "access update --schedule-on-managers",
+    "service update -d --collection /Shared/shop nightly",
+    "web enable",
+)
 
 
 def record(cluster, level):
@@ -38,6 +52,8 @@ def record(cluster, level):
         cluster.swarm("m1", "image", "publish", "bb:1")
     if level >= STACK_LEVEL:
         cluster.swarm("m1", "stack", "deploy", "-c", "-", "shop", data=STACK)
+    for line in ACCESS if level >= ACCESS_LEVEL else ():
+        cluster.swarm("m1", *line.split(), data="open sesame")
     if level >= RESTORE_LEVEL:
         backup = HERE / f"level-{level}.backup"
         cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")

@@ -58,6 +58,7 @@ def test_a_level_that_adds_to_what_workers_run_waits_for_them():
     sent = {kind.__name__ for kind in types_in(ServiceSpec | Network | FileVersion)}
     needed = 1
     for number, level in LEVELS.items():
-        if any(name.partition(".")[0] in sent for name in level.additions):
+        additions = set(level.additions) - set(level.unneeded_by_workers)
+        if any(name.partition(".")[0] in sent for name in additions):
             needed = number
         assert needed <= level.worker_level_min <= number
