@@ -26,8 +26,8 @@ class FeatureLevel(NamedTuple):
         worker_level_min: the level that workers must know. It is the level itself if that adds to
             what workers are sent or keep on their disks: an older worker would ignore a new setting
             of a container without a word.
-        unneeded_by_workers: the additions to what workers are sent for which the level need not wait
-            all the same, because older workers may ignore them or get no task that has them.
+        unneeded_by_workers: the additions to what workers are sent for which the level need not
+            wait, because older workers may ignore them or get no task that has them.
     """
 
     additions: tuple[str, ...]
@@ -90,7 +90,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("ClientCertificate.parent_id", "ClientCertificate.is_session"),
             *("Network.collection", "Secret.collection", "Config.collection"),
             *("ImageTag.collection", "ImageTag.is_set_by_user", "ClusterImage.collections"),
-            *("Node.is_open"),
+            "Node.is_open",
         ),
         worker_level_min=1,
         unneeded_by_workers=("Ownership", "TaskSpec.ownership", "Network.collection"),
