@@ -8,13 +8,23 @@ from __future__ import annotations
 import msgspec
 from typing_extensions import override
 
+from proto.collections import ROOT
 from proto.connections import TaskRequest
 from proto.examination import ExaminationRequest
 from proto.ids import ServiceID, TaskID
 from proto.managers import ManagerPeer
 from proto.networks import NetworkUpdate
-from proto.objects import Departure, Node, PortConfig, ServiceSpec, Task, TaskStatus
-from proto.references import registry_of
+from proto.objects import (
+    Departure,
+    Node,
+    Ownership,
+    PortConfig,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    TaskStatus,
+)
+from proto.references import parse_reference, registry_of
 from proto.states import TaskState
 
 
@@ -72,9 +82,26 @@ class FileContent(msgspec.Struct, frozen=True):
         return f"FileContent({self.id!r}, content hidden)"
 
 
-def registry_auth_id(service_id: ServiceID, image: str) -> str:
-    """Return the ID of the content with a service's credentials for the registry of an image."""
-    return f"{service_id}.{registry_of(image)}"
+def registry_auth_id(service_id: ServiceID, image: str, ownership: Ownership | None = None) -> str:
+    """Return the ID of the content with a service's credentials for the image of a template."""
+    return f"{service_id}.{_auth_scope(image, ownership)}"
+
+
+def may_share_auth(source: TaskSpec, target: TaskSpec) -> bool:
+    """Tell whether the registry credentials of one template may be used for another's image."""
+    wanted = _auth_scope(target.container.image, target.ownership)
+    return _auth_scope(source.container.image, target.ownership) == wanted
+
+
+def _auth_scope(image: str, ownership: Ownership | None) -> str:
+    """Return an image's registry, or its repository if the author may not use all images.
+
+    Somebody else may have stored the credentials, which may open the repositories of other teams.
+    """
+    registry = registry_of(image)
+    if not registry or ownership is None or ROOT in ownership.images:
+        return registry
+    return parse_reference(image).name
 
 
 class FileUpdate(msgspec.Struct, frozen=True, tag=True):

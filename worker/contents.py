@@ -14,7 +14,7 @@ import msgspec
 
 from proto.assignments import FileContent, FileUpdate, registry_auth_id
 from proto.ids import ServiceID
-from proto.objects import RegistryAuth
+from proto.objects import Ownership, RegistryAuth
 
 
 class FileContents:
@@ -62,14 +62,16 @@ class FileContents:
                 self._is_complete = True
                 self._changed.notify_all()
 
-    async def registry_auth(self, service_id: ServiceID, image: str) -> RegistryAuth | None:
+    async def registry_auth(
+        self, service_id: ServiceID, image: str, ownership: Ownership | None = None
+    ) -> RegistryAuth | None:
         """Return a service's credentials for the registry of an image; None if it has none.
 
         After the start of this daemon this waits until a manager has sent them, if there are any.
         """
         async with self._changed:
             await self._changed.wait_for(lambda: self._is_complete)
-            content = self._known.get(registry_auth_id(service_id, image))
+            content = self._known.get(registry_auth_id(service_id, image, ownership))
         if content is None:
             return None
         return msgspec.msgpack.decode(content.data, type=RegistryAuth)

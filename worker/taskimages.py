@@ -163,7 +163,9 @@ class TaskImages:
         try:
             with self._waits.on(task.id, "registry credentials from a manager to pull its image"):
                 async with asyncio.timeout(CREDENTIALS_SECONDS_MAX if is_check else None):
-                    auth = await self._contents.registry_auth(task.service_id, reference)
+                    auth = await self._contents.registry_auth(
+                        task.service_id, reference, assignment.spec.task.ownership
+                    )
         except TimeoutError:
             raise UnavailableError("no manager has sent the registry credentials") from None
         pulls = self._pulls_of(assignment)

@@ -25,8 +25,8 @@ from manager.access.places import (
 from manager.access.rights import Rights
 from manager.store import View
 from manager.store.revisions import forget_removed_stack
-from proto.collections import COLLECTION_LABEL, ROOT, ancestors
-from proto.errors import InvariantViolationError, NameConflictError
+from proto.collections import COLLECTION_LABEL, ROOT, ancestors, is_within
+from proto.errors import InvariantViolationError, NameConflictError, PreconditionError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Collection,
@@ -56,8 +56,20 @@ def collection_of_new(view: View, caller: Caller, kind: str, labels: Mapping[str
     stack = _joined_stack(view, caller.rights, kind, labels, {})
     asked = asked_collection(view, caller.requested, labels)
     if not asked and len(stack) == 1:
+        _refuse_private(view, caller.rights, labels[NAMESPACE_LABEL], stack[0])
         asked = stack[0]
     return checked_collection(view, caller.rights, asked, f"{kind}.create")
+
+
+def _refuse_private(view: View, rights: Rights, stack: str, collection: str) -> None:
+    """Reject an implicit choice of another user's collection: anybody can take a stack's name."""
+    for path in ancestors(collection):
+        is_foreign = private_owner(view, path) not in {"", rights.account_id}
+        if is_foreign and not any(is_within(granted, path) for granted in rights.inherited):
+            raise PreconditionError(
+                f"stack {quoted(stack)} is in the private collection {collection}, whose owner can "
+                "read its secrets: choose another name, or name a collection with --collection"
+            )
 
 
 def collection_of_changed(
@@ -81,6 +93,8 @@ def collection_of_changed(
     if asked in {"", present}:
         return present
     rights.require(f"{kind}.remove", present)
+    if kind == "secret":
+        rights.require("secret.use", present)  # The caller may be able to mount it where it goes.
     return checked_collection(view, rights, asked, f"{kind}.create")
 
 
@@ -166,6 +180,14 @@ def require_on_stack(view: View, stack: str, action: str) -> None:
     rights = rights_in(view)
     for path in () if rights.is_admin else stack_collections(view, stack):
         rights.require(action, path, f"stack {quoted(stack)}")
+
+
+def check_deployment_place(view: View, stack: str) -> None:
+    """Reject a deployment that would go into another user's private collection unasked."""
+    caller = caller_of(view)
+    if caller is not None and not caller.requested:
+        for path in stack_collections(view, stack):
+            _refuse_private(view, caller.rights, stack, path)
 
 
 def finish_admission(tx: Transaction) -> None:

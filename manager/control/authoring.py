@@ -7,13 +7,13 @@ rights on what the template has.
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterator
 
 import msgspec
 
 from manager.access.actions import HOST_ACCESS, SCHEDULE
 from manager.access.allowlist import label_violations, require_host_access
-from manager.access.caller import Caller, caller_of
+from manager.access.caller import Caller, caller_of, rights_in
 from manager.access.resolve import rights_of_account
 from manager.access.rights import Rights, denial
 from manager.access.servicelist import CLUSTER_OBJECTS
@@ -31,8 +31,11 @@ from proto.objects import (
     Network,
     Ownership,
     Secret,
+    Service,
     ServiceSpec,
     TaskSpec,
+    contents_of,
+    file_version_id,
     ownership_of,
     with_ownership,
 )
@@ -74,12 +77,15 @@ def authored(
         spec = completed_spec(view, spec, former)
     if former is not None and collection == ownership_of(former.task).collection:
         unchanged = with_ownership(spec, kept)
-        if unchanged.task == former.task:
+        is_relabelled = not rights.is_admin and spec.labels != former.labels
+        if unchanged.task == former.task and not (is_relabelled and _reads_labels(view, former)):
             labels = dict(spec.labels.items() - former.labels.items())
             require_host_access(rights, collection, sorted(label_violations(labels)))
             return unchanged
     if rights.is_admin:
-        stored = spec.task if is_rollback else None if former is None else former.task
+        # Only a stored spec has an ownership: a stack's rollback creates a pruned service again.
+        is_stored = is_rollback or (former is None and spec.task.ownership is not None)
+        stored = spec.task if is_stored else None if former is None else former.task
         ownership = _by_administrator(spec.task, stored, collection)
     else:
         ownership = _by_user(view, rights, spec, collection)
@@ -105,6 +111,63 @@ def collection_of_spec(
     return collection_of_changed(
         view, caller, "service", present, old=former.labels, new=spec.labels
     )
+
+
+def _reads_labels(view: View, spec: ServiceSpec) -> bool:
+    """Tell whether a Go template may put the service's labels into its containers."""
+    container = spec.task.container
+    texts = [container.hostname, *container.env]
+    for mount in container.mounts:
+        texts += (mount.source, mount.target, *mount.volume_labels.values())
+        texts += mount.volume_driver.options.values()
+    for file_id, number in contents_of(spec).items():
+        file = view.secrets.get(file_id) or view.configs.get(file_id)
+        content = view.file_versions.get(file_version_id(file_id, number))
+        if file is not None and file.spec.templating is not None and content is not None:
+            texts.append(content.data.decode(errors="replace"))
+    return any("{{" in text and "Labels" in text for text in texts)
+
+
+def check_new_content(view: View, file_id: str) -> None:
+    """Deny a new content of a file that a service with more rights than the caller would get.
+
+    A secret or config may be the program that such a service runs.
+
+    Raises:
+        DeniedError: the message names the service only if the caller may see it.
+    """
+    rights = rights_in(view)
+    for service in () if rights.is_admin else view.services:
+        for spec in _coming_specs(service):
+            if file_id in contents_of(spec) and (action := _lacking(view, rights, spec.task)):
+                who = f"service {quoted(spec.name)}" if view.shows(service) else "another service"
+                raise denial(
+                    rights.name,
+                    action,
+                    f"{who}, which has more rights than you and would get the new content",
+                )
+
+
+def _coming_specs(service: Service) -> Iterator[ServiceSpec]:
+    """Yield a service's spec, and the previous one while a failure can bring that back."""
+    yield service.spec
+    status = service.update_status
+    is_open = status is None or status.state.is_active or status.state.is_paused
+    if service.previous_spec and service.previous_spec_version != service.spec_version and is_open:
+        yield service.previous_spec
+
+
+def _lacking(view: View, rights: Rights, task: TaskSpec) -> str:
+    """Return an action that a template's containers have and the caller lacks; "" if none."""
+    ownership = ownership_of(task)
+    reaches_host = CLUSTER_OBJECTS.violations(replace(task, log_driver=None))
+    if reaches_host and not rights.allows(HOST_ACCESS, ownership.collection):
+        return HOST_ACCESS
+    account = view.accounts.get(ownership.api_account)
+    if account is None:
+        return ""
+    lacking = rights.lacking_of(rights_of_account(view, account, is_task=True))
+    return next((action for action, _ in lacking), "")
 
 
 def _completed(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:

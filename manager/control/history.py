@@ -13,9 +13,10 @@ from collections import Counter
 import msgspec
 
 from manager.allocator.endpoints import with_network_ids
-from manager.control.service_changes import has_same_registry, is_repeated, returned
+from manager.control.service_changes import is_repeated, returned
 from manager.store import View
 from manager.store.history import history_of, lasting_contents
+from proto.assignments import may_share_auth
 from proto.errors import PreconditionError
 from proto.objects import (
     EndpointSpec,
@@ -172,8 +173,8 @@ def _ports(endpoint: EndpointSpec | None) -> tuple[PortConfig, ...]:
 
 def _auth_for(service: Service, spec: ServiceSpec) -> RegistryAuth | None:
     """Return those of the service's credentials that are for the registry of a spec's image."""
-    if has_same_registry(service.spec, spec):
+    if may_share_auth(service.spec.task, spec.task):
         return service.registry_auth
-    if service.previous_spec is not None and has_same_registry(service.previous_spec, spec):
+    if service.previous_spec is not None and may_share_auth(service.previous_spec.task, spec.task):
         return service.previous_registry_auth
     return None

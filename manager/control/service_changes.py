@@ -32,6 +32,7 @@ from manager.control.registry_auth import AuthSource as AuthSource  # noqa: PLC0
 from manager.store import View
 from manager.store.history import lasting_contents, present_version
 from manager.store.left_data import left_data_for
+from proto.assignments import may_share_auth
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
 from proto.objects import (
@@ -254,13 +255,13 @@ def _run_again(changed: Service, service: Service, version: int) -> Service:
 
 
 def _stored_auth(service: Service, spec: ServiceSpec, source: AuthSource) -> RegistryAuth | None:
-    """Return the stored credentials, unless they are for another registry than the new image's."""
+    """Return the stored credentials, unless the new image may not have them."""
     auth, former = service.registry_auth, service.spec
     if source is AuthSource.PREVIOUS_SPEC:
         if service.previous_spec is None:
             raise _no_previous_spec(service)
         auth, former = service.previous_registry_auth, service.previous_spec
-    return auth if has_same_registry(former, spec) else None
+    return auth if may_share_auth(former.task, spec.task) else None
 
 
 def has_same_registry(one: ServiceSpec, other: ServiceSpec) -> bool:
@@ -297,7 +298,7 @@ def _with_way_back(changed: Service, service: Service) -> Service:
     if previous is None:
         return changed
     auth = service.previous_registry_auth
-    if changed.registry_auth != service.registry_auth and has_same_registry(previous, spec):
+    if changed.registry_auth != service.registry_auth and may_share_auth(spec.task, previous.task):
         auth = changed.registry_auth
     way_back = msgspec.structs.replace(
         previous,

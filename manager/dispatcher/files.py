@@ -11,10 +11,9 @@ import msgspec
 
 from manager.dispatcher.assignments import is_visible
 from manager.store.tables import View
-from proto.assignments import FileContent, FileUpdate, registry_auth_id
+from proto.assignments import FileContent, FileUpdate, may_share_auth, registry_auth_id
 from proto.ids import NodeID
-from proto.objects import File, RegistryAuth, Service, file_version_id, spec_version_id
-from proto.references import registry_of
+from proto.objects import File, RegistryAuth, Service, TaskSpec, file_version_id, spec_version_id
 from proto.states import TaskState
 
 UPDATE_BYTES_MAX = 1024 * 1024
@@ -61,9 +60,9 @@ def _needed(view: View, node_id: NodeID) -> Iterator[tuple[str, FileContent]]:
         row = view.spec_versions.get(spec_version_id(service_id, spec_version))
         assert row is not None, "a spec version is kept while a task names it"
         container = row.spec.task.container
-        auth = _registry_auth(view.services.get(service_id), container.image)
+        auth = _registry_auth(view.services.get(service_id), row.spec.task)
         if auth is not None:
-            auth_id = registry_auth_id(service_id, container.image)
+            auth_id = registry_auth_id(service_id, container.image, row.spec.task.ownership)
             yield auth_id, FileContent(auth_id, msgspec.msgpack.encode(auth))
         named: list[tuple[File | None, int]] = [
             (view.secrets.get(one.secret_id), one.version) for one in container.secrets
@@ -79,8 +78,8 @@ def _needed(view: View, node_id: NodeID) -> Iterator[tuple[str, FileContent]]:
                 yield version_id, FileContent(version_id, version.data, is_template)
 
 
-def _registry_auth(service: Service | None, image: str) -> RegistryAuth | None:
-    """Return a service's credentials for the registry of an image, the newest first.
+def _registry_auth(service: Service | None, task: TaskSpec) -> RegistryAuth | None:
+    """Return a service's credentials for the image of a template, the newest first.
 
     During an update to another registry there are tasks with images of both, and neither registry
     is to see the credentials for the other.
@@ -91,10 +90,5 @@ def _registry_auth(service: Service | None, image: str) -> RegistryAuth | None:
         (service.registry_auth, service.spec),
         (service.previous_registry_auth, service.previous_spec),
     )
-    registry = registry_of(image)
-    fitting = (
-        auth
-        for auth, spec in both
-        if auth and spec and registry_of(spec.task.container.image) == registry
-    )
+    fitting = (auth for auth, spec in both if auth and spec and may_share_auth(spec.task, task))
     return next(fitting, None)

@@ -7,7 +7,12 @@ import random
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from manager.control.admission import finish_admission, knows_stack, require_on_stack
+from manager.control.admission import (
+    check_deployment_place,
+    finish_admission,
+    knows_stack,
+    require_on_stack,
+)
 from manager.control.networks import NetworkControl
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.request import Deployment, check_deployment
@@ -187,6 +192,8 @@ class StackControl:
                 return earlier
             target = Transaction(view, tx.now) if is_dry_run else tx
             require_on_stack(view, stack, action)
+            if action == "stack.deploy":
+                check_deployment_place(view, stack)
             outcome = _deploy(target, view, deployment_in(view), checks, origin, rng=self._rng)
             require_on_stack(target, stack, action)
             if is_dry_run:
