@@ -491,6 +491,7 @@ asyncio.run(main())
 async def test_image_removed_during_a_save_is_deleted_when_the_save_ends(
     root: Path, tmp_path: Path, tools: Any
 ) -> None:
+    """No later change of the store is needed for that."""
     store = await ImageStore.open(root, SystemClock())
     await small(store, tmp_path, tools, "a:1")
     chunks = store.save(["a:1"])
