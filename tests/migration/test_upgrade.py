@@ -17,7 +17,8 @@ import pytest
 
 from lab.engine import EngineRefusedError
 from proto.errors import SwarmError
-from proto.levels import FEATURE_LEVEL
+from proto.levels import FEATURE_LEVEL, IMAGE_STORE_LEVEL
+from tests.bundles import Bundle
 from tests.packages import PACKAGES, ROOT
 
 FORMER_COMMIT = "65199a4a"
@@ -191,20 +192,42 @@ def test_the_level_rises_with_the_last_manager(cluster, install, eventually):
     )
 
 
-def test_an_older_worker_gets_no_tasks_of_the_image_store(cluster, eventually):
-    """It could not fetch their image."""
+def test_an_older_worker_gets_no_tasks_of_a_collection(cluster, eventually):
+    """It could not keep their volumes and containers apart, nor serve a user's `exec` safely."""
+    cluster.swarm("m1", "collection", "create", "/Shared/shop")
+    options = ("--name", "owned", "--mode", "global", "--init", "--collection", "/Shared/shop")
+    tasks = len(cluster.pids("m1"))
+    cluster.swarm("m1", "service", "create", *options, "bb:1", "sleep", "10000")
+    nodes = cluster.swarm("m1", "service", "ps", "--format", "{{.Node}}", "owned").stdout
+    assert sorted(nodes.split()) == list(MANAGERS)
+    cluster.swarm("m1", "service", "rm", "owned")
+    eventually(lambda: len(cluster.pids("m1")) == tasks)
+    cluster.swarm("m1", "user", "create", "alice", "--admin")
+    folder = cluster.lab.data / "alice"
+    cluster.swarm("m1", "client", "create", "alice", "--user", "alice", "-o", str(folder))
+    container = cluster.api("w1", "GET", "/containers/json")[0]["Id"]
+    status, text = Bundle(folder).ask(cluster.host("m1"), "GET", f"/containers/{container}/json")
+    assert (status, "needs feature level 7" in text) == (400, True)
+
+
+def test_an_older_worker_gets_tasks_of_the_image_store_if_it_knows_that(
+    cluster, commit, eventually
+):
+    """Otherwise it could not fetch their image."""
+    knows = LEVELS[commit] >= IMAGE_STORE_LEVEL
+    hosts = [*MANAGERS, "w1"] if knows else list(MANAGERS)
     cluster.swarm("m2", "image", "tag", "bb:1", "stored:1")
     cluster.swarm("m2", "image", "publish", "stored:1")
     options = ("--name", "stored", "--mode", "global", "--init")
     created = cluster.swarm("m1", "service", "create", *options, "stored:1", "sleep", "10000")
-    assert "1 of the nodes cannot use the image store" in created.stderr
+    assert ("1 of the nodes cannot use the image store" in created.stderr) != knows
     nodes = cluster.swarm("m1", "service", "ps", "--format", "{{.Node}}", "stored").stdout
-    assert sorted(nodes.split()) == list(MANAGERS)
+    assert sorted(nodes.split()) == hosts
     refused = cluster.swarm("m2", "image", "publish", "--node", "w1", "bb:1", check=False)
-    assert "upgrade swarmd" in refused.stderr
+    assert ("upgrade swarmd" in refused.stderr) != knows
     tasks = len(cluster.pids("m1"))
     cluster.swarm("m1", "service", "rm", "stored")
-    eventually(lambda: len(cluster.pids("m1")) == tasks - len(MANAGERS))
+    eventually(lambda: len(cluster.pids("m1")) == tasks - len(hosts))
 
 
 def test_an_older_machine_joins_as_a_worker_only(cluster, install):

@@ -248,6 +248,9 @@ class _Application:
         if not self._deployment.restores:
             spec = pinned(tx, spec, former, is_deployment=not wanted.keeps_image)
             self._warnings += source_notes(lambda: tx.nodes, spec, former)
+        elif former is not None:
+            # A revision names its networks, so an unchanged template would look like a new one.
+            spec = service_changes.completed_spec(tx, spec, former)
         spec = authored(tx, spec, former, is_rollback=bool(self._deployment.restores and former))
         self._warnings += warnings_about(spec)
         if service is None:

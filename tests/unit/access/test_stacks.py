@@ -82,6 +82,17 @@ async def test_a_rollback_of_a_stack_is_checked(world):
     assert collections(world) == {SHOP}
 
 
+async def test_a_colleagues_rollback_leaves_unchanged_services_alone(world):
+    """Their ownership stays that of their author, so their tasks stay too."""
+    await deploy(world, "alice", deployment())
+    more = WantedService(spec_of("app_more", labels={NAMESPACE_LABEL: "app"}))
+    await deploy(world, "alice", replace(deployment(), services=(*deployment().services, more)))
+    await world.grant("bob", "restricted-control", SHOP)
+    before = world.service("app_web")
+    await world.as_("bob").stacks.roll_back("app", 1, {}, Origin("bob"))
+    assert list(world.view.services) == [before]
+
+
 async def test_a_foreign_stack_is_only_a_name_that_is_taken(world):
     """For a deployment, and for an object with the stack's label."""
     await deploy(world, "alice", deployment())
