@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Iterator, Mapping
 
 from manager.access.allowlist import (
@@ -77,6 +78,11 @@ def _attachment_violations(options: Mapping[str, str]) -> Iterator[str]:
 
 def _is_plain_volume(driver: Driver) -> bool:
     return driver.name in {"", "local"} and not driver.options
+
+
+def _is_outside_proc(name: str) -> bool:
+    # A relative name is below / or /run/secrets; `..` leads from both to the same top directory.
+    return posixpath.normpath("/" + name.lstrip("/")).split("/")[1] != "proc"
 
 
 _BIND = Only("bind mounts")
@@ -170,7 +176,10 @@ _SERVICE_RULES: Rules = {
     DNSConfig: allowed("nameservers search options"),
     SecretReference: {**allowed("secret_id secret_name version"), "file": NESTED},
     ConfigReference: {**allowed("config_id config_name version"), "file": NESTED},
-    FileTarget: allowed("name uid gid mode"),
+    FileTarget: {
+        **allowed("uid gid mode"),
+        "name": Only("a secret or config in /proc", _is_outside_proc),
+    },
     NetworkSpec: {
         # Validation allows only options without any effect on the node.
         **allowed("name options has_ipv6 has_ipv4 is_internal is_attachable scope"),

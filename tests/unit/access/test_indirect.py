@@ -8,8 +8,10 @@ from proto.assignments import registry_auth_id
 from proto.errors import DeniedError, PreconditionError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
+    ConfigReference,
     EndpointSpec,
     FileSpec,
+    FileTarget,
     ManagerStatus,
     Mount,
     PortConfig,
@@ -184,3 +186,14 @@ async def test_a_service_takes_no_port_of_the_managers(world, port):
     endpoint = EndpointSpec(ports=(PortConfig(target_port=80, published_port=port),))
     with pytest.raises(PreconditionError, match="reserved for the swarm managers"):
         await world.as_("alice").services.create(replace(spec_of(), endpoint=endpoint))
+
+
+@pytest.mark.parametrize("target", ["/proc/self/attr/exec", "//proc/sys", "../../proc", "proc/1"])
+async def test_a_file_hides_no_kernel_file(world, target):
+    """Nodes reject mounts in /proc, but a secret or config is mounted without that check."""
+    await world.as_("alice").configs.create(FileSpec("conf", data=b"x"))
+    reference = ConfigReference(config_name="conf", file=FileTarget(target))
+    with pytest.raises(DeniedError, match="/proc"):
+        await world.as_("alice").services.create(spec_of(configs=(reference,)))
+    reference = replace(reference, file=FileTarget("/etc/proc/process.conf"))
+    await world.as_("alice").services.create(spec_of(configs=(reference,)))
