@@ -22,11 +22,12 @@ def check_mount(request: VolumeRequest, ownership: Ownership, volume: Volume) ->
         ConflictError: it says only that the name is taken.
     """
     own = ownership.collection
-    is_usable = volume.collection == own or is_within_any(volume.collection, ownership.volumes)
+    is_own = volume.collection == own or (volume.name, volume.collection) in ownership.kept_volumes
+    is_usable = is_own or is_within_any(volume.collection, ownership.volumes)
     if not is_usable or (volume.reaches_host and not ownership.has_host_access):
         raise name_taken(volume.name)
     # A stack expects the volumes that it declares to be its own. Otherwise a user could create one
     # first, and read what an administrator's stack writes. Rights on a parent cover its children.
     is_declared = request.is_anonymous or NAMESPACE_LABEL in request.labels
-    if is_declared and not is_within(own, volume.collection):
+    if is_declared and not is_own and not is_within(own, volume.collection):
         raise name_taken(volume.name)

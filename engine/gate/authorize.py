@@ -9,6 +9,7 @@ from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.policy import PUBLIC, Access, Policy, Resource
 from engine.gate.route import Route
 from engine.gate.targets import Scope, Target
+from manager.access.actions import GRANTABLE
 from manager.access.rights import denial
 from proto.collections import ROOT
 from proto.errors import DeniedError, NotFoundError, SwarmError
@@ -22,7 +23,8 @@ def check_action(request: web.Request, call: Call, route: Route) -> None:
     policy = request.app[POLICY]
     call.is_restricted = not call.is_joining and not policy.is_unrestricted(call.principal)
     if call.is_restricted and not policy.grants(call.principal, route.action):
-        raise _denied(call, route.action, "")
+        where = "any collection" if route.action in GRANTABLE else "the cluster"
+        raise _denied(call, route.action, where if call.principal.kind == "user" else "")
 
 
 async def decoded_body(request: web.Request, route: Route) -> object:

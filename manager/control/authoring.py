@@ -89,7 +89,13 @@ def authored(
         ownership = _by_administrator(spec.task, stored, collection)
     else:
         ownership = _by_user(view, rights, spec, collection)
-    ownership = replace(ownership, api_account=_account_of(view, rights, spec.task))
+    ownership = replace(
+        ownership,
+        api_account=_account_of(view, rights, spec.task),
+        kept_volumes=()
+        if former is None
+        else _kept_volumes(rights, spec.task, former.task, collection),
+    )
     return with_ownership(spec, None if ownership == _UNRESTRICTED else ownership)
 
 
@@ -243,6 +249,24 @@ def _by_administrator(task: TaskSpec, stored: TaskSpec | None, collection: str) 
     if task.container.image != stored.container.image:
         ownership = replace(ownership, images=(ROOT,))
     return ownership
+
+
+def _kept_volumes(
+    rights: Rights, task: TaskSpec, former: TaskSpec, collection: str
+) -> tuple[tuple[str, str], ...]:
+    """Let a service that is or was moved go on using the volumes that it still mounts."""
+    before = ownership_of(former)
+    mounted = _volume_names(task) & _volume_names(former)
+    kept = set(before.kept_volumes)
+    if collection != before.collection and rights.allows("volume.use", before.collection):
+        kept |= {(name, before.collection) for name in mounted}
+    return tuple(sorted(pair for pair in kept if pair[0] in mounted and pair[1] != collection))
+
+
+def _volume_names(task: TaskSpec) -> set[str]:
+    return {
+        mount.source for mount in task.container.mounts if mount.type == "volume" and mount.source
+    }
 
 
 def _account_of(view: View, rights: Rights | None, task: TaskSpec) -> str:

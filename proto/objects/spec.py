@@ -303,6 +303,8 @@ class Ownership(Stored, frozen=True):
         has_default_nodes: whether the nodes that all users have by default may run them, too.
         has_host_access: whether they may use a volume that reaches into the node.
         api_account: the ID of the service account of their API socket; "" if they have none.
+        kept_volumes: the volumes that the service had when it was moved, each as its name and the
+            collection that it was moved from. Volumes stay where they are, and it may use them.
     """
 
     collection: str = "/"
@@ -312,6 +314,7 @@ class Ownership(Stored, frozen=True):
     images: tuple[str, ...] = ("/",)
     has_host_access: bool = True
     api_account: str = ""
+    kept_volumes: tuple[tuple[str, str], ...] = ()
 
 
 _UNRESTRICTED = Ownership()

@@ -93,6 +93,19 @@ async def test_a_colleagues_rollback_leaves_unchanged_services_alone(world):
     assert list(world.view.services) == [before]
 
 
+async def test_a_moved_stack_keeps_the_use_of_its_volumes(world):
+    """Also after a colleague's update, which gets no other volume of the old collection."""
+    data, other = (Mount(source=name, target=f"/{name}") for name in ("app_data", "diary"))
+    private = "/Shared/Private/alice"
+    await deploy(world, "alice", deployment(mounts=(data,)), private)
+    await deploy(world, "alice", deployment(mounts=(data,)), SHOP)
+    await world.grant("bob", "restricted-control", SHOP)
+    await deploy(world, "bob", deployment(mounts=(data, other), image="web:2"))
+    assert world.service("app_web").spec.task.ownership.kept_volumes == (("app_data", private),)
+    await deploy(world, "bob", deployment())
+    assert world.service("app_web").spec.task.ownership.kept_volumes == ()
+
+
 async def test_a_foreign_stack_is_only_a_name_that_is_taken(world):
     """For a deployment, and for an object with the stack's label."""
     await deploy(world, "alice", deployment())

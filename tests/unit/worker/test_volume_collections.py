@@ -69,6 +69,18 @@ def test_a_stack_keeps_its_volume_when_it_moves_down_but_takes_no_planted_one(tm
         mount(store, ADMIN, labels=declared)
 
 
+def test_a_moved_service_keeps_the_use_of_its_volume(tmp_path):
+    """Only of the one in the collection that it came from; the volume stays there."""
+    store, declared = VolumeStore(tmp_path), {NAMESPACE_LABEL: "app"}
+    mount(store, BANK, labels=declared)
+    moved = Ownership(collection="/shop", volumes=(), kept_volumes=(("data", "/bank"),))
+    mount(store, moved, labels=declared)
+    assert store.inspect("data").collection == "/bank"
+    store.move(store.inspect("data"), "/other")
+    with pytest.raises(ConflictError, match=TAKEN):
+        mount(store, moved, labels=declared)
+
+
 def test_what_an_earlier_version_has_stored_belongs_to_the_root(tmp_path):
     """Whatever its label says; so does content without a record."""
     store, directory = VolumeStore(tmp_path), tmp_path / "volumes" / "data"
