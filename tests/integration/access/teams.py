@@ -27,6 +27,8 @@ def cluster_with_teams(name, managers, workers, folder):
     needs.program("docker")
     cluster = Cluster(own_name(name), managers, workers, is_formed=True)
     try:
+        # On a busy machine, no node may count as down: its tasks would be replaced.
+        cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
         make_rootfs_tar(folder / "rootfs.tar")
         for host in cluster.lab.state.hosts:
             cluster.docker(host.name, "import", str(folder / "rootfs.tar"), IMAGE)

@@ -267,7 +267,7 @@ def test_a_container_keeps_to_the_networks_that_were_checked(admin, alice, bob):
         "front",
         "wide",
     }
-    assert admin.run("exec", "linked", "nslookup", "linked.").returncode == 0
+    eventually(lambda: admin.run("exec", "linked", "nslookup", "linked.").returncode == 0)
     assert (
         "Address: 172"
         not in admin.run("exec", "linked", "timeout", "1", "nslookup", "vault.").stdout

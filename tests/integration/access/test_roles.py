@@ -76,7 +76,6 @@ class World:
     def __init__(self, cluster, rootfs):
         self.cluster, self.rootfs = cluster, rootfs
         self.follower = cluster.host("m2")
-        cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
         cluster.swarm("m1", "access", "update", "--schedule-on-managers")
         self.post("/access/v1/orgs", {"Name": "foreign-org"})
         self.post("/access/v1/teams", {"Name": "foreign-org/team"})
@@ -223,6 +222,8 @@ class World:
         )
         paths += ("/access/v1/collections", "/access/v1/grants")
         rows = [row for path in paths for row in self.cluster.api("m2", "GET", path)]
+        # The store removes an image some seconds after it has lost its last name.
+        rows = [row for row in rows if row.get("Names") != []]
         rows += self.cluster.api("m2", "GET", "/volumes")["Volumes"]
         rows += [
             {**row, "Status": ""} for row in self.cluster.api("m2", "GET", "/containers/json?all=1")
@@ -333,7 +334,7 @@ def test_lists_show_the_own_objects(world):
         "/nodes": '"w1"',
         "/system/df": "own-volume",
         "/metrics": "own-container",
-        f"/events?since=1&until={int(time.time())}": "own-container",
+        f"/events?since=1&until={time.time():.6f}": "own-container",
     }
     for path, name in paths.items():
         status, text = bundle.ask(world.follower, "GET", path)

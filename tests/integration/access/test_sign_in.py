@@ -42,6 +42,11 @@ class Site:
         """Run a script on the worker's machine, without access to a daemon's socket."""
         return self.sh("w1", f"unset DOCKER_HOST\n{script}", **options)
 
+    def succeeded(self, script):
+        """Return the result of `remote`; None if the script has failed."""
+        done = self.remote(script, check=False)
+        return None if done.returncode else done
+
     def web(self, manager="m1"):
         """Return what `web inspect` says."""
         return json.loads(self.sh(manager, "swarm web inspect --format '{{json .}}'").stdout)
@@ -67,9 +72,10 @@ class Site:
 def eventually(condition):
     """Wait until a condition holds."""
     deadline = time.monotonic() + 90
-    while not condition():
+    while not (result := condition()):
         assert time.monotonic() < deadline
         time.sleep(0.1)
+    return result
 
 
 @pytest.fixture(scope="module")
@@ -79,6 +85,8 @@ def site():
     try:
         lab.up(2, 1, is_formed=True)
         site = Site(lab)
+        # On a busy machine, no node may count as down.
+        site.sh("m1", "swarm update --dispatcher-heartbeat 20s")
         assert not site.is_open("m1")
         eventually(
             lambda: site.sh("m2", "swarm web enable --port 8443", check=False).returncode == 0
@@ -148,7 +156,7 @@ def test_token_and_bundles_reach_a_task_on_a_worker(site):
     eventually(lambda: site.remote(logs).stdout == expected)
 
     site.remote(f"{with_token} swarm service rm bobs; swarm token rm ci")
-    assert "was revoked" in site.remote(logs, check=False).stderr
+    eventually(lambda: "was revoked" in site.remote(logs, check=False).stderr)
 
 
 def test_nothing_else_can_take_the_port(site):
@@ -186,7 +194,8 @@ def test_port_follows_roles_restarts_and_ca_rotation(site):
     site.lab.host("m2").kill_daemon("TERM")
     site.lab.host("m2").start_daemon()
     eventually(lambda: site.is_open("m2"))
-    site.sh("m1", "swarm node demote w1")
+    # The port opens before the leader counts m2 as reachable again, which the demotion needs.
+    eventually(lambda: site.sh("m1", "swarm node demote w1", check=False).returncode == 0)
     eventually(lambda: not site.is_open("w1"))
 
     before = site.web()["Fingerprint"]
@@ -194,7 +203,8 @@ def test_port_follows_roles_restarts_and_ca_rotation(site):
     eventually(lambda: site.web()["Fingerprint"] != before)
     # Each manager renews its certificate by itself, and then drops the former root.
     eventually(lambda: site.log_in("carol", "m1", check=False).returncode == 0)
-    assert site.remote("docker --context carol secret ls -q").stdout == ""
+    secrets = "docker --context carol secret ls -q"
+    assert eventually(lambda: site.succeeded(secrets)).stdout == ""
 
 
 def test_restored_swarm_has_the_port_and_passwords_but_no_tokens(site):

@@ -36,7 +36,6 @@ secrets:
 def cluster(tmp_path_factory):
     """Everybody may use the image, which each node has."""
     with cluster_with_teams("ts", 1, 2, tmp_path_factory.mktemp("image")) as made:
-        made.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
         made.swarm("m1", "collection", "create", "/Shared/base")
         made.swarm("m1", "role", "create", "images", "--action", "image.use,image.inspect")
         made.swarm("m1", "image", "publish", "--collection", "/Shared/base", IMAGE)

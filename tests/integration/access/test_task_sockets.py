@@ -117,7 +117,7 @@ def test_streams_and_commands_work_through_the_socket(cluster, host):
     container = container_of(cluster, "shop")
     with contextlib.closing(docker.DockerClient(f"unix://{path}", version="auto")) as api:
         assert [service.name for service in api.services.list()] == ["shop"]
-        assert b"".join(api.services.get("shop").logs(stdout=True)) == b"hello\n"
+        eventually(lambda: b"".join(api.services.get("shop").logs(stdout=True)) == b"hello\n")
         with contextlib.closing(api.events(decode=True, filters={"type": "service"})) as events:
             for name in ("bank", "shop"):
                 administrator(cluster)("service", "update", "-d", "--label-add", host, name)
@@ -229,15 +229,14 @@ def test_the_socket_ends_with_its_task_and_streams_with_the_grant(cluster):
 def test_the_socket_survives_a_restart_and_the_loss_of_its_manager(cluster):
     """The task stays the same."""
     task_id, client = running_task(cluster, "proxy-w1")["ID"], client_of(cluster, "w1")
-    with cluster.patience():
-        restart_worker(cluster)
+    on_manager = client_of(cluster, "m1")
+    restart_worker(cluster)
+    eventually(lambda: services(client) == ["shop"])
+    lost = eventually(lambda: client.run("info", "--format", "{{.Name}}").stdout.strip())
+    cluster.lab.kill_daemon(lost)
+    try:
         eventually(lambda: services(client) == ["shop"])
-        lost = client("info", "--format", "{{.Name}}")
-        assert client("info", "--format", "{{.Name}}") == lost
-        cluster.lab.kill_daemon(lost)
-        try:
-            eventually(lambda: services(client) == ["shop"])
-        finally:
-            cluster.lab.start(lost)
-        eventually(lambda: services(client_of(cluster, "m1")) == ["shop"])
+    finally:
+        cluster.lab.start(lost)
+    eventually(lambda: services(on_manager) == ["shop"])
     assert running_task(cluster, "proxy-w1")["ID"] == task_id

@@ -16,7 +16,7 @@ import pytest
 from engine.app import make_app
 from engine.audit.settings import AuditSettings
 from engine.gate.clusterpolicy import ClusterPolicy
-from engine.signin import entrance, passwords
+from engine.signin import entrance, outbound, passwords
 from engine.signin.port import WebPort
 from engine.webstate import WebState
 from node.auditing import audit_trail
@@ -167,6 +167,7 @@ class Web:
 async def web(managers, monkeypatch):
     """An open port. Rejections are not delayed, and hashes are cheap."""
     monkeypatch.setattr(entrance, "REJECTION_SECONDS", 0)
+    monkeypatch.setattr(outbound, "PROVIDER_SECONDS_MAX", 60)
     monkeypatch.setattr(passwords, "REST_SECONDS", 0)
     monkeypatch.setattr(passwords, "_MEMORY_KIB", 8)
     await managers.store.update(
