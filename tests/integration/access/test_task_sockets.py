@@ -232,7 +232,7 @@ def test_the_socket_survives_a_restart_and_the_loss_of_its_manager(cluster):
     on_manager = client_of(cluster, "m1")
     restart_worker(cluster)
     eventually(lambda: services(client) == ["shop"])
-    lost = eventually(lambda: client.run("info", "--format", "{{.Name}}").stdout.strip())
+    lost = eventually(lambda: client.run("info", "--format", "{{.Name}}").stdout).strip()
     cluster.lab.kill_daemon(lost)
     try:
         eventually(lambda: services(client) == ["shop"])
