@@ -190,14 +190,19 @@ def task_account(view: View, task_id: str) -> str:
     return ownership_of(row.spec.task).api_account
 
 
+_Remembered = dict[tuple[str, Narrowing | None, bool], tuple[Account, Rights]]
+
+
 class RightsCache:
-    """Remembers rights until a table changes that they depend on."""
+    """Remembers rights until a table changes that they depend on.
+
+    Long lists are filtered in threads. So a change replaces the dictionary instead of clearing it:
+    rights that a thread computes from an earlier state go into the one that has been dropped.
+    """
 
     def __init__(self) -> None:
         """Begin empty."""
-        self._view: View | None = None
-        self._sources: tuple[object, ...] = ()
-        self._rights: dict[tuple[str, Narrowing | None, bool], tuple[Account, Rights]] = {}
+        self._known: tuple[object, tuple[object, ...], _Remembered] = (None, (), {})
 
     def rights(self, view: View, account_id: str, credential: str, now: float) -> Rights:
         """Return the present rights of a credential.
@@ -209,24 +214,25 @@ class RightsCache:
         token = checked_credential(view, account, credential, now)
         is_narrowed = token is not None and (token.actions or token.collections)
         narrowing = Narrowing(token.actions, token.collections) if token and is_narrowed else None
-        self._follow(view)
+        remembered = self._remembered_for(view)
         key = (account_id, narrowing, credential.startswith("task:"))
-        known = self._rights.get(key)
+        known = remembered.get(key)
         if known is None or known[0] is not account:
-            if len(self._rights) >= CACHED_MAX:
-                del self._rights[next(iter(self._rights))]
+            if len(remembered) >= CACHED_MAX:
+                remembered.pop(next(iter(remembered)), None)
             rights = rights_of_account(view, account, narrowing, is_task=key[2])
-            known = self._rights[key] = account, rights
+            known = remembered[key] = account, rights
         return known[1]
 
-    def _follow(self, view: View) -> None:
-        if view.tables is (None if self._view is None else self._view.tables):
-            return
-        self._view = View(view.version, view.tables)
+    def _remembered_for(self, view: View) -> _Remembered:
+        tables, known_sources, remembered = self._known
+        if view.tables is tables:
+            return remembered
         sources = (
             *(view.groups, view.memberships, view.collections, view.roles, view.grants),
             default_node_collections(view),
         )
-        if sources != self._sources:
-            self._sources = sources
-            self._rights.clear()
+        if sources != known_sources:
+            remembered = {}
+        self._known = view.tables, sources, remembered
+        return remembered
