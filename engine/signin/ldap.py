@@ -106,7 +106,7 @@ class Directory:
         if result.result_code != LDAPResultCode.SUCCESS:
             raise _failure("the user's bind", result)
         await self.bind_as_provider()
-        return await self._described(entry)
+        return (await self._described(entry))._replace(login=username)
 
     async def look_up(self, username: str) -> ExternalUser | None:
         """Return a user as the server knows them now; None if it does not."""

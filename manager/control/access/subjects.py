@@ -17,7 +17,7 @@ from manager.control.access.lookup import (
     refuse_taken_name,
 )
 from manager.control.admission import note_use
-from manager.control.signin.tokens import end_sessions
+from manager.control.signin.tokens import end_sessions, remove_credentials
 from manager.store import Transaction
 from proto.collections import parse_collection, private_collection
 from proto.errors import InvalidError, PreconditionError
@@ -120,9 +120,9 @@ def delete_account(tx: Transaction, account: Account) -> None:
     """
     tx.allow_parts()
     _delete_grants(tx, account.id)
-    for table in (tx.memberships, tx.tokens, tx.clients):
-        for row_id in list(table.find_ids("account_id", account.id)):
-            tx.delete(table.spec.kind, row_id)
+    remove_credentials(tx, account.id)
+    for row_id in list(tx.memberships.find_ids("account_id", account.id)):
+        tx.delete(Membership, row_id)
     if not account.is_service:
         note_use(tx, own_collection(account))
     tx.delete(Account, account.id)

@@ -9,13 +9,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.control.access.subjects import add_account
-from manager.control.signin.tokens import NewToken, open_session
+from manager.control.signin.tokens import NewToken, open_session, remove_credentials
 from manager.store import Transaction, View
 from proto.errors import DeniedError, InvalidError, NameConflictError
 from proto.objects import (
     Account,
     ApiToken,
-    ClientCertificate,
     IdentityProvider,
     Membership,
     membership_id,
@@ -24,11 +23,15 @@ from proto.text import quoted
 
 
 class ExternalUser(NamedTuple):
-    """A user whom a provider has confirmed; `id` never changes, while `name` may."""
+    """A user whom a provider has confirmed; `id` never changes, while `name` may.
+
+    `login` is the text by which a recheck finds the user, if that may differ from `name`.
+    """
 
     id: str
     name: str
     groups: frozenset[str]
+    login: str = ""
 
 
 def accounts_of(view: View, provider_id: str) -> list[Account]:
@@ -89,10 +92,7 @@ def _teams_of(
 def withdraw(tx: Transaction, account: Account) -> None:
     """End the access of a user whom the provider no longer confirms."""
     _sync_memberships(tx, account.id, set())
-    for token in list(tx.tokens.find("account_id", account.id)):
-        tx.delete(ApiToken, token.id)
-    for client in list(tx.clients.find("account_id", account.id)):
-        tx.delete(ClientCertificate, client.id)
+    remove_credentials(tx, account.id)
     tx.update(replace(account, verified_until=0.0))
 
 
@@ -119,7 +119,7 @@ def sign_in_external(
     if account.is_disabled:
         raise DeniedError(f"access denied: the account {account.name} is disabled")
     until = tx.now + provider.validity_seconds
-    tx.update(replace(account, verified_until=until, external_name=user.name))
+    tx.update(replace(account, verified_until=until, external_name=user.login or user.name))
     _sync_memberships(tx, account.id, _teams_of(provider, user, _mapped_teams(tx, provider)))
     return open_session(tx, account.id, new)
 

@@ -208,11 +208,23 @@ def find_token(view: View, creator: Creator, reference: str) -> ApiToken:
 
 def remove_token(tx: Transaction, token: ApiToken) -> None:
     """Remove a token, and all credentials that were created with it."""
+    _remove_tokens(tx, [token])
+
+
+def remove_credentials(tx: Transaction, account_id: str) -> None:
+    """Remove an account's tokens and certificates, and all that were created with those tokens."""
+    _remove_tokens(tx, list(tx.tokens.find("account_id", account_id)))
+    for client in list(tx.clients.find("account_id", account_id)):
+        tx.delete(ClientCertificate, client.id)
+
+
+def _remove_tokens(tx: Transaction, tokens: list[ApiToken]) -> None:
     children: defaultdict[str, list[ApiToken | ClientCertificate]] = defaultdict(list)
-    for row in () if token.is_session else _credentials(tx):
-        if row.parent_id:
+    ids = {token.id for token in tokens}
+    for row in () if all(token.is_session for token in tokens) else _credentials(tx):
+        if row.parent_id and row.id not in ids:
             children[row.parent_id].append(row)
-    doomed: list[ApiToken | ClientCertificate] = [token]
+    doomed: list[ApiToken | ClientCertificate] = [*tokens]
     while doomed:
         row = doomed.pop()
         tx.delete(type(row), row.id)

@@ -92,6 +92,16 @@ async def test_derived_credentials_end_with_their_token(web):
     assert statuses == [401, 401, 403, 401, 200]
 
 
+async def test_removing_a_user_revokes_what_their_tokens_have_created(web):
+    """That includes the tokens of a service account; one that a session has created stays."""
+    root = await web.user("root", IsAdmin=True)
+    await web.admin("POST", "/access/v1/service-accounts", {"Name": "robot"})
+    derived = await web.token(await web.token(root), "derived", Account="robot")
+    direct = await web.token(root, "direct", Account="robot")
+    await web.admin("DELETE", "/access/v1/users/root")
+    assert [await web.status(by) for by in (derived, direct)] == [401, 200]
+
+
 async def test_token_does_not_outlive_the_certificate_that_creates_it(web):
     """That also holds for an administrator's certificate."""
     await web.admin("POST", "/access/v1/service-accounts", {"Name": "robot"})

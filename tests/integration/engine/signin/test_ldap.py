@@ -249,3 +249,11 @@ async def test_settings_that_do_not_work_are_rejected(web, directory):
     directory.start({}, {}, has_tls=False)
     assert "rejected StartTLS" in await rejection()
     assert len(web.view.providers) == 0
+
+
+async def test_recheck_searches_for_the_name_that_has_signed_in(web, directory):
+    """The filter may use another attribute than the one with the account's name."""
+    await web.admin("POST", "/providers/v1", directory.settings(UserFilter="(cn={username})"))
+    alice = await web.sign_in("alice (staff)", Provider="corp")
+    await recheck(web)
+    assert (await web.ask("GET", "/access/v1/self", by=alice)).json().get("Name") == "alice"
