@@ -6,11 +6,10 @@ from typing import Any
 
 from cli.commands import common
 from cli.commands.client import expiry
-from cli.contentfile import given_text
 from cli.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.listings import PROVIDERS, provider_rows
-from cli.signin.prompts import secrets_from_stdin
+from cli.signin.prompts import pem_in, secrets_from_stdin
 from cli.transport import Query, quoted
 
 _PATH = "/providers/v1"
@@ -55,7 +54,7 @@ def _given(flags: Flags) -> dict[str, Any]:
         if flag.name in flags
     }
     if "ca-file" in flags:
-        body["CA"] = flags["ca-file"] and given_text(flags["ca-file"])
+        body["CA"] = flags["ca-file"] and pem_in(flags["ca-file"])
     if flags.is_on("secret-stdin"):
         body["Secret"] = secrets_from_stdin("secret")[0]
     elif body.get("BindDN") == "":

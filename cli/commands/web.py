@@ -6,11 +6,11 @@ import time
 from typing import Any
 
 from cli.commands import common
-from cli.contentfile import given_text
 from cli.errors import CommandError
 from cli.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.signin.listings import web_text
+from cli.signin.prompts import pem_in
 from cli.views import inspect
 from proto.signin import WEB_PORT_DEFAULT
 
@@ -41,7 +41,7 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
     former = console.engine.get(_PATH)["Port"]
     body = {"Port": flags.get("port", former or WEB_PORT_DEFAULT), "Hosts": flags.many("host")}
     if "cert" in flags:
-        body |= {"Certificate": given_text(flags["cert"]), "Key": given_text(flags["key"])}
+        body |= {"Certificate": pem_in(flags["cert"]), "Key": pem_in(flags["key"])}
     console.engine.post(_PATH, body)
     if former != body["Port"] and _is_connected_by(console, former):
         console.line(f"The HTTPS port is moving to {body['Port']}.")

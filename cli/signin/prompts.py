@@ -41,11 +41,21 @@ def secrets_from_stdin(*names: str) -> list[str]:
     Raises:
         CommandError: there are more or fewer lines, or one is empty.
     """
-    lines = [line.removesuffix("\r") for line in given_text(STDIN).removesuffix("\n").split("\n")]
+    lines = [line.removesuffix("\r") for line in given_text(STDIN).split("\n")]
+    while len(lines) > len(names) and not lines[-1].strip():
+        lines.pop()
     if len(lines) != len(names) or not all(lines):
         wanted = " and the ".join(names)
         raise CommandError(f"standard input must have only the {wanted}, on one line each")
     return lines
+
+
+def pem_in(path: str) -> str:
+    """Return the text of a PEM file. An empty one is rejected, since it would mean the default."""
+    text = given_text(path)
+    if not text.strip():
+        raise CommandError(f"{path} is empty: it must be a PEM file")
+    return text
 
 
 def password(*, is_from_stdin: bool, prompt: str = "Password") -> str:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from cli.commands.access.common import DESCRIPTION, Objects, given, yes_no
-from cli.contentfile import STDIN, given_text
-from cli.errors import CommandError
 from cli.flags import Flag, Flags
 from cli.program import Console, Spec
+from cli.signin.prompts import secrets_from_stdin
 from cli.views import Row
 
 _ACCOUNT_MEMBERS = {
@@ -76,9 +75,7 @@ _TEAMS = _ORGS._replace(path="/teams", operand="TEAM")
 def _account_body(flags: Flags) -> dict[str, Any]:
     body = given(flags, _ACCOUNT_MEMBERS)
     if flags.is_on("password-stdin"):
-        body["Password"] = given_text(STDIN).removesuffix("\n").removesuffix("\r")
-        if not body["Password"]:
-            raise CommandError("password is empty: nothing was read from standard input")
+        body["Password"] = secrets_from_stdin("password")[0]
     return body
 
 

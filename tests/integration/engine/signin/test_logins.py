@@ -73,6 +73,15 @@ async def test_new_password_ends_other_sessions_only(web):
     assert [await web.status(by) for by in kept] == [401, 200, 200]
 
 
+async def test_new_password_has_one_line(web):
+    """`context login` could not send any other. Blank lines after it are ignored."""
+    create = ("swarm", "user", "create", "alice", "--password-stdin")
+    for data in ("", f"# for alice\n{PASSWORD}\n"):
+        assert "one line" in await web.run(*create, data=data, fails=True)
+    await web.run(*create, data=f"\ufeff{PASSWORD}\r\n \r\n\r\n")
+    await web.sign_in("alice")
+
+
 def code(secret, steps=0):
     """Return the present code, or a later one."""
     return code_at(secret, int(time.time() // STEP_SECONDS) + steps)

@@ -229,6 +229,18 @@ async def test_bad_settings_change_nothing(web):
     assert web.view.web_settings == before
 
 
+async def test_empty_file_does_not_select_the_default_ca(web):
+    """A failed download must not replace the operator's certificate, or a provider's CA."""
+    empty = web.folder / "empty.pem"
+    empty.touch()
+    provider = ("sso", "--type", "oidc", "--url", web.url, "--client-id", "swarm", "--no-check")
+    for command in (
+        ("web", "enable", "--cert", empty, "--key", empty),
+        ("auth-provider", "create", *provider, "--ca-file", empty),
+    ):
+        assert "empty.pem is empty" in await web.run("swarm", *command, fails=True)
+
+
 def test_daemon_without_the_port_loads_none_of_its_code():
     """Nor the libraries for providers."""
     script = "import json, sys, node.main, node.manager; print(json.dumps(list(sys.modules)))"
