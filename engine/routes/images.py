@@ -402,7 +402,11 @@ async def load(request: web.Request) -> web.StreamResponse:
         shown: ProgressSink = (lambda _: None) if is_quiet else show
 
         async def read_all() -> list[str]:
-            refs = list(await store.load(upload_of(request), progress=shown))
+            # The store of a backend need not know collections.
+            load_all = store.load
+            if not access.is_admin:
+                load_all = partial(load_all, check_name=partial(check_store_name, request, access))
+            refs = list(await load_all(upload_of(request), progress=shown))
             for ref in refs:
                 _tell(request, access.collection, "load", ref)
             return refs

@@ -214,8 +214,16 @@ class ImageStore:
 
     # Loading, saving, pulling and pushing.
 
-    async def load(self, stream: Source, *, progress: ProgressSink = _ignore) -> list[str]:
+    async def load(
+        self,
+        stream: Source,
+        *,
+        progress: ProgressSink = _ignore,
+        check_name: Callable[[str], None] = lambda _: None,
+    ) -> list[str]:
         """Load the images of an archive (docker-archive or OCI layout, compressed or not).
+
+        `check_name` gets each name before anything is loaded, and raises if that is taken.
 
         Returns:
             The names of the loaded images, and the IDs of those without a name.
@@ -235,6 +243,8 @@ class ImageStore:
             )
             for image in images:
                 self._check_loadable(image)
+                for name in image.names:
+                    check_name(name.familiar)
             for image in images:
                 await self._add(image, scratch, progress)
                 loaded += [name.familiar for name in image.names] or [image.parsed.id]

@@ -123,6 +123,18 @@ def test_a_teams_image_is_its_own(site, eventually, tmp_path):  # noqa: F811
     assert site.root.inspect("shop:1")["Id"] == image["Id"]
 
 
+def test_an_archive_takes_no_name_of_the_store(site, tmp_path):
+    """Otherwise its owner could not build that name on this manager any more."""
+    archive = tmp_path / "image.tar"
+    site.bob.docker("tag", "bobs:1", "elsewhere:1")
+    site.bob.docker("save", "-o", archive, "elsewhere:1")
+    site.bob.docker("rmi", "elsewhere:1")
+    site.admin("image", "tag", "--collection", "/Shared/shop", "base:1", "elsewhere:1")
+    site.admin("image", "publish", "elsewhere:1")
+    site.admin("image", "rm", "elsewhere:1")
+    assert "elsewhere:1 is taken" in site.bob.docker("load", "-i", archive, fails=True)
+
+
 def test_use_is_checked_on_update_and_rollback(site, tmp_path):
     """After an administrator has moved the image away."""
     alice = site.alice
