@@ -22,6 +22,7 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
         is_admin: whether it may take names from other collections, and its names count everywhere.
         may_replace: whether it may give a name of its collection to another image.
         has_host_access: whether it may use the node's own addresses and registry credentials.
+        replaceable: the subtrees from which it may take a name into its collection.
     """
 
     collection: str
@@ -29,6 +30,7 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
     is_admin: bool = False
     may_replace: bool = False
     has_host_access: bool = False
+    replaceable: tuple[str, ...] = ()
 
     @property
     def reaches_all(self) -> bool:
@@ -56,6 +58,8 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
     def check_overwrite(self, name: str, owner: str) -> None:
         """Refuse to set a name that the collection `owner` has given to another image."""
         if self.is_admin or (owner == self.collection and self.may_replace):
+            return
+        if is_within_any(owner, self.replaceable):
             return
         if not self.reaches(owner):
             raise ConflictError(f"the image name {name} is taken: choose another")

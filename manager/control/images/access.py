@@ -9,7 +9,7 @@ from __future__ import annotations
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights, denial
 from manager.store.tables import View
-from proto.collections import ROOT
+from proto.collections import ROOT, outermost
 from proto.imageaccess import ImageAccess
 from proto.imagestore import stored_digest
 from proto.objects import ClusterImage, ContainerSpec, Node
@@ -35,10 +35,14 @@ def image_access(
         collection=collection,
         subtrees=rights.collections(action),
         is_admin=rights.is_admin,
-        may_replace=rights.allows("image.remove", collection)
-        and rights.allows("image.unpublish", collection),
+        may_replace=_may_replace(rights, collection),
         has_host_access=may_reach_node and rights.allows(HOST_ACCESS, collection),
+        replaceable=outermost(path for path in rights.inherited if _may_replace(rights, path)),
     )
+
+
+def _may_replace(rights: Rights, collection: str) -> bool:
+    return all(rights.allows(action, collection) for action in ("image.remove", "image.unpublish"))
 
 
 def collections_of(image: ClusterImage) -> tuple[str, ...]:

@@ -200,6 +200,8 @@ def test_compose_and_stack_builds(site, tmp_path):
     write(tmp_path, {"Dockerfile": "FROM base:1\nENV A=1\n", "compose.yml": compose})
     site.alice.run("compose", "compose", "-p", "dev", "-f", tmp_path / "compose.yml", "build")
     assert site.root.inspect("dev-app")["Collection"] == "/Shared/Private/alice"
+    # The name of the image moves along with the stack, out of her private collection.
+    site.alice.swarm("stack", "deploy", "--detach", "-c", tmp_path / "compose.yml", "web")
     deploy = ("stack", "deploy", "--detach", "--collection", "/Shared/shop")
     site.alice.swarm(*deploy, "-c", tmp_path / "compose.yml", "web")
     site.admin("stack", "deploy", "--detach", "-c", tmp_path / "compose.yml", "web")
