@@ -206,7 +206,7 @@ def test_compose_and_stack_builds(site, tmp_path):
     site.alice.swarm(*deploy, "-c", tmp_path / "compose.yml", "web")
     site.admin("stack", "deploy", "--detach", "-c", tmp_path / "compose.yml", "web")
     listed = site.admin("image", "ls", "--cluster", "--format", "{{.Collection}}", "web*")
-    assert listed == "/Shared/shop\n"
+    assert listed.split() == ["/Shared/shop"]  # An image that has lost its name has none.
 
 
 def test_cache_is_the_collections(site):
