@@ -116,7 +116,7 @@ def _store(engine: Engine, name: str, user: str, trusted: trust.Trusted, seconds
     if answer.get("WebCA"):  # The port has the operator's certificate.
         del files["ca.pem"]
         files |= {"ca.pem": trusted.ca_pem.encode()} if trusted.ca_pem else {}
-    context = contexts.made(name, engine.host, files, description=f"Signed in as {user}")
+    context = contexts.made(name, engine.host, files, description=_description(user))
     context.meta["Metadata"][_CLIENT_KEY] = answer["ID"]
     try:
         contexts.write(context)
@@ -138,8 +138,8 @@ def _log_in(console: Console, flags: Flags, arguments: list[str]) -> None:
             try:
                 seconds = flags.get("expiry") or expiry(LOGIN_EXPIRY_DEFAULT)
                 _store(engine, name, session["User"], trusted, seconds)
-                if former is not None:
-                    _revoke_former(engine, former)
+                if former is not None and not _revoke_former(engine, former):
+                    _warn_of_former(console, former, host, session["User"])
             finally:
                 engine.delete(_SESSION_PATH)
     if flags.is_on("use"):
@@ -149,12 +149,30 @@ def _log_in(console: Console, flags: Flags, arguments: list[str]) -> None:
         console.warn(f"Signed in as {session['User']}. To use it: swarm context use {name}")
 
 
-def _revoke_former(engine: Engine, former: StoredContext) -> None:
+def _revoke_former(engine: Engine, former: StoredContext) -> bool:
+    """Revoke the certificate of a replaced context; tell whether it was found."""
     try:
         engine.delete(f"/clients/v1/{quoted(_client_of(former))}")
     except DaemonError as error:
         if not error.is_not_found:  # Otherwise it is gone, or another user's.
             raise
+        return False
+    return True
+
+
+def _warn_of_former(console: Console, former: StoredContext, host: str, user: str) -> None:
+    """Warn if the replaced context was for another user or host: its certificate may be valid."""
+    description = (former.meta.get("Metadata") or {}).get("Description")
+    if (former.host, description) != (host, _description(user)):
+        console.warn(
+            f"WARNING! This has replaced a context for another user or host ({former.host}), "
+            "whose certificate was not revoked. Its user or an administrator can do that with: "
+            f"swarm client revoke {_client_of(former)}"
+        )
+
+
+def _description(user: str) -> str:
+    return f"Signed in as {user}"
 
 
 def _log_out(console: Console, flags: Flags, arguments: list[str]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import ssl
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -47,6 +48,8 @@ def _options(address: DaemonAddress) -> tuple[str, dict[str, str]]:
             found: Any = engine.get(_OPTIONS_PATH)
         return str(found["CA"]), {str(row["Name"]): str(row["Type"]) for row in found["Providers"]}
     except (DaemonError, KeyError, TypeError) as error:
+        if isinstance(error, DaemonError) and error.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            raise
         reason = f" ({error.message})" if isinstance(error, DaemonError) else ""
         raise CommandError(
             f"{address.host} is not the HTTPS port of a swarm{reason}; an administrator opens "

@@ -14,7 +14,7 @@ from engine.convert import signin as wire
 from engine.gate.call import CALL, principal_of
 from engine.gate.policy import Resource
 from engine.gate.principal import Principal
-from engine.requests import CLOCK, RNG, attempt_of, backend_of, body_decoder, json_response
+from engine.requests import CLOCK, PEERS, RNG, attempt_of, backend_of, body_decoder, json_response
 from engine.signin.outbound import talking_to
 from engine.signin.passwords import PASSWORD_CHARACTERS_MAX
 from engine.signin.routes.proofs import USERNAME_CHARACTERS_MAX, attempt, code_attempt, proved
@@ -33,6 +33,7 @@ from proto.errors import (
     ProviderError,
     TooManyRequestsError,
     UnauthorizedError,
+    UnavailableError,
 )
 from proto.ids import new_id
 from proto.objects import ApiToken, ClientCertificate, IdentityProvider, root_certificates_pem
@@ -57,8 +58,10 @@ def _view_for_stranger(request: web.Request) -> View:
 
 
 async def options(request: web.Request) -> web.StreamResponse:
-    """Return what a client needs before it signs in."""
-    view = _view_for_stranger(request)
+    """Return what a client needs before it signs in. Load balancers use it as a health check."""
+    view, peers = _view_for_stranger(request), request.app[PEERS]
+    if peers is not None and peers.is_majority_lost:
+        raise UnavailableError("this manager has no quorum: use another one, or try again later")
     anchors = operator_anchor_pem(view.web_settings) or root_certificates_pem(
         view.require_cluster()
     )

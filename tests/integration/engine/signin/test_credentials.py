@@ -232,6 +232,18 @@ async def test_revoked_certificate_does_not_come_back_as_an_administrators(web):
     assert owners(web) == {"root": None, "laptop": "alice"}
 
 
+async def test_login_warns_of_a_certificate_that_it_cannot_revoke(web):
+    """That of another user, whose context it replaces."""
+    login = ("swarm", "context", "login", web.url, "--name", "shop", "--password-stdin")
+    warnings = []
+    for name in ("alice", "eve"):
+        await web.user(name)
+        process = await web.start(*login, "-u", name, "--fingerprint", fingerprint_of(web.ca_pem))
+        warnings.append((await process.communicate(PASSWORD.encode()))[1].decode())
+    former = next(row for row in web.view.clients if row.name.startswith("alice"))
+    assert [f"swarm client revoke {former.id}" in text for text in warnings] == [False, True]
+
+
 async def test_shell_completes_the_names_of_tokens_and_users(web):
     """A session has no name."""
     await web.token(await web.user("alice"))

@@ -168,6 +168,15 @@ async def test_token_needs_a_quorum_for_changes(web):
     assert (await web.ask("POST", "/volumes/create", {}, by=token)).status == 503
 
 
+async def test_health_check_fails_without_a_quorum(web):
+    """A load balancer then avoids the manager, and `context login` names the cause."""
+    web.managers.all["m2"].knows_loss = True
+    assert await web.status(None, "/signin/v1") == 503
+    login = ("swarm", "context", "login", web.url, "--fingerprint", fingerprint_of(web.ca_pem))
+    error = await web.run(*login, fails=True)
+    assert ("no quorum" in error, "web enable" in error) == (True, False)
+
+
 async def test_hosts_limit_the_names_that_the_ca_certifies(web):
     """An address behind NAT is among them."""
     await web.enable(Hosts=["Swarm.example", "192.0.2.7"])
