@@ -28,12 +28,12 @@ from typing_extensions import override
 
 from engine.access import CALLERS, Callers, only_certified
 from engine.gate.entrances import ENTRANCE
+from engine.handedon import HandedOn
 from engine.idle import IdleGuard
 from engine.listening import listen_on
 from engine.requests import BACKEND, CALLER, CLIENT, CLOCK, PEERS
 from engine.serverlog import SERVER_LOGGER
 from engine.servernames import ServerNames
-from engine.takeover import keeping_early_input
 from manager.authority.root import create_root
 from pki.identity import Credentials
 from proto.address import join_port
@@ -80,7 +80,7 @@ class PortOptions(NamedTuple):
 _API_PORT = PortOptions()
 
 
-class _TlsConnection(asyncio.Protocol):
+class _TlsConnection(HandedOn):
     """A connection with TLS: passes everything on to aiohttp, and reports its end."""
 
     def __init__(
@@ -89,11 +89,10 @@ class _TlsConnection(asyncio.Protocol):
         accepted: socket.socket,
         ended: Callable[[_TlsConnection], None],
     ) -> None:
-        self.handler = handler
+        super().__init__(handler)
         self.accepted = accepted
         self._ended = ended
         self._transport: asyncio.Transport | None = None
-        self._has_data = False
 
     @property
     def is_made(self) -> bool:
@@ -113,23 +112,6 @@ class _TlsConnection(asyncio.Protocol):
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
         self.handler.connection_made(transport)
-
-    @override
-    def data_received(self, data: bytes) -> None:
-        self.handler.data_received(data if self._has_data else keeping_early_input(data))
-        self._has_data = True
-
-    @override
-    def eof_received(self) -> None:
-        self.handler.eof_received()
-
-    @override
-    def pause_writing(self) -> None:
-        self.handler.pause_writing()
-
-    @override
-    def resume_writing(self) -> None:
-        self.handler.resume_writing()
 
     @override
     def connection_lost(self, exc: Exception | None) -> None:

@@ -16,12 +16,12 @@ from typing_extensions import override
 from engine.gate.call import CALL
 from engine.gate.entrances import ENTRANCE, reject_voucher
 from engine.gate.principal import Principal
+from engine.handedon import HandedOn
 from engine.idle import IdleGuard
 from engine.quorum import RECHECK_SECONDS, STREAM_SECONDS_MAX, confirm_quorum
 from engine.requests import BACKEND, PEERS
 from engine.server import HEAD_SECONDS_MAX, KEEPALIVE_SECONDS_MAX, LINE_BYTES_MAX
 from engine.serverlog import SERVER_LOGGER
-from engine.takeover import keeping_early_input
 from manager.access.resolve import task_account
 from manager.store import View
 from proto.errors import DeniedError, SwarmError, TooManyRequestsError, UnavailableError
@@ -53,35 +53,13 @@ def task_principal(view: View, node_id: NodeID, task_id: TaskID) -> Principal:
     return Principal("user", account.id, account.name, f"task:{task_id}", f"task:{task_id}")
 
 
-class _Connection(asyncio.Protocol):
+class _Connection(HandedOn):
     """Passes a connection's events on to aiohttp, and reports its end."""
 
     def __init__(self, handler: RequestHandler, principal: Principal) -> None:
-        self.handler = handler
+        super().__init__(handler)
         self.principal = principal
         self.ended = asyncio.Event()
-        self._has_data = False
-
-    @override
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.handler.connection_made(transport)
-
-    @override
-    def data_received(self, data: bytes) -> None:
-        self.handler.data_received(data if self._has_data else keeping_early_input(data))
-        self._has_data = True
-
-    @override
-    def eof_received(self) -> None:
-        self.handler.eof_received()
-
-    @override
-    def pause_writing(self) -> None:
-        self.handler.pause_writing()
-
-    @override
-    def resume_writing(self) -> None:
-        self.handler.resume_writing()
 
     @override
     def connection_lost(self, exc: Exception | None) -> None:
