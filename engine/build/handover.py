@@ -17,6 +17,7 @@ from http import HTTPStatus
 import msgspec
 from aiohttp import web
 
+from engine.backend import Backend
 from engine.build.link import (
     Authorize,
     BuilderCall,
@@ -51,7 +52,8 @@ CALLS_MAX = 64
 class LocalBuilder:
     """This node's builder process."""
 
-    def __init__(self, connected: socket.socket, request: web.Request) -> None:
+    def __init__(self, connected: socket.socket, request: web.Request | None = None) -> None:
+        """Build with the rights of a request's caller; without one, with an administrator's."""
         self._request = request
         self._socket = connected
 
@@ -78,11 +80,16 @@ class RemoteBuilder:
     """The builder process of another node."""
 
     def __init__(
-        self, request: web.Request, node: Node, link: Link, tags: Collection[str] | None
+        self,
+        backend: Backend,
+        node: Node,
+        link: Link,
+        tags: Collection[str] | None,
+        request: web.Request | None = None,
     ) -> None:
         """Begin with an open link. The node may publish only `tags`, or those of gRPC calls."""
         self._request = request
-        self._backend = backend_of(request)
+        self._backend = backend
         self._node = node
         self._link = link
         self._tags = tags or ()
@@ -154,7 +161,8 @@ class RemoteBuilder:
             raise UnavailableError(f"node {name_of(self._node)} has built other tags than asked")
         store = self._backend.cluster_images
         access = build_access(self._request, self._node, built.label).only_own()
-        rights_of(self._request).require(PUBLISH, access.collection)
+        if self._request is not None:
+            rights_of(self._request).require(PUBLISH, access.collection)
         publications = await store.publish(built.names, self._node.id, access)
         if fetches:
             stored = next(
@@ -191,7 +199,7 @@ async def opened_builder(
     if node is not None:
         check_builder(request, node)
         async with _relayed(request, node) as link:
-            yield RemoteBuilder(request, node, link, tags)
+            yield RemoteBuilder(backend, node, link, tags, request)
         return
     async with backend.builds.use() as path:
         with socket.socket(socket.AF_UNIX) as connected:

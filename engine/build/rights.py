@@ -15,21 +15,25 @@ from engine.routes.imageaccess import access_in
 from manager.control.images.access import check_name
 from proto.collections import COLLECTION_LABEL, ROOT
 from proto.errors import DeniedError, PreconditionError, SwarmError
-from proto.imageaccess import ImageAccess
+from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.levels import ACCESS_LEVEL
 from proto.objects import Node
 
 PUBLISH = "image.publish"
 
 
-def build_access(request: web.Request, node: Node | None, label: str) -> ImageAccess:
+def build_access(request: web.Request | None, node: Node | None, label: str) -> ImageAccess:
     """Return the rights of a build with this collection label, on a node or, for None, on this."""
+    if request is None:
+        return FULL_ACCESS
     collection = collection_for(request, "build.create", {COLLECTION_LABEL: label})
     return access_in(request, collection, node=node)
 
 
-def authorized(request: web.Request, node: Node | None, asked: Authorize) -> Authorized:
-    """Answer a builder that is about to begin a build."""
+def authorized(request: web.Request | None, node: Node | None, asked: Authorize) -> Authorized:
+    """Answer a builder that is about to begin a build; without a request, all is allowed."""
+    if request is None:
+        return Authorized(access=FULL_ACCESS, may_publish=True)
     try:
         access, rights = build_access(request, node, asked.label), rights_of(request)
         if asked.pushes:

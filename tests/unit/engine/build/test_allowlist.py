@@ -135,7 +135,7 @@ async def test_relayed_builder_publishes_only_asked_names():
     with own, other, client, passed:
         async with linked(own) as manager, linked(other) as builder, Tasks() as tasks:
             client.sendall(client_data([asking("mine:1")]))
-            relayed = RemoteBuilder(request, node, manager, None)
+            relayed = RemoteBuilder(app[BACKEND], node, manager, None, request)
             tasks.spawn(relayed.run(Head(operation="grpc"), passed))
             kinds = [(await builder.receive()).kind for _ in range(2)]
             assert kinds == [Kind.CALL, Kind.DATA]
