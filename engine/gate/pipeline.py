@@ -104,7 +104,7 @@ async def _admitted(handler: Handler, request: web.Request) -> web.StreamRespons
         return await _routed(handler, request, call, route)
     await _check_user(request, call, route)
     act_for_caller(request)
-    # A change of the cluster is checked again in its transaction, and its caller gets the answer.
+    # A change of the cluster that has begun is finished, so its caller gets the answer.
     if route.place is Place.LEADER or route.outlives_revocation:
         return await _routed(handler, request, call, route)
     with request.app[OPEN_REQUESTS].watched(request):

@@ -8,7 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from manager.access.allowlist import ANY, LABELLED, NESTED, AllowList, Found, Only, Rule, allowed
-from manager.access.servicelist import SAFE_LOG_DRIVERS, SHARED_RULES, sysctl_violations
+from manager.access.servicelist import (
+    PROCESS_LIMIT,
+    SAFE_LOG_DRIVERS,
+    SHARED_RULES,
+    sysctl_violations,
+)
 from proto.linknames import OPTION_INTERFACE
 from proto.mtu import OPTION_MTU
 from proto.objects import HostSettings, Mount, NetworkSpec, PortBinding, StandaloneSpec
@@ -123,7 +128,7 @@ CONTAINERS = AllowList(
             "blkio_weight": Only(
                 f"a disk weight above {_DISK_WEIGHT_DEFAULT}", lambda n: n <= _DISK_WEIGHT_DEFAULT
             ),
-            "pids_limit": Only("unlimited processes", lambda count: count >= 0),
+            "pids_limit": PROCESS_LIMIT,
             # Both names stand for the node's only runtime.
             "runtime": Only("another runtime", lambda name: name in {"runc", "crun"}),
             "annotations": Only("annotations, which configure the runtime"),

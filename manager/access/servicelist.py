@@ -85,6 +85,11 @@ def _is_outside_proc(name: str) -> bool:
     return posixpath.normpath("/" + name.lstrip("/")).split("/")[1] != "proc"
 
 
+PROCESSES_MAX = 16_384
+"""The highest limit on processes: with more, one container could use up those of its node."""
+PROCESS_LIMIT = Only(
+    f"unlimited processes, or more than {PROCESSES_MAX}", lambda count: 0 <= count <= PROCESSES_MAX
+)
 _BIND = Only("bind mounts")
 _SELINUX = Only("an SELinux context")
 SHARED_RULES: Rules = {
@@ -141,7 +146,7 @@ _SERVICE_RULES: Rules = {
     },
     Resources: {
         **allowed("nano_cpus memory_bytes swap_bytes"),
-        "pids": Only("unlimited processes", lambda count: count >= 0),
+        "pids": PROCESS_LIMIT,
         "generic": Only("generic resources, which may be devices"),
     },
     RestartPolicy: allowed("condition delay_ns max_attempts window_ns"),

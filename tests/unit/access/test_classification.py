@@ -95,6 +95,7 @@ REACHING = [
     ("OOM", spec_of(oom_score_adj=-1)),
     ("priority", spec_of(ulimits=(Ulimit("rtprio", 99, 99),))),
     ("unlimited processes", resources(limits=Resources(pids=-1))),
+    ("more than 16384", resources(limits=Resources(pids=10**6))),
     ("generic", resources(reservations=Resources(generic=(GenericResource("gpu", "1"),)))),
     ("host's network", network(target="host")),
     ("network option", network(target="app", driver_options={"com.docker.network.x": "1"})),
