@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from manager.access.caller import rights_in
 from manager.allocator.networks import create_network
 from manager.allocator.subnets import is_waiting_for_removal
 from manager.control.admission import placed
@@ -287,10 +288,13 @@ def _refuse_used(view: View, network: Network) -> None:
     for node in view.nodes.find("address", (network.id, "")):
         for one in node.attachments:
             if one.network_id == network.id:
-                where = node.description.hostname if view.shows(node) else "(hidden)"
+                # The cluster's state does not know the collection of the container.
+                who = (
+                    f"container {one.request.container_id[:12]} on node {node.description.hostname}"
+                )
                 raise PreconditionError(
-                    f"network {network.spec.name} is in use by container "
-                    f"{one.request.container_id[:12]} on node {where}: "
+                    f"network {network.spec.name} is in use by "
+                    f"{who if rights_in(view).is_admin else 'a standalone container'}: "
                     "disconnect the container first"
                 )
     if services:

@@ -24,7 +24,7 @@ class Account(Stored, frozen=True):
         external_id: what that provider calls the user.
         verified_until: for a provider's user, until when credentials count without a new answer
             of the provider, in seconds since the epoch.
-        external_name: the name that the provider has last reported, by which it is rechecked.
+        external_name: the name with which the user has last signed in, by which it is rechecked.
         totp_pending: a key that the user has not confirmed yet.
         totp_step: the time step of the last code that was accepted, so that none counts twice.
     """

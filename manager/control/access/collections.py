@@ -56,12 +56,12 @@ def create_collection(
     """Store a new collection below an existing one, and return its path."""
     path = parse_collection(text)
     parent = checked_collection(tx, rights_in(tx), parent_of(path), "collection.create")
-    if collection_exists(tx, path):
-        raise NameConflictError("collection", path)
     if parent == PRIVATE:
         raise InvalidError(
             f"the collections in {PRIVATE} are those of users: choose another parent"
         )
+    if collection_exists(tx, path):
+        raise NameConflictError("collection", path)
     check_description(description)
     refuse_full(tx.collections, COLLECTIONS_MAX, "collections")
     note_use(tx, parent)

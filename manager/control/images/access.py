@@ -9,7 +9,7 @@ from __future__ import annotations
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights, denial
 from manager.store.tables import View
-from proto.collections import ROOT, outermost
+from proto.collections import PRIVATE, ROOT, is_within, outermost
 from proto.imageaccess import ImageAccess
 from proto.imagestore import stored_digest
 from proto.objects import ClusterImage, ContainerSpec, Node
@@ -37,8 +37,18 @@ def image_access(
         is_admin=rights.is_admin,
         may_replace=_may_replace(rights, collection),
         has_host_access=may_reach_node and rights.allows(HOST_ACCESS, collection),
-        replaceable=outermost(path for path in rights.inherited if _may_replace(rights, path)),
+        replaceable=_replaceable(rights, collection),
     )
+
+
+def _replaceable(rights: Rights, collection: str) -> tuple[str, ...]:
+    """Return the subtrees from which a name may be taken into a collection.
+
+    A build that forgets `--collection` must not take a team's name into a private collection.
+    """
+    paths = [path for path in rights.inherited if _may_replace(rights, path)]
+    is_private = is_within(collection, PRIVATE)
+    return outermost(path for path in paths if not is_private or is_within(path, PRIVATE))
 
 
 def _may_replace(rights: Rights, collection: str) -> bool:

@@ -5,6 +5,7 @@ import pytest
 from manager.access.explain import explain
 from manager.control.access import collections, grants, subjects
 from manager.control.access.lookup import find_account, find_group
+from manager.control.images.access import image_access
 from manager.store.backup import Backup, open_backup, seal_backup
 from proto.collections import parse_collection
 from proto.errors import (
@@ -183,6 +184,13 @@ async def test_an_explanation_names_the_grant_or_what_is_missing(world):
         False,
         ["only administrators have swarm.backup"],
     )
+
+
+async def test_an_image_name_leaves_a_private_collection_but_enters_none(world):
+    """Otherwise a build without `--collection` would take the name from the whole team."""
+    rights, private = world.rights("alice"), "/Shared/Private/alice"
+    assert image_access(rights, SHOP).replaceable == (private, SHOP)
+    assert image_access(rights, private).replaceable == (private,)
 
 
 async def test_a_backup_has_all_of_it(world):
