@@ -321,7 +321,8 @@ def test_the_strategies_name_every_field() -> None:
     covered = {
         # What was left out is no member.
         ServiceSpec: 8,
-        TaskSpec: 8,
+        # The ownership is no member either.
+        TaskSpec: 9,
         ContainerSpec: 28,
         Mount: 17,
         Privileges: 9,

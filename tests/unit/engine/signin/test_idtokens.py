@@ -8,6 +8,7 @@ import pytest
 from joserfc import jwk, jwt
 
 from engine.signin.idtokens import challenge_of, check_claims, signed_claims, user_in
+from manager.control.signin.external import ExternalUser
 from manager.control.signin.totp import code_at, matching_step
 from proto.errors import UnauthorizedError
 from proto.objects import IdentityProvider
@@ -70,7 +71,7 @@ def test_token_for_something_else_is_rejected(change, reason):
 def test_unverified_email_is_no_name():
     """A single group may be a text."""
     claims = CLAIMS | {"email": "a@example.org", "g": "web"}
-    assert user_in(claims, PROVIDER) == ("u", "a@example.org", {"web"})
+    assert user_in(claims, PROVIDER) == ExternalUser("u", "a@example.org", frozenset({"web"}))
     with pytest.raises(UnauthorizedError, match="not verified"):
         user_in(claims | {"email_verified": False}, PROVIDER)
 
