@@ -109,7 +109,7 @@ class ClusterPolicy:
 
     def knows(self, principal: Principal, resource: Resource) -> bool:
         """Tell whether an object exists for a caller that names it."""
-        if resource.kind in _FILTERED_BY_LOOKUP:
+        if principal.kind == "user" and resource.kind in _FILTERED_BY_LOOKUP:
             return True
         return self._has(
             principal, resource, lambda rights, path: rights.knows(resource.kind, path)
