@@ -36,6 +36,9 @@ DRAIN_SECONDS = 3600.0
 STOP_SECONDS = 0.2
 """How many seconds peers have to notice that the server stops."""
 
+STOP_SECONDS_MAX = 10.0
+"""How long `close` waits for gRPC, whose `stop` can hang although the server has no calls."""
+
 RETRY_SECONDS = 0.1
 
 
@@ -90,9 +93,14 @@ class ListeningPort:
             await asyncio.wait([self._renewing])
         server, self._server = self._server, None
         servers = [*self._draining, *([] if server is None else [server])]
-        await asyncio.gather(*(one.stop(STOP_SECONDS) for one in servers))
-        if self._draining:
-            await asyncio.wait(list(self._draining.values()))
+        stopping = [server.stop(STOP_SECONDS) for server in servers]
+        try:
+            async with asyncio.timeout(STOP_SECONDS_MAX):
+                await asyncio.gather(*stopping)
+                if self._draining:
+                    await asyncio.wait(list(self._draining.values()))
+        except TimeoutError:
+            log.warning("node_port_stop_timed_out", address=self._address)
 
     async def _listen(self, address: str) -> int:
         shown = self._credentials()
