@@ -34,14 +34,17 @@ def pytest_part(name, *arguments, only_computes=False):
     return Part(name, command, only_computes)
 
 
+# The folders are divided so that the lanes of the slow suite take about equally long.
 NETWORKS = (
     "tests/netns",
     "tests/docs",
     "tests/integration/access",
     "tests/integration/bench",
     "tests/integration/cli",
+    "tests/integration/engine",
+    "tests/integration/images",
 )
-CLUSTERS = ("tests/integration/cluster", "tests/integration/engine", "tests/integration/images")
+CLUSTERS = ("tests/integration/cluster",)
 # A new directory in tests/integration belongs here until it is named above.
 NODES = (
     "tests/conformance",

@@ -156,6 +156,11 @@ def test_volumes_are_given_back_when_nobody_runs(idle_node, plugin):
     """Those of a container that a killed daemon was starting, and of a task that has ended."""
     directory, _ = plugin
     mounted = idle_node.host.state / "worker/mounted"
+
+    def marks():
+        # `Path.glob` fails if the daemon removes a directory meanwhile; `os.walk` skips it.
+        return [name for _, _, names in os.walk(mounted) for name in names]
+
     idle_node.docker("volume", "create", "-d", "disks", "data")
     slow = "type=volume,source=slow,target=/b,volume-driver=disks,volume-opt=hang=1000"
     data = ("--mount", "type=volume,source=data,target=/a")
@@ -163,14 +168,14 @@ def test_volumes_are_given_back_when_nobody_runs(idle_node, plugin):
     client = ["docker", "-H", f"unix://{idle_node.host.socket}", "start", "one"]
     with subprocess.Popen(client, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
         eventually(directory.with_name("hanging-slow").exists, what="the container is starting")
-        assert [one.name for one in mounted.glob("*/*")] == ["data"]
+        assert marks() == ["data"]
         idle_node.host.kill_daemon()
     idle_node.start_daemon()
-    eventually(lambda: not list(mounted.glob("*/*")), what="the volume is given back")
+    eventually(lambda: not marks(), what="the volume is given back")
     idle_node.init()
     idle_node.create("job", "--restart-condition", "none", *data, command=("true",))
     eventually(lambda: idle_node.states("job") == [("complete", "")], what="the task has ended")
-    eventually(lambda: not list(mounted.glob("*/*")), what="the task's volume is given back")
+    eventually(lambda: not marks(), what="the task's volume is given back")
     assert "job.1" in idle_node.docker("ps", "--all").stdout
 
 
