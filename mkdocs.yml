@@ -28,6 +28,7 @@ nav:
       - placement.md
       - containers.md
       - cli.md
+  - Registry: [registry.md, registry-storage.md, scanning.md, signing.md]
   - Teams: [access.md, sign-in.md, access-containers.md, access-images.md, service-accounts.md]
   - Administration:
       - operations.md

@@ -16,6 +16,7 @@ import msgspec
 from typing_extensions import override
 
 from engine.gate.principal import Principal
+from engine.storedblobs import StoredBlobs
 from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
@@ -255,6 +256,10 @@ class ImageBackup(Protocol):
 
 class ImageStoreAccess(Protocol):
     """The cluster's image store on this node."""
+
+    @property
+    def files(self) -> StoredBlobs:
+        """The blobs of the store; only on a manager."""
 
     async def publish(
         self, names: Sequence[str], node_id: NodeID | None = None, access: ImageAccess = FULL_ACCESS

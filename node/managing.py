@@ -7,6 +7,7 @@ import contextlib
 import importlib
 import random
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 import structlog
@@ -18,6 +19,7 @@ from node.config import DaemonConfig
 from node.identity import Identity
 from node.link import LeaderLink
 from node.locating import find_new_address
+from node.managerloops import LOOPS
 from node.protection import PortProtection
 from node.supervisor import Supervisor
 from node.web import WebKeeper, keep_credentials
@@ -80,6 +82,7 @@ class Managing:
         rng: random.Random,
         files: Files | None,
         keep_images: Callable[[Manager], Awaitable[None]] | None = None,
+        run_loop: Callable[[Manager, str], Awaitable[None]] | None = None,
     ) -> None:
         """Begin without a manager.
 
@@ -96,9 +99,11 @@ class Managing:
             rng: for the log and the manager.
             files: the disk.
             keep_images: keeps a manager's copies of the cluster's images, until cancelled.
+            run_loop: runs one of `managerloops.LOOPS`, until cancelled.
         """
         self._config = config
         self._keep_images = keep_images
+        self._run_loop = run_loop
         self._certificate = certificate
         self._link = link
         self._protection = protection
@@ -263,6 +268,9 @@ class Managing:
             self._supervisor.start("address", lambda: self._tell_address(identity, manager))
             if (keep_images := self._keep_images) is not None:
                 self._supervisor.start("image store", lambda: keep_images(manager))
+            if (run_loop := self._run_loop) is not None:
+                for module in LOOPS:
+                    self._supervisor.start(module, partial(run_loop, manager, module))
         if (web := self.web) is not None:
             store = manager.store
             self._supervisor.start("https port", lambda: web.run(store, identity.listen_addr))

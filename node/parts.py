@@ -18,6 +18,7 @@ from node.identity import Identity
 from node.lifecycle import Lifecycle
 from node.link import LeaderLink
 from node.machine import Machine, describe
+from node.managerloops import run_when_used, until_any
 from node.managing import Managing
 from node.protection import PortProtection
 from node.resources import NodeResources
@@ -27,7 +28,7 @@ from proto.clock import Clock
 from proto.collections import ROOT
 from proto.ids import new_id
 from proto.managers import ManagerPeer
-from proto.objects import ClusterImage, Departure, NodeDescription, NodeRole
+from proto.objects import ClusterImage, Departure, NodeDescription, NodeRole, Repository
 from raft.core import NOBODY
 from worker.apisockets import ApiSockets
 from worker.build.supervisor import BuildSupervisor
@@ -145,6 +146,7 @@ class Parts:
             rng=rng,
             files=files,
             keep_images=self._keep_images,
+            run_loop=self._run_loop,
         )
         if standalone is not None:
             standalone.networks.cluster = ClusterNetworks(
@@ -224,12 +226,12 @@ class Parts:
 
     async def _keep_images(self, manager: Manager) -> None:
         """Keep a manager's copies of the cluster's images, as soon as there are any."""
-        async with manager.store.watch(ClusterImage) as watch:
-            if not len(watch.view.images) and not self.config.blobs_dir.exists():
-                async for _ in watch:
-                    if len(manager.store.view().images):
-                        break
+        if not self.config.blobs_dir.exists():
+            await until_any(manager.store, ClusterImage, Repository)
         await self.cluster_images().replicate(manager)
+
+    async def _run_loop(self, manager: Manager, module: str) -> None:
+        await run_when_used(manager.store, module, self, manager, self._clock)
 
     def described(self) -> NodeDescription:
         """Return the description that this node sends to the managers."""

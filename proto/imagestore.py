@@ -5,13 +5,20 @@ from __future__ import annotations
 import msgspec
 
 from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.levels import IMAGE_STORE_LEVEL, REGISTRY_LEVEL
 from proto.objects import ClusterImage, ContainerSpec
-from proto.storenames import STORE_LABEL, publication_line
+from proto.storenames import PUSHED, STORE_LABEL, publication_line
 
 
 def stored_digest(container: ContainerSpec) -> str:
     """Return the digest of a container's image if that comes from the store; otherwise ""."""
     return container.image.partition("@")[2] if STORE_LABEL in container.labels else ""
+
+
+def level_for_image(container: ContainerSpec) -> int:
+    """Return the feature level that a node needs to get a container's image; 0 for any."""
+    source = container.labels.get(STORE_LABEL)
+    return 0 if source is None else REGISTRY_LEVEL if source == PUSHED else IMAGE_STORE_LEVEL
 
 
 class Publication(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

@@ -60,6 +60,9 @@ IMAGE_STORE_LEVEL = 6
 ACCESS_LEVEL = 7
 """From this level on a cluster has users and collections, and nodes keep collections apart."""
 
+REGISTRY_LEVEL = 8
+"""From this level on a cluster has a registry, and nodes can run the images pushed to it."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -94,6 +97,16 @@ LEVELS: Mapping[int, FeatureLevel] = {
         ),
         worker_level_min=1,
         unneeded_by_workers=("Ownership", "TaskSpec.ownership", "Network.collection"),
+    ),
+    8: FeatureLevel(
+        additions=(
+            *("Repository", "RetentionRule", "Webhook", "RepositoryManifest", "UploadedBlob"),
+            *("Delivery", "RegistrySettings", "ImageTag.pushed_at", "ClusterImage.kind"),
+            *("ClusterImage.children", "ClusterImage.subject", "ClusterImage.is_pushed"),
+            *("ScanReport", "Dismissal", "VulnDatabase", "TrustPolicy"),
+            *("StorageSettings", "CacheSettings", "CachedImage"),
+        ),
+        worker_level_min=1,
     ),
 }
 

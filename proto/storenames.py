@@ -11,6 +11,12 @@ from proto.references import has_host, parse_reference
 STORE_LABEL = "swarm.image.store"
 """The container label of services whose image is in the store. Only managers set it."""
 
+BUILT, PUSHED = "cluster", "registry"
+"""Its values. Nodes need `REGISTRY_LEVEL` for an image that was pushed, or is an index."""
+
+ON_PUSH_LABEL = "swarm.update.on-push"
+"""The label of a service that is updated whenever its tag is pushed."""
+
 STORE_PATH = "/imagestore/v1"
 
 

@@ -12,7 +12,8 @@ import msgspec
 from proto.collections import SHARED, SYSTEM, collection_of_node, is_within_any
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL
+from proto.imagestore import level_for_image
+from proto.levels import ACCESS_LEVEL
 from proto.objects import (
     GenericResource,
     Node,
@@ -24,7 +25,6 @@ from proto.objects import (
     TaskSpec,
 )
 from proto.platform import architecture_of, os_of
-from proto.storenames import STORE_LABEL
 from scheduler.constraints import Constraint, parse_constraint
 from scheduler.packing import Left
 from scheduler.stock import Stock, with_gpus
@@ -202,8 +202,7 @@ def _is_permitted(ownership: Ownership, node: Node) -> bool:
 
 def can_fetch_image(spec: TaskSpec, node: Node) -> bool:
     """Tell whether a node knows the cluster's image store, if a task's image comes from there."""
-    is_stored = STORE_LABEL in spec.container.labels
-    return not is_stored or node.description.engine.feature_level >= IMAGE_STORE_LEVEL
+    return node.description.engine.feature_level >= level_for_image(spec.container)
 
 
 def needed_plugins(spec: TaskSpec) -> frozenset[tuple[str, str]]:

@@ -18,7 +18,7 @@ from scheduler.filters import constraints_of, lasting_refusal, needed_plugins
 KINDS_MAX = 1000
 """For how many kinds of specs the answer is kept."""
 
-_Key = tuple[tuple[str, ...], tuple[Platform, ...], frozenset[tuple[str, str]], bool, object]
+_Key = tuple[tuple[str, ...], tuple[Platform, ...], frozenset[tuple[str, str]], str | None, object]
 
 
 class Suitable(msgspec.Struct, frozen=True):
@@ -52,10 +52,10 @@ class Fleet:
     def suitable(self, spec: TaskSpec) -> Suitable:
         """Return the nodes that pass the filters whose answer does not depend on other tasks."""
         plugins = needed_plugins(spec)
-        is_stored = STORE_LABEL in spec.container.labels
+        source = spec.container.labels.get(STORE_LABEL)
         placement, ownership = spec.placement, spec.ownership
         permitted = None if ownership is None else (ownership.nodes, ownership.has_default_nodes)
-        key = (placement.constraints, placement.platforms, plugins, is_stored, permitted)
+        key = (placement.constraints, placement.platforms, plugins, source, permitted)
         found = self._kinds.get(key)
         if found is None:
             if len(self._kinds) >= KINDS_MAX:

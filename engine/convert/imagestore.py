@@ -16,6 +16,7 @@ from proto.collections import ROOT
 from proto.imagestore import stored_digest
 from proto.names import NAMESPACE_LABEL
 from proto.objects import ClusterImage
+from proto.objects.images import DATA
 
 
 class WireStoredImage(
@@ -59,6 +60,8 @@ def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireSto
     found = []
     for image in sorted(view.images, key=lambda image: (-image.created_at, image.id)):
         tags = sorted(view.image_tags.find("image", image.id), key=lambda tag: tag.id)
+        if image.kind == DATA or (image.kind and not tags):
+            continue
         visible = [tag for tag in tags if shows(_named(image, tag.id, tag.collection))]
         are_shown = [shows(_named(image, image.name, path)) for path in collections_of(image)]
         is_named_here = {tag.collection for tag in tags} >= set(collections_of(image))

@@ -21,11 +21,13 @@ from engine.gate.targets import (
 from engine.requests import FRESHNESS, backend_of, json_response, registry_auth
 from engine.routes.imageaccess import images_with, reading_access
 from manager.control.images.access import USE
-from manager.control.images.pinning import find_image
+from manager.control.images.pinning import find_image, images_in
+from manager.store.repositories import split_name
 from proto.errors import NotFoundError, UnavailableError
 from proto.imageaccess import ImageAccess
 from proto.json_text import JsonError, decode_json
 from proto.references import Reference, has_host, parse_tagged
+from proto.text import printable
 from worker.images.config import digest_of
 from worker.images.manifests import checked_digest, parse_manifest
 
@@ -76,19 +78,29 @@ async def _in_store(request: web.Request, access: ImageAccess) -> Json | None:
     name, which the user may believe to be deploying.
     """
     backend, name = backend_of(request), request.match_info["name"]
-    if not backend.is_manager or has_host(name):
+    if not backend.is_manager or split_name(backend.control().cluster.state(), name) is None:
         return None
     await request.app[FRESHNESS].is_fresh(backend)
-    image = find_image(backend.control().cluster.state(), name, access)
+    view = backend.control().cluster.state()
+    image = find_image(view, name, access)
+    if image is None and has_host(name):
+        message = f"{printable(name, 300)} is not in the cluster's registry, or you may not use it"
+        raise NotFoundError("image", name, message)
     if image is None:
         return None
+    images = images_in(view, image)
     try:
-        differs = images_with(request, access).resolve(name).id != image.image_id
+        differs = images_with(request, access).resolve(name).id not in {
+            row.image_id for row in images
+        }
     except NotFoundError:
         differs = False
-    platform = {"architecture": image.architecture, "os": image.os, "variant": image.variant}
+    platforms = [
+        compact({"architecture": row.architecture, "os": row.os, "variant": row.variant})
+        for row in images
+    ]
     descriptor = {"mediaType": image.media_type, "digest": image.id, "size": image.blobs[0].size}
-    found: Json = {"Descriptor": descriptor, "Platforms": [compact(platform)]}
+    found: Json = {"Descriptor": descriptor, "Platforms": platforms}
     return found | ({"LocalImageDiffers": True} if differs else {})
 
 

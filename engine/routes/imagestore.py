@@ -32,6 +32,7 @@ from engine.requests import (
 from engine.routes.imageaccess import access_in, images_with, reading_access
 from engine.routes.nodes import node_ref
 from manager.access.actions import SCHEDULE
+from manager.store.repositories import blob_in
 from proto.collections import COLLECTION_PARAMETER, ROOT, collection_of_node
 from proto.errors import (
     DeniedError,
@@ -150,7 +151,7 @@ def _is_allowed(request: web.Request, node_id: NodeID, digest: str) -> bool:
     image_digest = request.query.get("image", "")
     if backend_of(request).cluster_images.is_granted(node_id, image_digest):
         image = view.images.get(image_digest)
-        return image is not None and any(blob.digest == digest for blob in image.blobs)
+        return image is not None and blob_in(view, image, digest) is not None
     return may_read(view, node_id, image_digest, digest)
 
 

@@ -5,7 +5,6 @@ Their handlers are in `engine.signin`, which is imported at the first request.
 
 from __future__ import annotations
 
-import importlib
 from collections.abc import Mapping
 from typing import Any
 
@@ -18,6 +17,7 @@ from engine.convert import signin as wire
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import Scope, Target, created, listed, whole
 from engine.requests import BACKEND, body_decoder
+from engine.routes.lazy import lazy
 
 SIGN_IN_BYTES_MAX = 16 * 1024
 WEB_NODE_PATH = "/web/v1/node"
@@ -27,12 +27,7 @@ _CHECK = {"check": "0 stores the settings without contacting the provider."}
 
 def _lazy(name: str) -> Any:
     module, _, function = name.partition(".")
-
-    async def call(request: web.Request, *args: str) -> Any:
-        found = getattr(importlib.import_module(f"engine.signin.routes.{module}"), function)
-        return await found(request, *args)
-
-    return call
+    return lazy(f"engine.signin.routes.{module}", function)
 
 
 def _write(method: str, path: str, name: str, action: str, target: Target, **more: Any) -> Route:

@@ -33,6 +33,7 @@ OPEN = _actions(
     role="list inspect",
     grant="inspect",
     session="prepare create",
+    vulndb="inspect",
 )
 """Every authenticated caller has these. Their handlers show only what the caller may see."""
 
@@ -63,6 +64,8 @@ ADMIN_ONLY = _actions(
     totp="reset",
     provider="list inspect create update remove",
     web="inspect enable disable",
+    registry="configure",
+    vulndb="update",
 )
 """No role can have these, because they give control of the cluster or show all of it."""
 
@@ -79,6 +82,9 @@ _VIEW = _actions(
     node="list inspect",
     collection="list inspect",
     metrics="read",
+    repo="list inspect pull",
+    vuln="list inspect",
+    trust="list",
 )
 _WORKLOADS = _actions(
     service="create validate update remove rebalance",
@@ -88,7 +94,9 @@ _WORKLOADS = _actions(
     volume="create move remove prune use",
     secret="create update remove use",
     config="create update remove use",
-    image="create load save tag push remove prune publish unpublish use",
+    image="create load save tag push remove prune publish unpublish use scan",
+    repo="create update remove push delete",
+    vuln="dismiss",
     build="create list prune",
     registry="login inspect",
 )
@@ -100,6 +108,7 @@ _CONTROL = _actions(
     node="update remove schedule",
     collection="create update remove",
     grant="list create remove",
+    trust="update",
 )
 GRANTABLE = _VIEW | _WORKLOADS | _CONTROL
 """Roles give these on collections."""
@@ -116,7 +125,10 @@ HANDLER_CHECKED = _actions(
     config="create",
     collection="create",
     grant="create",
-    image="create load tag prune publish",
+    image="create load tag prune publish scan",
+    repo="create",
+    vuln="inspect dismiss",
+    trust="update",
     build="create list prune",
     registry="login inspect",
 )

@@ -29,11 +29,15 @@ from proto.objects import (
     Account,
     ApiToken,
     AttachedContainer,
+    CachedImage,
+    CacheSettings,
     ClientCertificate,
     Cluster,
     ClusterImage,
     Collection,
     Config,
+    Delivery,
+    Dismissal,
     File,
     FileVersion,
     Grant,
@@ -46,17 +50,26 @@ from proto.objects import (
     Node,
     NodeRole,
     Object,
+    RegistrySettings,
+    Repository,
+    RepositoryManifest,
     Role,
+    ScanReport,
     Secret,
     Service,
     ServiceSpec,
     ServiceSpecVersion,
     StackRevision,
+    StorageSettings,
     Task,
+    TrustPolicy,
+    UploadedBlob,
+    VulnDatabase,
     WebSettings,
     spec_version_id,
 )
 from proto.states import TaskState
+from proto.storenames import ON_PUSH_LABEL
 
 T = TypeVar("T", bound=Object)
 
@@ -220,6 +233,9 @@ _COLLECTION: Index[Any] = Index("collection", _collection_of)
 _NAME: Index[Any] = Index(
     "name", lambda row: (row.name.lower(),), unique_name=lambda row: row.name, is_folded=True
 )
+_REPOSITORY: Index[Any] = Index("repository", lambda row: (row.repository,))
+_IMAGES: Index[Any] = Index("image", lambda row: row.images)
+"""A table with an index of this name keeps the rows of `IMAGES` whose digests are its keys."""
 _ACCOUNT: Index[Any] = Index("account_id", lambda row: (row.account_id,) if row.account_id else ())
 
 
@@ -261,6 +277,7 @@ SERVICES = TableSpec(
         _STACK,
         Index("image", lambda service: _stored_images(service.spec, service.previous_spec)),
         Index("collection", _service_collection),
+        Index("on_push", lambda service: (True,) if ON_PUSH_LABEL in service.spec.labels else ()),
     ),
 )
 SPEC_VERSIONS = TableSpec(
@@ -339,14 +356,23 @@ STACK_REVISIONS = TableSpec(
     ),
 )
 IMAGES = TableSpec(
-    12, "images", "image", ClusterImage, (Index("image_id", lambda image: (image.image_id,)),)
+    12,
+    "images",
+    "image",
+    ClusterImage,
+    (
+        Index("image_id", lambda image: (image.image_id,)),
+        Index("blob", lambda image: tuple(blob.digest for blob in image.blobs[1:])),
+        Index("image", lambda index: index.children),
+    ),
+    lambda image: (image.image_id, image.blobs, image.children),
 )
 IMAGE_TAGS = TableSpec(
     13,
     "image_tags",
     "image name",
     ImageTag,
-    (Index("image", lambda tag: (tag.digest,)), _COLLECTION),
+    (Index("image", lambda tag: (tag.digest,)), _COLLECTION, _REPOSITORY),
 )
 
 ACCOUNTS = TableSpec(14, "accounts", "account", Account, (_NAME,))
@@ -382,11 +408,50 @@ TOKENS = TableSpec(21, "tokens", "token", ApiToken, (_ACCOUNT,))
 PROVIDERS = TableSpec(22, "providers", "identity provider", IdentityProvider, (_NAME,))
 WEB_SETTINGS = TableSpec(23, "web_settings", "web settings", WebSettings)
 
+REPOSITORIES = TableSpec(
+    24,
+    "repositories",
+    "repository",
+    Repository,
+    (_COLLECTION, Index("owner_id", lambda repository: (repository.owner_id,))),
+)
+MANIFESTS = TableSpec(
+    25,
+    "manifests",
+    "manifest",
+    RepositoryManifest,
+    (
+        _REPOSITORY,
+        Index("image", lambda row: (row.digest,)),
+        Index("subject", lambda row: ((row.repository, row.subject),) if row.subject else ()),
+        Index("expires", lambda row: (True,) if row.expires_at else ()),
+    ),
+)
+UPLOADS = TableSpec(
+    26,
+    "uploads",
+    "uploaded blob",
+    UploadedBlob,
+    (_REPOSITORY, Index("digest", lambda row: (row.digest,))),
+)
+DELIVERIES = TableSpec(27, "deliveries", "delivery", Delivery, (_REPOSITORY,))
+REGISTRY_SETTINGS = TableSpec(28, "registry_settings", "registry settings", RegistrySettings)
+SCAN_REPORTS = TableSpec(29, "scan_reports", "scan report", ScanReport, (_IMAGES,))
+DISMISSALS = TableSpec(30, "dismissals", "dismissal", Dismissal)
+VULN_DATABASES = TableSpec(31, "vuln_databases", "advisory database", VulnDatabase, (_IMAGES,))
+TRUST_POLICIES = TableSpec(32, "trust_policies", "image policy", TrustPolicy)
+STORAGE_SETTINGS = TableSpec(33, "storage_settings", "storage settings", StorageSettings)
+CACHE_SETTINGS = TableSpec(34, "cache_settings", "cache settings", CacheSettings)
+CACHED_IMAGES = TableSpec(35, "cached_images", "cached image", CachedImage, (_IMAGES,))
+
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
     *(SECRETS, CONFIGS, FILE_VERSIONS, CLIENTS, STACK_REVISIONS, IMAGES, IMAGE_TAGS),
     *(ACCOUNTS, GROUPS, MEMBERSHIPS, COLLECTIONS, ROLES, GRANTS, ACCESS_SETTINGS),
     *(TOKENS, PROVIDERS, WEB_SETTINGS),
+    *(REPOSITORIES, MANIFESTS, UPLOADS, DELIVERIES, REGISTRY_SETTINGS),
+    *(SCAN_REPORTS, DISMISSALS, VULN_DATABASES, TRUST_POLICIES),
+    *(STORAGE_SETTINGS, CACHE_SETTINGS, CACHED_IMAGES),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 
@@ -698,7 +763,11 @@ class View:
 
     @property
     def images(self) -> TableView[ClusterImage]:
-        """The images of the cluster's store, by the digest of their manifest; index `image_id`."""
+        """The images of the cluster's store, by the digest of their manifest.
+
+        The index `blob` finds those with a configuration or layer, `image` the indexes that list a
+        manifest, and `image_id` those with a configuration.
+        """
         return self._tables[11]
 
     @property
@@ -758,6 +827,34 @@ class View:
     def web_settings(self) -> WebSettings | None:
         """The settings of the HTTPS port; None while it is closed."""
         return next(iter(self._tables[22]), None)
+
+    @property
+    def repositories(self) -> TableView[Repository]:
+        """The registry's repositories, by name; indexes `collection` and `owner_id`."""
+        return self._tables[23]
+
+    @property
+    def manifests(self) -> TableView[RepositoryManifest]:
+        """Pushed manifests; the key of the index `subject` is (repository, digest).
+
+        Tags, uploads and deliveries have an index `repository` as well.
+        """
+        return self._tables[24]
+
+    @property
+    def uploads(self) -> TableView[UploadedBlob]:
+        """The blobs that wait for their manifests."""
+        return self._tables[25]
+
+    @property
+    def deliveries(self) -> TableView[Delivery]:
+        """The pending and failed calls of webhooks, and the pending updates of services."""
+        return self._tables[26]
+
+    @property
+    def registry_settings(self) -> RegistrySettings:
+        """The settings of the registry, or their defaults."""
+        return next(iter(self._tables[27]), None) or RegistrySettings()
 
     def check(self) -> None:
         """Verify every table; raises `InvariantViolationError`."""

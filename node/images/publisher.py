@@ -95,7 +95,11 @@ class Publisher:
                 await self._copies.add_bytes(image.blobs[0], exported.manifest)
             await self._store_here(image, sources)
             owners = () if collection == ROOT else (collection,)
-            await self._upload(msgspec.structs.replace(image, name=name, collections=owners))
+            await replicate(
+                self._manager,
+                self._peers,
+                msgspec.structs.replace(image, name=name, collections=owners),
+            )
             return await self._named(name, image)
 
     async def _store_here(self, image: ClusterImage, sources: list[Peer] | None) -> None:
@@ -117,32 +121,33 @@ class Publisher:
         copies = await self._peers.tell_leader(self._manager, SetName(name, image.id, self._access))
         return Publication(name=name, digest=image.id, copies=copies)
 
-    async def _upload(self, image: ClusterImage) -> None:
-        """Renew the lease of an image until a majority of the managers has it."""
-        now, store = asyncio.get_running_loop().time, self._manager.store
-        deadline = now() + COPY_SECONDS_MIN + image.size_bytes / COPY_BYTES_PER_SECOND_MIN
-        renew_at, former = now(), store.view().images.get(image.id)
-        while True:
-            if now() >= renew_at:
-                await self._peers.tell_leader(self._manager, Upload(image))
-                renew_at = now() + LEASE_SECONDS / 3
-            view = store.view()
-            row, managers = view.images.get(image.id), managers_of(view)
-            if row is not None and row is not former:  # This manager has applied the upload.
-                if is_durable(row, managers):
-                    return
-                if is_hopeless(row, managers):
-                    raise ResourceExhaustedError(_problems_of(view, row))
-            if self._manager.is_majority_lost:
-                raise UnavailableError(NO_QUORUM)
-            if now() >= deadline:
-                raise UnavailableError(
-                    f"only {copies_of(row or image, managers)} of {len(managers)} managers have "
-                    "fetched it in time: see swarm doctor and the managers' logs"
-                )
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_LOOK_SECONDS):
-                    await store.row_changed(image.id)
+
+async def replicate(manager: Manager, peers: Peers, image: ClusterImage) -> None:
+    """Renew the lease of an image until a majority of the managers has it."""
+    now, store = asyncio.get_running_loop().time, manager.store
+    deadline = now() + COPY_SECONDS_MIN + image.size_bytes / COPY_BYTES_PER_SECOND_MIN
+    renew_at, former = now(), store.view().images.get(image.id)
+    while True:
+        if now() >= renew_at:
+            await peers.tell_leader(manager, Upload(image))
+            renew_at = now() + LEASE_SECONDS / 3
+        view = store.view()
+        row, managers = view.images.get(image.id), managers_of(view)
+        if row is not None and row is not former:  # This manager has applied the upload.
+            if is_durable(row, managers):
+                return
+            if is_hopeless(row, managers):
+                raise ResourceExhaustedError(_problems_of(view, row))
+        if manager.is_majority_lost:
+            raise UnavailableError(NO_QUORUM)
+        if now() >= deadline:
+            raise UnavailableError(
+                f"only {copies_of(row or image, managers)} of {len(managers)} managers have "
+                "fetched it in time: see swarm doctor and the managers' logs"
+            )
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_LOOK_SECONDS):
+                await store.row_changed(image.id)
 
 
 def _known_version(view: View, new: ClusterImage) -> ClusterImage | None:
@@ -150,7 +155,8 @@ def _known_version(view: View, new: ClusterImage) -> ClusterImage | None:
 
     A push compresses the layers of a node's image. That must not give it a new digest here.
     """
-    rows = [row for row in view.images.find("image_id", new.image_id) if row.holders]
+    found = view.images.find("image_id", new.image_id)
+    rows = [row for row in found if row.holders and (row.id == new.id or not row.is_pushed)]
     return min(rows, key=lambda row: (row.created_at, row.id), default=None)
 
 
@@ -180,7 +186,10 @@ async def export_of(peer: Peer, name: str, access: ImageAccess = FULL_ACCESS) ->
     ):
         raise InvalidError(f"{peer.name} has sent an invalid description of {name}")
     return Export(
-        msgspec.structs.replace(image, holders=(), problems={}, collections=()), exported.manifest
+        msgspec.structs.replace(
+            image, holders=(), problems={}, collections=(), kind="", children=(), subject=""
+        ),
+        exported.manifest,
     )
 
 

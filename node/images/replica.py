@@ -86,9 +86,10 @@ class Replica:
             self._copies.changed.set()
 
     def _plan(self) -> ReplicaPlan:
-        images, directory = self._manager.store.view().images, self._directory
+        view, directory = self._manager.store.view(), self._directory
+        kept = {*directory.leased, *(upload.digest for upload in view.uploads)}
         me = self._peers.me.node_id
-        return plan_replica(images, me, directory.sizes, directory.leased, self._problems)
+        return plan_replica(view.images, me, directory.sizes, kept, self._problems)
 
     async def _reconcile(self) -> None:
         while True:
@@ -123,9 +124,12 @@ class Replica:
             return
         for digest in self._plan().delete:
             lock = self._directory.lock(digest)
-            # A new image or upload may need it again; the next round then decides.
-            if self._manager.store.view().images is not view.images:
-                return
+            # A new image or upload may need it again.
+            latest = self._manager.store.view()
+            if latest.images.count("blob", digest) or digest in latest.images:
+                continue
+            if latest.uploads.count("digest", digest):
+                continue
             if digest not in self._directory.leased and not lock.locked():
                 async with lock:
                     await self._directory.remove(digest)

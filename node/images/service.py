@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
@@ -15,6 +15,7 @@ import structlog
 
 from manager.control.images.pinning import find_image
 from manager.store import View
+from manager.store.repositories import blob_in
 from node.images.copies import Copies, Downloads
 from node.images.peers import NO_QUORUM, NodeParts, Peers
 from node.supervisor import Supervisor
@@ -44,6 +45,7 @@ from worker.images.store import ImageStore
 
 if TYPE_CHECKING:
     from node.images.backup import BackupReader
+    from node.images.files import StoredFiles
     from node.manager import Manager
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -85,6 +87,19 @@ class ClusterImages:
         self._grants: list[tuple[NodeID, str]] = []
         self._supervisor = Supervisor()
         self._supervisor.start("unused images", self._clean_up)
+
+    @cached_property
+    def files(self) -> StoredFiles:
+        """The blobs of the store, for a manager's registry and scanner."""
+        from node.images.files import StoredFiles  # noqa: PLC0415 -- a worker never loads it
+
+        return StoredFiles(self._running_manager, self.copies, self._peers)
+
+    def _running_manager(self) -> Manager:
+        manager = self._parts.managing.manager
+        if manager is None:
+            raise UnavailableError("this node is no longer a manager")
+        return manager
 
     async def close(self) -> None:
         """Stop all work in the background."""
@@ -225,7 +240,8 @@ class ClusterImages:
             await self._fetched.add(name.digest, self._clock.monotonic())
             with contextlib.suppress(NotFoundError):
                 return self._images.resolve(text)
-            image = await install(self._images.content, name, partial(self._obtain, name))
+            obtain = partial(self._obtain, name)
+            image = await install(self._images.content, name, obtain, self._images.platform)
             await self._fetched.add(name.digest, self._clock.monotonic())
         except SwarmError as error:
             shown = text.partition("@")[0]
@@ -276,12 +292,15 @@ class ClusterImages:
         self, digest: str, blob: ImageBlob, target: Path, consume: Consume
     ) -> None:
         manager = self._parts.managing.manager
-        image = None if manager is None else manager.store.view().images.get(digest)
-        if manager is not None and image is None:
-            image = (await _fresh_view(manager)).images.get(digest)
-        known = {row.digest: row for row in image.blobs} if image is not None else {}
-        if manager is not None and image is not None and blob.digest in known:
-            await self.copies.obtain(manager, image, known[blob.digest], target, consume)
+        found = None
+        if manager is not None:
+            view = manager.store.view()
+            if digest not in view.images:
+                view = await _fresh_view(manager)
+            if (image := view.images.get(digest)) is not None:
+                found = blob_in(view, image, blob.digest)
+        if manager is not None and found is not None:
+            await self.copies.obtain(manager, *found, target, consume)
         else:
             await self._downloads.download(self._peers.managers(), digest, blob, target, consume)
 
@@ -294,10 +313,7 @@ class ClusterImages:
         """Provide the pieces of a backup: the encrypted `state` of a view, and its images."""
         from node.images.backup import frames, held_blobs  # noqa: PLC0415 -- only for backups
 
-        manager = self._parts.managing.manager
-        if manager is None:
-            raise UnavailableError("this node is no longer a manager")
-        async with held_blobs(manager, self.copies, view) as blobs:
+        async with held_blobs(self._running_manager(), self.copies, view) as blobs:
             yield frames(self.copies, state, blobs, key, self._rng)
 
     def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> BackupReader:

@@ -34,6 +34,14 @@ from proto.objects.network import (
     NetworkAddresses,
 )
 from proto.objects.notes import At
+from proto.objects.registry import (
+    Delivery,
+    RegistrySettings,
+    Repository,
+    RepositoryManifest,
+    UploadedBlob,
+)
+from proto.objects.scans import Dismissal, ScanReport, VulnDatabase
 from proto.objects.signin import ApiToken, IdentityProvider, WebSettings
 from proto.objects.spec import (
     ClusterSpec,
@@ -47,6 +55,8 @@ from proto.objects.spec import (
     Stored,
 )
 from proto.objects.stacks import StackRevision
+from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
+from proto.objects.trust import TrustPolicy
 from proto.states import TaskState
 
 
@@ -617,6 +627,18 @@ Object = (
     | ApiToken
     | IdentityProvider
     | WebSettings
+    | Repository
+    | RepositoryManifest
+    | UploadedBlob
+    | Delivery
+    | RegistrySettings
+    | ScanReport
+    | Dismissal
+    | VulnDatabase
+    | TrustPolicy
+    | StorageSettings
+    | CacheSettings
+    | CachedImage
 )
 
 ObservedObject = Cluster | Node | Service

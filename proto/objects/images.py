@@ -7,6 +7,9 @@ from collections.abc import Mapping
 from proto.ids import NodeID
 from proto.objects.spec import Stored
 
+INDEX, ARTIFACT, DATA = "index", "artifact", "data"
+"""The values of `ClusterImage.kind` for what is not the manifest of a container image."""
+
 
 class ImageBlob(Stored, frozen=True):
     """A manifest, configuration or layer; `size` is in bytes."""
@@ -26,6 +29,11 @@ class ClusterImage(Stored, frozen=True):
         problems: why other managers cannot store it, by node ID.
         leased_until: an upload keeps it until this time, in seconds since the epoch.
         collections: those that have published it, sorted; () if that is only `/`.
+        kind: `INDEX`, `ARTIFACT` for another manifest, or `DATA` for a file without a manifest.
+        children: the digests of the manifests that an index lists.
+        subject: the digest of the manifest that it refers to, as a signature does.
+        is_pushed: whether a client wrote the manifest, so that its layers may not be what its
+            configuration says.
     """
 
     id: str
@@ -43,6 +51,10 @@ class ClusterImage(Stored, frozen=True):
     problems: Mapping[NodeID, str] = {}
     leased_until: float = 0.0
     collections: tuple[str, ...] = ()
+    kind: str = ""
+    children: tuple[str, ...] = ()
+    subject: str = ""
+    is_pushed: bool = False
 
     @property
     def size_bytes(self) -> int:
@@ -55,6 +67,7 @@ class ImageTag(Stored, frozen=True):
 
     Attributes:
         is_set_by_user: whether it counts only where `ImageAccess.trusts` its collection.
+        pushed_at: when it got its digest, if it is in a repository.
     """
 
     id: str
@@ -64,3 +77,14 @@ class ImageTag(Stored, frozen=True):
     digest: str = ""
     collection: str = "/"
     is_set_by_user: bool = False
+    pushed_at: float = 0.0
+
+    @property
+    def repository(self) -> str:
+        """The name without the tag."""
+        return self.id.rpartition(":")[0]
+
+    @property
+    def tag(self) -> str:
+        """The part after the colon."""
+        return self.id.rpartition(":")[2]

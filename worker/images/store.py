@@ -98,6 +98,11 @@ class ImageStore:
         content = await in_thread(prepare, root)
         return cls(content, clock, host_platform(machine or machines.machine()))
 
+    @property
+    def platform(self) -> ImagePlatform:
+        """The platform of this node."""
+        return self._host
+
     async def close(self) -> None:
         """Release the directory. All operations must have ended."""
         self._content.disk.close()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights, denial
+from manager.store.repositories import is_public
 from manager.store.tables import View
 from proto.collections import PRIVATE, ROOT, is_within, outermost
 from proto.imageaccess import ImageAccess
@@ -76,6 +77,9 @@ def check_image_use(view: View, rights: Rights, container_spec: ContainerSpec) -
     if not digest or rights.is_admin:
         return
     image = view.images.get(digest)
-    if image is None or not any(rights.allows(USE, path) for path in collections_of(image)):
+    is_allowed = image is not None and (
+        any(rights.allows(USE, path) for path in collections_of(image)) or is_public(view, image)
+    )
+    if not is_allowed:
         name = printable(container_spec.image.partition("@")[0], 300)
         raise denial(rights.name, USE, f"image {name}")

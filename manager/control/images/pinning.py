@@ -12,36 +12,64 @@ import msgspec
 
 from manager.access.caller import caller_of
 from manager.control.images.access import collections_of, image_access
+from manager.store.repositories import is_public, members, split_name
 from manager.store.tables import View
 from proto.errors import InvalidError
 from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.imagestore import stored_digest
-from proto.levels import IMAGE_STORE_LEVEL
-from proto.objects import ClusterImage, Node, NodeState, Platform, ServiceSpec
-from proto.references import has_host, parse_reference
-from proto.storenames import STORE_LABEL, store_name
+from proto.imagestore import level_for_image, stored_digest
+from proto.objects import ClusterImage, ImageTag, Node, NodeState, Platform, ServiceSpec
+from proto.objects.images import ARTIFACT, DATA
+from proto.references import has_host, with_tag
+from proto.storenames import BUILT, PUSHED, STORE_LABEL
+from proto.text import printable
 
 replace = msgspec.structs.replace
 
 
 def find_image(view: View, text: str, access: ImageAccess = FULL_ACCESS) -> ClusterImage | None:
-    """Return the image that a reference names in the store; one with a registry host names none.
+    """Return the image or index that a reference names in the store.
 
-    An image that is out of reach, or whose name is not trusted, is as good as absent.
+    A name with a host means the store only if that is the cluster's own registry. An image that is
+    out of reach, or whose name is not trusted, is as good as absent.
+
+    Raises:
+        InvalidError: the name is that of another artifact.
     """
-    if not len(view.images):
+    parts = split_name(view, text) if len(view.images) else None
+    if parts is None:
         return None
-    try:
-        digest = parse_reference(text).digest
-    except InvalidError:
-        return None
+    repository, tag, digest = parts
     if digest:
-        image = None if has_host(text) else view.images.get(digest)
-        return image if image and any(map(access.reaches, collections_of(image))) else None
-    tag = view.image_tags.get(store_name(text))
-    if tag is None or not access.trusts(tag.collection, is_set_by_admin=not tag.is_set_by_user):
-        return None
-    return view.images.get(tag.digest)
+        image = view.images.get(digest)
+        if image is None or image.kind == DATA or not _may_use(view, image, access):
+            return None
+    else:
+        row = view.image_tags.get(f"{repository}:{tag}")
+        if row is None or not _counts(view, row, access, has_own_host=has_host(text)):
+            return None
+        image = view.images.get(row.digest)
+    if image is not None and image.kind == ARTIFACT:
+        raise InvalidError(f"{printable(text, 300)} is an artifact, not a container image")
+    return image
+
+
+def _may_use(view: View, image: ClusterImage, access: ImageAccess) -> bool:
+    return any(map(access.reaches, collections_of(image))) or is_public(view, image)
+
+
+def _counts(view: View, tag: ImageTag, access: ImageAccess, *, has_own_host: bool) -> bool:
+    """Tell whether a name means its image here. With the host it cannot mean Docker Hub's."""
+    is_certain = has_own_host or not tag.is_set_by_user
+    repository = view.repositories.get(tag.repository)
+    if is_certain and repository is not None and repository.is_public:
+        return True
+    return access.trusts(tag.collection, is_set_by_admin=is_certain)
+
+
+def images_in(view: View, image: ClusterImage) -> list[ClusterImage]:
+    """Return an image itself, or the images of an index without their attestations."""
+    found = [member for member in members(view, image) if not member.kind]
+    return [member for member in found if member.os != "unknown" or member is image]
 
 
 def pinned(
@@ -59,20 +87,23 @@ def pinned(
     text, task = spec.task.container.image, spec.task
     is_same = former is not None and former.task.container.image == text
     if former is not None and is_same and ("@" in text or not is_deployment):
-        is_stored = STORE_LABEL in former.task.container.labels
-        if is_stored and not task.placement.platforms:
+        source = former.task.container.labels.get(STORE_LABEL, "")
+        if source and not task.placement.platforms:
             spec = _for_platforms(spec, former.task.placement.platforms)
-        return _labelled(spec, is_stored=is_stored)
+        return _labelled(spec, source)
     image = find_image(view, text, _access_for(view, spec, former))
     if image is None:
-        return _labelled(spec, is_stored=False)
+        return _labelled(spec, "")
     if "@" not in text:
-        container = replace(task.container, image=f"{store_name(text)}@{image.id}")
+        container = replace(task.container, image=f"{with_tag(text)}@{image.id}")
         spec = replace(spec, task=replace(task, container=container))
     inherited = () if former is None else former.task.placement.platforms
     if task.placement.platforms in {(), inherited}:
-        spec = _for_platforms(spec, (Platform(os=image.os, architecture=image.architecture),))
-    return _labelled(spec, is_stored=True)
+        found = (
+            Platform(os=row.os, architecture=row.architecture) for row in images_in(view, image)
+        )
+        spec = _for_platforms(spec, tuple(dict.fromkeys(found)))
+    return _labelled(spec, PUSHED if image.is_pushed or image.kind else BUILT)
 
 
 def _access_for(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ImageAccess:
@@ -89,11 +120,11 @@ def _for_platforms(spec: ServiceSpec, platforms: tuple[Platform, ...]) -> Servic
     return replace(spec, task=replace(spec.task, placement=placement))
 
 
-def _labelled(spec: ServiceSpec, *, is_stored: bool) -> ServiceSpec:
+def _labelled(spec: ServiceSpec, source: str) -> ServiceSpec:
     container = spec.task.container
     labels = {key: value for key, value in container.labels.items() if key != STORE_LABEL}
-    if is_stored:
-        labels[STORE_LABEL] = "cluster"
+    if source:
+        labels[STORE_LABEL] = source
     if labels == container.labels:
         return spec
     return replace(spec, task=replace(spec.task, container=replace(container, labels=labels)))
@@ -111,7 +142,7 @@ def source_notes(
     notes = [f"image {name}: using the cluster's image store ({digest})"]
     old = sum(
         node.status.state is NodeState.READY
-        and node.description.engine.feature_level < IMAGE_STORE_LEVEL
+        and node.description.engine.feature_level < level_for_image(container)
         for node in nodes()
     )
     if old:

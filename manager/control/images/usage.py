@@ -4,20 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from manager.store.tables import View
+from manager.store.repositories import blob_in
+from manager.store.tables import TABLES, View
 from proto.ids import NodeID
 from proto.imagestore import stored_digest
-from proto.objects import ClusterImage, spec_version_id
+from proto.objects import ClusterImage, ImageTag, spec_version_id
 from proto.states import TaskState
 
 GRACE_SECONDS = 15.0
 """How long an unused image is kept: a client may have resolved its name just before that moved."""
 
+_USERS = sorted(
+    (i for i, table in enumerate(TABLES) if any(index.name == "image" for index in table.indexes)),
+    key=lambda i: TABLES[i].kind is not ImageTag,  # Most images have a name.
+)
+
 
 def is_used(view: View, image: ClusterImage, now: float) -> bool:
-    """Tell whether a name, a service, a kept version or revision, or an upload needs an image."""
-    tables = (view.image_tags, view.services, view.spec_versions, view.stack_revisions)
-    return image.leased_until > now or any(table.count("image", image.id) for table in tables)
+    """Tell whether an upload needs an image, or a row such as a name, a service or an index."""
+    tables = view.tables
+    return image.leased_until > now or any(tables[i].count("image", image.id) for i in _USERS)
 
 
 def unused_since(view: View, known: Mapping[str, float], now: float) -> dict[str, float]:
@@ -37,7 +43,7 @@ def garbage(since: Mapping[str, float], now: float) -> list[str]:
 def may_read(view: View, node_id: NodeID, image_digest: str, blob_digest: str) -> bool:
     """Tell whether a blob belongs to the image of a task that a node is to run."""
     image = view.images.get(image_digest)
-    if image is None or all(blob.digest != blob_digest for blob in image.blobs):
+    if image is None or blob_in(view, image, blob_digest) is None:
         return False
     for task in view.tasks.find("node_id", node_id):
         if task.desired_state <= TaskState.COMPLETE and task.status.state <= TaskState.RUNNING:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from pathlib import Path
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from proto.errors import InvalidError
 from proto.ids import ImageID
@@ -16,9 +17,11 @@ from worker.images import manifests
 from worker.images.api import Image
 from worker.images.blobs.verify import UNKNOWN_SIZE, Consume, ignore
 from worker.images.compression import Hashing, decompressed
-from worker.images.config import digest_of, parse_config
+from worker.images.config import ImagePlatform, digest_of, parse_config
 from worker.images.content import Content, check_digests
+from worker.images.disk import StoreDirectory
 from worker.images.manifests import Descriptor
+from worker.images.pulling import INDEX_DEPTH_MAX
 from worker.images.state import LayerRecord
 from worker.images.unpack import LayerUnpacker, Unpacked
 from worker.images.work import Reader
@@ -27,6 +30,8 @@ Obtain = Callable[[ImageBlob, Path, Consume], Awaitable[None]]
 """Creates a file with a verified blob, and lets a function read the blob meanwhile."""
 
 _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
+_PROVEN: WeakKeyDictionary[StoreDirectory, dict[str, str]] = WeakKeyDictionary()
+_PROVEN_MAX = 1024
 
 
 def _layer_type(content: Content, diff_id: str, layer: LayerRecord) -> str:
@@ -77,8 +82,12 @@ async def all_of(works: Iterable[Coroutine[Any, Any, None]]) -> None:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def install(content: Content, name: Reference, obtain: Obtain) -> Image:
+async def install(
+    content: Content, name: Reference, obtain: Obtain, platform: ImagePlatform | None = None
+) -> Image:
     """Add the image whose manifest has the digest of `name`, without layers that are here already.
+
+    Of an index, it adds the image for `platform`.
 
     Raises:
         InvalidError: the manifest, the configuration or a layer is not valid.
@@ -92,8 +101,16 @@ async def install(content: Content, name: Reference, obtain: Obtain) -> Image:
             await obtain(blob, path, ignore)
             return await content.in_thread(lambda _: path.read_bytes())
 
-        manifest = await document(ImageBlob(digest=name.digest, size=UNKNOWN_SIZE))
-        parts = manifests.image_manifest(manifests.parse_manifest(manifest, what), what)
+        documents: dict[str, bytes] = {}
+        digest = name.digest
+        while True:
+            documents[digest] = await document(ImageBlob(digest=digest, size=UNKNOWN_SIZE))
+            manifest = manifests.parse_manifest(documents[digest], what)
+            if not manifest.is_index or platform is None or len(documents) > INDEX_DEPTH_MAX:
+                break
+            entry = manifests.choose_platform(manifest.manifests or (), platform, what)
+            digest = manifests.checked_digest(entry, what)
+        parts = manifests.image_manifest(manifest, what)
         config = await document(_blob_of(parts.config))
         parsed = parse_config(config, what)
         if len(parsed.diff_ids) != len(parts.layers):
@@ -101,7 +118,7 @@ async def install(content: Content, name: Reference, obtain: Obtain) -> Image:
                 f"the manifest and the configuration of {what} have different layers"
             )
         layers = dict(zip(parsed.diff_ids, map(_blob_of, parts.layers), strict=True))
-        pins = [parsed.id, name.digest, *layers, *(blob.digest for blob in layers.values())]
+        pins = [parsed.id, *documents, *layers, *(blob.digest for blob in layers.values())]
         try:
             async with content.pinned(pins):
                 await all_of(
@@ -114,7 +131,7 @@ async def install(content: Content, name: Reference, obtain: Obtain) -> Image:
                     config,
                     [name],
                     parent=ImageID("") if present is None else present.parent,
-                    pulled_by={name.digest: manifest},
+                    pulled_by=documents,
                 )
         except BaseException:
             await content.collect()
@@ -148,7 +165,9 @@ async def _install_layer(
         results.append((tar.digest, tar.count, size_bytes))
 
     async with content.locked([f"layer {diff_id}"]):
-        if diff_id in content.state.layers:
+        if (present := content.state.layers.get(diff_id)) is not None:
+            if present.blob != blob.digest:
+                await _prove_layer(content, diff_id, blob, file, obtain)
             return
         await obtain(blob, file, unpack)
         found, tar_bytes, size_bytes = results[-1]
@@ -157,3 +176,28 @@ async def _install_layer(
         )
         check_digests(unpacked, diff_id, blob.digest)
         await content.install_layer(unpacked, directory, file)
+
+
+async def _prove_layer(
+    content: Content, diff_id: str, blob: ImageBlob, file: Path, obtain: Obtain
+) -> None:
+    """Check that a blob is a layer which this node has from another blob.
+
+    Whoever pushes an image could otherwise name the layer of somebody else's, and get its files.
+    """
+    proven = _PROVEN.setdefault(content.disk, {})
+    found: list[str] = []
+
+    def read(source: Reader) -> None:
+        with decompressed(source, f"the layer {diff_id}") as plain:
+            tar = Hashing(plain)
+            tar.drain()
+        found.append(tar.digest)
+
+    if proven.get(blob.digest) != diff_id:
+        await obtain(blob, file, read)
+        if found[-1] != diff_id:
+            raise InvalidError(f"the blob {blob.digest} is not the layer {diff_id}")
+        proven[blob.digest] = diff_id
+        if len(proven) > _PROVEN_MAX:
+            del proven[next(iter(proven))]

@@ -24,6 +24,7 @@ from typing_extensions import override
 
 from proto.address import split_port
 from proto.errors import (
+    ConflictError,
     CorruptError,
     DeniedError,
     NotFoundError,
@@ -58,6 +59,7 @@ _ERRORS: Mapping[int, type[SwarmError]] = {
     HTTPStatus.BAD_REQUEST: PreconditionError,
     HTTPStatus.FORBIDDEN: DeniedError,
     HTTPStatus.NOT_FOUND: NotFoundError,
+    HTTPStatus.CONFLICT: ConflictError,
     HTTPStatus.INSUFFICIENT_STORAGE: ResourceExhaustedError,
 }
 
