@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager
 
 import aiohttp
 import msgspec
@@ -29,7 +31,7 @@ from engine.attempts import (
     place_of,
 )
 from engine.freshness import Patience
-from engine.gate.call import CALL, declared
+from engine.gate.call import CALL, Call, declared
 from engine.gate.route import Audience, Place
 from engine.leader import LeaderSession, LeaderWatch
 from engine.middleware import NOT_LEADER, REFUSAL, UNKNOWN
@@ -208,6 +210,23 @@ class Forwarder:
         except (aiohttp.ClientError, OSError) as error:  # Time-outs are OSErrors.
             log.debug("leader_lost", node_id=leader.node_id, error=type(error).__name__)
             return _Unsettled(Ended.UNKNOWN, lost)
+
+    def passed_on(
+        self,
+        call: Call,
+        manager: ManagerPeer,
+        method: str,
+        raw_path: str,
+        *,
+        body: bytes | AsyncIterator[bytes],
+        headers: Mapping[str, str],
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        """Send a request to any manager once, on behalf of the caller of another request."""
+        own = self._session.own().node_id
+        headers = {**headers, FORWARDED_BY: own, **call.voucher(own)}
+        return self._session.ask(
+            manager, method, raw_path, body=body, headers=headers, is_pooled=False
+        )
 
     def stop_waiting(self) -> None:
         """Refuse the requests that wait for a leader, as the server stops."""

@@ -121,7 +121,7 @@ class LeaderSession:
         method: str,
         raw_path: str,
         *,
-        body: bytes,
+        body: bytes | AsyncIterator[bytes],
         headers: Mapping[str, str],
         is_pooled: bool,
     ) -> AsyncIterator[aiohttp.ClientResponse]:

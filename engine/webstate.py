@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -11,6 +11,8 @@ from aiohttp import web
 from proto.objects import NodePort
 
 if TYPE_CHECKING:
+    from engine.registry.passwords import Passwords
+    from engine.registry.sessions import Uploads
     from engine.signin.oidc import OidcClient
     from engine.signin.throttle import Throttle
 
@@ -24,6 +26,7 @@ class WebState:
         version: that of the settings which were last applied or tried; 0 for none.
         error: why they could not be applied; "" if they were.
         provider_calls: how many sign-ins are waiting for an identity provider.
+        listed_tags: the registry's last list of tags, after its key and the table that it is from.
     """
 
     def __init__(self, container_ports: Callable[[], Iterable[NodePort]] = tuple) -> None:
@@ -34,6 +37,7 @@ class WebState:
         self.version = 0
         self.error = ""
         self.provider_calls = 0
+        self.listed_tags: tuple[object, object, Sequence[str]] | None = None
 
     @property
     def warning(self) -> str:
@@ -53,6 +57,20 @@ class WebState:
         from engine.signin.oidc import OidcClient  # noqa: PLC0415 -- loaded at first use
 
         return OidcClient()
+
+    @cached_property
+    def registry_passwords(self) -> Passwords:
+        """The sessions of the registry's clients."""
+        from engine.registry.passwords import Passwords  # noqa: PLC0415 -- loaded at first use
+
+        return Passwords()
+
+    @cached_property
+    def registry_uploads(self) -> Uploads:
+        """The blob uploads in progress."""
+        from engine.registry.sessions import Uploads  # noqa: PLC0415 -- loaded at first use
+
+        return Uploads()
 
 
 WEB: web.AppKey[WebState] = web.AppKey("web", WebState)

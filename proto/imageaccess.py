@@ -23,6 +23,9 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
         may_replace: whether it may give a name of its collection to another image.
         has_host_access: whether it may use the node's own addresses and registry credentials.
         replaceable: the subtrees from which it may take a name into its collection.
+        pushable: the subtrees to whose repositories it may add tags.
+        overwritable: those in whose repositories it may also move them.
+        actor: who does it, for webhooks.
     """
 
     collection: str
@@ -31,6 +34,9 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
     may_replace: bool = False
     has_host_access: bool = False
     replaceable: tuple[str, ...] = ()
+    pushable: tuple[str, ...] = ()
+    overwritable: tuple[str, ...] = ()
+    actor: str = ""
 
     @property
     def reaches_all(self) -> bool:
@@ -72,6 +78,21 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
             f"the image name {name} is taken in collection {owner}: choose another name, or that "
             "collection"
         )
+
+    def check_push(self, name: str, owner: str) -> None:
+        """Refuse to set a name in a repository of the collection `owner`, without that right."""
+        if self.is_admin or is_within_any(owner, self.pushable):
+            return
+        if not self.reaches(owner):
+            raise ConflictError(f"the image name {name} is taken: choose another")
+        raise ConflictError(
+            f"the image name {name} is in a repository: setting it needs the permission repo.push "
+            f"on collection {owner}"
+        )
+
+    def may_overwrite_in(self, owner: str) -> bool:
+        """Tell whether it may move the tags of a repository in the collection `owner`."""
+        return self.is_admin or is_within_any(owner, self.overwritable)
 
     def untrusted(self, name: str, owner: str) -> NotFoundError:
         """Return the error for a name that it can see in the collection `owner`, but not trust."""

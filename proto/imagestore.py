@@ -7,6 +7,7 @@ import msgspec
 from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.levels import IMAGE_STORE_LEVEL, REGISTRY_LEVEL
 from proto.objects import ClusterImage, ContainerSpec
+from proto.registry import RecordBlob, RecordManifest
 from proto.storenames import PUSHED, STORE_LABEL, publication_line
 
 
@@ -81,5 +82,5 @@ class CopyReport(msgspec.Struct, frozen=True, tag=True):
     lacking: dict[str, str] = {}
 
 
-StoreChange = Upload | SetName | MoveName | CopyReport
+StoreChange = Upload | SetName | MoveName | CopyReport | RecordBlob | RecordManifest
 """What a manager asks the leader to store."""

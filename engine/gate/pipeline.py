@@ -18,7 +18,7 @@ from engine.gate.entrances import ENTRANCE, Entrance
 from engine.gate.policy import AllowKnownCallers, Policy
 from engine.gate.revocation import OPEN_REQUESTS, OpenRequests
 from engine.gate.rights import act_for_caller
-from engine.gate.route import Place, Route
+from engine.gate.route import REGISTRY_ROOT, Place, Route
 from engine.gate.table import DECLARED, add_routes
 from engine.gate.targets import Scope
 from engine.middleware import check_address, errors_as_json, linearized
@@ -72,10 +72,18 @@ async def gate(request: web.Request, handler: Handler) -> web.StreamResponse:
     trail, response = request.app[AUDIT], None
     try:
         response = await errors_as_json(request, partial(_authenticated, handler))
+        if response.status >= HTTPStatus.BAD_REQUEST and _is_for_registry(request, call):
+            from engine.registry.errors import in_registry_form  # noqa: PLC0415 -- only then
+
+            response = in_registry_form(request, response)
     finally:
         if trail is not None:
             trail.end(request, call, response)
     return response
+
+
+def _is_for_registry(request: web.Request, call: Call) -> bool:
+    return request.path.startswith(REGISTRY_ROOT) if call.route is None else call.route.is_registry
 
 
 async def _authenticated(handler: Handler, request: web.Request) -> web.StreamResponse:

@@ -21,6 +21,7 @@ _PARAMETER_PATTERN = re.compile(r"\{(\w+):[^}]*\}")
 _FIXED_PARAMETER = re.compile(r"\{\w+:(\w+)\}")
 BUFFERED_BYTES_MAX = 32 * 1024 * 1024
 """The largest body that a route may have read into memory."""
+REGISTRY_ROOT = "/v2/"
 _READS = frozenset({"GET", "HEAD"})
 
 
@@ -172,6 +173,11 @@ class Route(msgspec.Struct, frozen=True):
     def is_read(self) -> bool:
         """Whether the method is GET or HEAD."""
         return self.method in _READS
+
+    @property
+    def is_registry(self) -> bool:
+        """Whether it belongs to the OCI distribution API, which has its own tokens and errors."""
+        return self.path.startswith(REGISTRY_ROOT)
 
     @property
     def is_recorded(self) -> bool:

@@ -7,6 +7,7 @@ that another site has caused are rejected.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from http import HTTPStatus
 
 import msgspec
@@ -55,6 +56,8 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     except SwarmError as error:
         await _delay_stranger(request, error.http_status, began)
         raise
+    if call.route is not None and call.route.is_registry:
+        return response  # Each push and pull begins with a 401, which costs nothing.
     is_forwarded = call.route is not None and call.route.place is Place.LEADER
     if is_forwarded or response.status != HTTPStatus.OK:
         await _delay_stranger(request, response.status, began)
@@ -80,9 +83,14 @@ async def _admitted(request: web.Request, handler: Handler) -> web.StreamRespons
         return await _serve_stranger(request, handler)
     if audience is not Audience.AUTHORIZED:
         raise web.HTTPNotFound  # Nodes use the API port.
-    if "Authorization" in request.headers:
+    has_header = "Authorization" in request.headers
+    identity = None if has_header else shown_identity(request)
+    if identity is None and route is not None and route.is_registry:
+        from engine.registry import entrance  # noqa: PLC0415 -- only with the registry
+
+        return await entrance.admit(request, handler, _serve_holder)
+    if has_header:
         return await _serve_token(request, handler)
-    identity = shown_identity(request)
     if identity is None:
         raise UnauthorizedError(
             "authentication is required: sign in with `swarm context login`, or send an API token "
@@ -124,7 +132,14 @@ async def _serve_token(request: web.Request, handler: Handler) -> web.StreamResp
         raise UnauthorizedError("send one header of the form `Authorization: Bearer TOKEN`")
     if is_token(text) and token_for(backend.control().view(), text) is None:
         await backend.read_barrier()  # Another manager may have just created it.
-    token, view = _valid_token(request, text), backend.control().view()
+    return await _serve_holder(request, handler, lambda: token_for(backend.control().view(), text))
+
+
+async def _serve_holder(
+    request: web.Request, handler: Handler, find: Callable[[], ApiToken | None]
+) -> web.StreamResponse:
+    """Serve the holder of a token, as long as `find` returns its row."""
+    token, view = _valid_token(request, find()), request.app[BACKEND].control().view()
     account = view.accounts.get(token.account_id)
     if account is None:
         raise UnauthorizedError(_INVALID_TOKEN)
@@ -136,13 +151,12 @@ async def _serve_token(request: web.Request, handler: Handler) -> web.StreamResp
     )
 
     def check() -> None:
-        _valid_token(request, text)
+        _valid_token(request, find())
 
     return await serve_caller(request, handler, caller, check)
 
 
-def _valid_token(request: web.Request, text: str) -> ApiToken:
-    token = token_for(request.app[BACKEND].control().view(), text)
+def _valid_token(request: web.Request, token: ApiToken | None) -> ApiToken:
     if token is None or token.expires_at <= request.app[CLOCK].wall():
         raise UnauthorizedError(_INVALID_TOKEN)
     return token

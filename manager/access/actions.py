@@ -114,6 +114,7 @@ GRANTABLE = _VIEW | _WORKLOADS | _CONTROL
 """Roles give these on collections."""
 
 FILTERED = frozenset(action for action in GRANTABLE if action.endswith(".list")) - {"build.list"}
+FILTERED |= {"repo.pull", "repo.inspect"}  # A repository may be public.
 """Every caller may ask for these lists, and gets the objects on which they have the action."""
 
 HANDLER_CHECKED = _actions(

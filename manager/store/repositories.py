@@ -9,7 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+import msgspec
+
 from manager.store.tables import View
+from proto.collections import ROOT
 from proto.errors import InvalidError
 from proto.objects import ClusterImage, ImageBlob, ImageTag, content_id
 from proto.references import has_host, is_digest, is_loopback, parse_reference
@@ -120,3 +123,11 @@ def is_public(view: View, image: ClusterImage) -> bool:
     names = {row.repository for row in view.manifests.find("image", image.id)}
     names.update(tag.repository for tag in view.image_tags.find("image", image.id))
     return any(row is not None and row.is_public for row in map(view.repositories.get, names))
+
+
+def with_collection(image: ClusterImage, path: str, *, instead_of: str = "") -> ClusterImage:
+    """Return an image that also belongs to a collection."""
+    paths = {*(image.collections or (ROOT,))} - {instead_of} | {path}
+    return msgspec.structs.replace(
+        image, collections=() if paths == {ROOT} else tuple(sorted(paths))
+    )

@@ -65,9 +65,8 @@ class Repository(Stored, frozen=True):
 class RepositoryManifest(Stored, frozen=True):
     """A manifest that was pushed to a repository, by `content_id()`.
 
-    `updated_at` is when it was last pushed or has lost a tag.
-
     Attributes:
+        touched_at: when it was last pushed, or its tag moved on.
         subject: the digest of the manifest that it refers to, if any.
         expires_at: what needed it was deleted, and it is removed at this time unless something else
             needs it then; 0 if it stays.
@@ -80,6 +79,7 @@ class RepositoryManifest(Stored, frozen=True):
     repository: str = ""
     digest: str = ""
     subject: str = ""
+    touched_at: float = 0.0
     expires_at: float = 0.0
 
 

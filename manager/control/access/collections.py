@@ -113,6 +113,7 @@ def _contents(view: View, path: str) -> list[str]:
         for table in (view.services, view.secrets, view.configs, view.nodes, view.image_tags)
     }
     counts["networks"] = sum(not row.removed_at for row in view.networks.find("collection", path))
+    counts["repositories"] = view.repositories.count("collection", path)
     counts["collections"] = sum(
         row.id != ROOT and parent_of(row.id) == path for row in view.collections
     )

@@ -39,6 +39,9 @@ def image_access(
         may_replace=_may_replace(rights, collection),
         has_host_access=may_reach_node and rights.allows(HOST_ACCESS, collection),
         replaceable=_replaceable(rights, collection),
+        pushable=rights.collections("repo.push"),
+        overwritable=rights.collections("repo.delete"),
+        actor=rights.name,
     )
 
 
@@ -63,8 +66,10 @@ def collections_of(image: ClusterImage) -> tuple[str, ...]:
 
 def check_name(view: View, access: ImageAccess, text: str) -> None:
     """Refuse a name that the store has, unless the caller may give it to another image."""
-    tag = view.image_tags.get(store_name(text))
-    if tag is not None:
+    name = store_name(text)
+    if (repository := view.repositories.get(name.rpartition(":")[0])) is not None:
+        access.check_push(name, repository.collection)
+    elif (tag := view.image_tags.get(name)) is not None:
         access.check_overwrite(tag.id, tag.collection)
 
 

@@ -7,29 +7,33 @@ from typing import assert_never
 
 import msgspec
 
-from manager.access.caller import caller_of
+from manager.access.caller import caller_of, rights_in
 from manager.control.admission import note_use
+from manager.control.images import limits
 from manager.control.images.access import collections_of
 from manager.control.images.usage import garbage, is_used, unused_since
-from manager.store import Store, Transaction
+from manager.control.registry import contents
+from manager.control.registry.deletion import delete_tag
+from manager.control.registry.deliveries import update_followers
+from manager.store import Store, Transaction, View
 from manager.store.imagecopies import REPORTED_MAX, copies_of, is_durable, managers_of
+from manager.store.repositories import with_collection
 from proto.collections import ROOT
 from proto.errors import (
     DeniedError,
     InvalidError,
     NotFoundError,
     PreconditionError,
-    ResourceExhaustedError,
 )
 from proto.ids import NodeID
 from proto.imagestore import CopyReport, MoveName, SetName, StoreChange, Upload
 from proto.objects import ClusterImage, ImageTag
 from proto.references import is_digest
+from proto.registry import RecordBlob, RecordManifest
 from proto.storenames import store_name
 from proto.text import printable
 
-IMAGES_MAX = 5_000
-NAMES_MAX = 10_000
+IMAGES_MAX, NAMES_MAX = limits.IMAGES_MAX, limits.NAMES_MAX
 
 LEASE_SECONDS = 30.0
 """How long an upload keeps an image that has no name yet, unless it renews the lease."""
@@ -70,6 +74,10 @@ class ImageControl:
                     _move_name(tx, change)
                 case CopyReport():
                     _record_copies(tx, manager_id, change)
+                case RecordBlob():
+                    contents.record_blob(tx, manager_id, change)
+                case RecordManifest(destination=to, digest=digest, tag=tag):
+                    contents.record_manifest(tx, to, _durable(tx, digest, managers), tag)
                 case _:
                     assert_never(change)
             return 0
@@ -89,7 +97,9 @@ class ImageControl:
                 raise no_such_name(text)
             if caller is not None:
                 caller.rights.require("image.unpublish", tag.collection, f"image {tag.id}")
-            tx.delete(ImageTag, tag.id)
+                if tag.repository in tx.repositories:
+                    caller.rights.require("repo.delete", tag.collection, f"image {tag.id}")
+            delete_tag(tx, tag, rights_in(tx).name)
             return tag
 
         return await self._store.update(write)
@@ -137,32 +147,33 @@ def _upload(tx: Transaction, manager_id: NodeID, new: ClusterImage) -> None:
     if image is not None:
         holders = tuple(sorted({*image.holders, manager_id}))
         tx.update(replace(image, holders=holders, problems={}, leased_until=until))
-    elif len(tx.images) >= IMAGES_MAX:
-        raise _full(IMAGES_MAX, "images")
     else:
+        limits.check_room_for_image(tx)
         tx.create(replace(new, holders=(manager_id,), problems={}, leased_until=until))
 
 
-def _full(limit: int, noun: str) -> ResourceExhaustedError:
-    return ResourceExhaustedError(
-        f"the cluster's image store has {limit} {noun}, which is the limit: remove some with "
-        "swarm image rm --cluster"
-    )
+def _durable(view: View, digest: str, managers: Collection[NodeID]) -> ClusterImage:
+    image = view.images.get(digest)
+    if image is None:
+        raise NotFoundError("image", digest)
+    if not is_durable(image, managers):
+        copies = copies_of(image, managers)
+        raise PreconditionError(f"only {copies} of {len(managers)} managers have the image")
+    return image
 
 
 def _set_name(tx: Transaction, change: SetName, managers: Collection[NodeID]) -> int:
     name, digest, access = change.name, change.digest, change.access
     if not name or store_name(name) != name:
         raise InvalidError(f"{printable(name, 300)} is not a name for the cluster's image store")
-    image, tag = tx.images.get(digest), tx.image_tags.get(name)
-    if image is None:
-        raise NotFoundError("image", digest)
+    image, tag = _durable(tx, digest, managers), tx.image_tags.get(name)
     copies = copies_of(image, managers)
-    if not is_durable(image, managers):
-        raise PreconditionError(f"only {copies} of {len(managers)} managers have the image")
+    if (repository := tx.repositories.get(name.rpartition(":")[0])) is not None:
+        contents.publish_into(tx, repository, access, image, name)
+        return copies
     note_use(tx, access.collection)
     collection, is_same = access.collection, tag is not None and tag.digest == digest
-    image = _in_collections(image, {*collections_of(image), collection})
+    image = with_collection(image, collection)
     if tag is not None and is_same and tag.collection == collection:
         if access.is_admin and tag.is_set_by_user:
             tx.update(replace(tag, is_set_by_user=False))
@@ -173,11 +184,11 @@ def _set_name(tx: Transaction, change: SetName, managers: Collection[NodeID]) ->
     if tag is not None:
         access.check_overwrite(name, tag.collection)
         tx.update(new)
-    elif len(tx.image_tags) >= NAMES_MAX:
-        raise _full(NAMES_MAX, "names")
     else:
+        limits.check_room_for_name(tx)
         tx.create(new)
     tx.update(replace(image, name=name, leased_until=0.0))
+    update_followers(tx, new.repository, new.tag, digest)
     return copies
 
 
@@ -186,6 +197,10 @@ def _move_name(tx: Transaction, change: MoveName) -> None:
     image = None if tag is None else tx.images.get(tag.digest)
     if tag is None or image is None:
         raise no_such_name(change.name)
+    if tag.repository in tx.repositories:
+        raise PreconditionError(
+            f"{tag.id} is in a repository: move that with swarm repo update --collection"
+        )
     note_use(tx, change.collection)
     tx.update(replace(tag, collection=change.collection, is_set_by_user=False))
     named = {

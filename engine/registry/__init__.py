@@ -1,0 +1,1 @@
+"""The built-in registry: the OCI distribution API on the cluster's image store."""

@@ -1,0 +1,1 @@
+"""The leader's work for the built-in registry."""
