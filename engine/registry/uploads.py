@@ -24,7 +24,6 @@ from engine.uploads import upload_of
 from engine.webstate import WEB
 from manager.control.registry.contents import check_quota, quota_error
 from manager.store.repositories import repository_name
-from proto.address import api_port_address
 from proto.errors import InvalidError, NotFoundError, SwarmError, UnavailableError, reason_of
 from proto.managers import ManagerPeer
 from proto.objects import ImageBlob
@@ -132,7 +131,7 @@ async def _passed_on(request: web.Request, node_id: str) -> web.StreamResponse:
     node, forwarder = view_in(request).nodes.get(node_id), request.app.get(FORWARDER)
     if node is None or node.manager_status is None or forwarder is None:
         raise _unknown_upload(request, "no manager has it")
-    manager = ManagerPeer(node.id, api_port_address(node.manager_status.addr))
+    manager = ManagerPeer(node.id, node.manager_status.addr)
     headers = {name: request.headers[name] for name in _SENT_HEADERS if name in request.headers}
     now, limit = asyncio.get_running_loop().time, asyncio.timeout(PASSING_SECONDS_MAX)
 

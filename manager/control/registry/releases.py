@@ -49,16 +49,18 @@ def signs_deployed(view: View, row: RepositoryManifest) -> bool:
     return any(is_deployed(view, digest) for digest in subjects_of(view, row))
 
 
-def release(tx: Transaction, name: str, digest: str) -> None:
+def release(tx: Transaction, name: str, digest: str, seconds: float = RELEASED_SECONDS) -> None:
     """Release a manifest that has lost a user. A built image leaves with its last tag at once."""
     row = tx.manifests.get(content_id(name, digest))
     if row is None:
-        release_dependents(tx, name, digest)
+        release_dependents(tx, name, digest, seconds)
     elif not row.expires_at:
-        tx.update(msgspec.structs.replace(row, expires_at=tx.now + RELEASED_SECONDS))
+        tx.update(msgspec.structs.replace(row, expires_at=tx.now + seconds))
 
 
-def release_dependents(tx: Transaction, name: str, digest: str) -> None:
+def release_dependents(
+    tx: Transaction, name: str, digest: str, seconds: float = RELEASED_SECONDS
+) -> None:
     """Release the manifests that a removed one lists, and its signatures and other referrers."""
     if find_manifest(tx, name, digest) is not None:
         return
@@ -71,4 +73,4 @@ def release_dependents(tx: Transaction, name: str, digest: str) -> None:
     }
     for dependent in sorted(dependents):
         if content_id(name, dependent) in tx.manifests:
-            release(tx, name, dependent)
+            release(tx, name, dependent, seconds)

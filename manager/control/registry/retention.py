@@ -108,7 +108,7 @@ def _remove(tx: Transaction, row: RepositoryManifest) -> None:
     for tag in tags_of(tx, row.repository, row.digest):  # These only attach it to another.
         tx.delete(ImageTag, tag.id)
     tx.delete(RepositoryManifest, row.id)
-    release_dependents(tx, row.repository, row.digest)
+    release_dependents(tx, row.repository, row.digest, 0.0)
 
 
 def due_uploads(view: View, now: float) -> list[str]:

@@ -5,6 +5,7 @@ import http.server
 import json
 import os
 import random
+import socketserver
 import threading
 from urllib.parse import quote
 
@@ -18,7 +19,6 @@ from tests.integration.registry.site import (
     PASSWORD,
     SHOP,
     Client,
-    Image,
     artifact_of,
     digest_of,
     image_of,
@@ -73,15 +73,45 @@ def test_docker_and_skopeo_push_and_pull_and_a_service_needs_no_credentials(site
     assert site.alice("HEAD", "/v2/ops/shop/manifests/1").headers["Docker-Content-Digest"] in pushed
     (data / "certs").mkdir()
     (data / "certs/ca.crt").write_bytes(site.ca.read_bytes())
-    options = [f"--{side}-{option}" for side in ("src", "dest") for option in (f"creds=alice:{PASSWORD}", f"cert-dir={data}/certs")]
+    options = [
+        f"--{side}-{option}"
+        for side in ("src", "dest")
+        for option in (f"creds=alice:{PASSWORD}", f"cert-dir={data}/certs")
+    ]
     target = f"docker://{site.host('m3')}/alice/copy:1"
     env = {"PATH": os.environ["PATH"], "HOME": str(data)}
-    copied = site.run("skopeo", "--insecure-policy", "copy", *options, f"docker://{name}", target, env=env)
+    copied = site.run(
+        "skopeo", "--insecure-policy", "copy", *options, f"docker://{name}", target, env=env
+    )
     assert copied.returncode == 0, copied.stderr
     assert site.alice.tags("alice/copy") == ["1"]
     docker("logout", site.host("m2"))
-    site.cluster.docker("m1", "service", "create", *ON_WORKER, "--name", "shop", name, "sleep", "999")
+    site.cluster.docker(
+        "m1", "service", "create", *ON_WORKER, "--name", "shop", name, "sleep", "999"
+    )
     eventually(lambda: [t for t in tasks_of(site, "shop") if t["Status"]["State"] == "running"])
+
+
+@pytest.fixture(scope="module")
+def deleted(site):
+    """The images of a repository that nothing needs any more, and those that must stay."""
+    site.swarm("repo", "create", "ops/gone", "--keep", "tags=pr-*,last=1")
+    child, used, old, new = (small_image(f"gone {i}") for i in range(4))
+    alice, signature = site.alice, artifact_of(b"gone", "application/signature", child)
+    for image, tag in ((child, ""), (signature, ""), (used, "used"), (old, "pr-1"), (new, "pr-2")):
+        alice.push("ops/gone", image, tag)
+    index = alice.push("ops/gone", index_of([child.entry()]), "multi")
+    site.swarm("service", "create", "--detach", "--replicas=0", "--name=user", "ops/gone:used")
+    for image in (index, used):
+        assert alice.at("m3")("DELETE", f"/v2/ops/gone/manifests/{image.digest}").status == 202
+    return (index, child, signature, old), (used, new)
+
+
+def test_a_deleted_image_is_not_served_although_a_service_keeps_its_blobs(site, deleted):
+    """Neither by its tag nor by a digest."""
+    _, (used, _) = deleted
+    for end in ("manifests/used", f"manifests/{used.digest}", f"blobs/{digest_of(used.blobs[1])}"):
+        assert site.alice("GET", f"/v2/ops/gone/{end}").status == 404
 
 
 def test_chunks_arrive_at_any_manager_and_a_broken_one_is_resumed(site):
@@ -126,9 +156,15 @@ def test_chunks_arrive_at_any_manager_and_a_broken_one_is_resumed(site):
 def test_ranges(site, header, status, part):
     """Several ranges get the whole blob."""
     data = noise(1000, 2)
-    answer = site.alice("GET", site.alice.put_blob("ops/ranges", data).headers["Location"], None, {"Range": header})
+    answer = site.alice(
+        "GET", site.alice.put_blob("ops/ranges", data).headers["Location"], None, {"Range": header}
+    )
     assert answer.status == status
-    assert answer.headers["Content-Range"] == "bytes */1000" if part is None else answer.body == data[part]
+    assert (
+        answer.headers["Content-Range"] == "bytes */1000"
+        if part is None
+        else answer.body == data[part]
+    )
 
 
 def test_bad_input_gets_its_error_and_leaves_nothing(site):
@@ -136,18 +172,27 @@ def test_bad_input_gets_its_error_and_leaves_nothing(site):
     alice, data, image = site.alice, noise(3_000_000, 3), small_image("bad")
     before = site.blob_files("m1")
     uploads = "/v2/ops/bad/blobs/uploads/"
-    assert alice("POST", f"{uploads}?digest={digest_of(b'x')}", data).error == (400, "DIGEST_INVALID")
+    assert alice("POST", f"{uploads}?digest={digest_of(b'x')}", data).error == (
+        400,
+        "DIGEST_INVALID",
+    )
     assert alice("POST", f"{uploads}?digest=md5:12", b"x").error == (400, "DIGEST_INVALID")
     headers = alice.headers() | {"Content-Length": len(data) + 1}
     head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     with alice.connect() as truncated:
-        truncated.sendall(f"POST {uploads}?digest={digest_of(data)} HTTP/1.1\r\n{head}\r\n".encode() + data)
+        truncated.sendall(
+            f"POST {uploads}?digest={digest_of(data)} HTTP/1.1\r\n{head}\r\n".encode() + data
+        )
         eventually(lambda: site.blob_files("m1") - before)
     assert alice("DELETE", alice("POST", uploads).headers["Location"]).status == 204
     path, document = "/v2/ops/bad/manifests/1", json.loads(image.manifest)
     assert alice.put_manifest("ops/bad", image, "1").error == (400, "MANIFEST_BLOB_UNKNOWN")
     assert alice("PUT", path, b" " * (4 << 20) + image.manifest).error == (413, "SIZE_INVALID")
-    odd = [{**document, "manifests": []}, {**document, "Layers": []}, {**document, "schemaVersion": 1}]
+    odd = [
+        {**document, "manifests": []},
+        {**document, "Layers": []},
+        {**document, "schemaVersion": 1},
+    ]
     for text in (b"", b"[]", b"\xff", b"[" * 100_000, *(json.dumps(each).encode() for each in odd)):
         assert alice("PUT", path, text).error == (400, "MANIFEST_INVALID"), text[:200]
     assert alice.put_manifest("ops/bad", image, digest_of(b"x")).error == (400, "DIGEST_INVALID")
@@ -171,13 +216,17 @@ def test_tags_come_in_pages(site):
     none = site.alice("GET", "/v2/ops/pages/tags/list?n=0")
     assert (none.json()["tags"], "Link" in none.headers) == ([], False)
     assert site.alice("GET", "/v2/ops/pages/tags/list?last=c").json()["tags"] == ["D"]
-    assert site.alice("GET", "/v2/_catalog?n=1&last=ops/page").json() == {"repositories": ["ops/pages"]}
+    assert site.alice("GET", "/v2/_catalog?n=1&last=ops/page").json() == {
+        "repositories": ["ops/pages"]
+    }
 
 
 def test_referrers_may_precede_their_subject(site):
     """They are filtered by type, and have the manifests' annotations."""
     image, name = small_image("referrers"), "ops/referrers"
-    sbom, note = (artifact_of(kind.encode(), f"application/{kind}+json", image) for kind in ("sbom", "note"))
+    sbom, note = (
+        artifact_of(kind.encode(), f"application/{kind}+json", image) for kind in ("sbom", "note")
+    )
     assert site.alice.try_push(name, sbom).headers["OCI-Subject"] == image.digest
     site.alice.push(name, image, "1")
     site.alice.push(name, note)
@@ -187,7 +236,9 @@ def test_referrers_may_precede_their_subject(site):
     assert {entry["digest"] for entry in answer.json()["manifests"]} == {sbom.digest, note.digest}
     answer = site.alice("GET", f"{path}?artifactType=application/sbom%2Bjson")
     assert answer.headers["OCI-Filters-Applied"] == "artifactType"
-    assert answer.json()["manifests"] == [sbom.entry(artifactType="application/sbom+json", annotations={"size": "4"})]
+    assert answer.json()["manifests"] == [
+        sbom.entry(artifactType="application/sbom+json", annotations={"size": "4"})
+    ]
     assert site.alice("GET", f"/v2/{name}/referrers/{sbom.digest}").json()["manifests"] == []
     assert site.alice("GET", f"/v2/{name}/referrers/sha256:1").error == (400, "DIGEST_INVALID")
     manifest = site.alice("GET", f"/v2/{name}/manifests/{sbom.digest}")
@@ -200,7 +251,12 @@ def test_a_digest_gives_a_stranger_nothing(site):
     site.post("/access/v1/users", {"Name": "bob", "Password": PASSWORD})
     bob, layer = site.client("bob", PASSWORD), digest_of(image.blobs[1])
     bob.push("bob/own", small_image("own"), "1")
-    for method, end in (("GET", "tags/list"), ("GET", f"blobs/{layer}"), ("DELETE", "manifests/1"), ("POST", "blobs/uploads/")):
+    for method, end in (
+        ("GET", "tags/list"),
+        ("GET", f"blobs/{layer}"),
+        ("DELETE", "manifests/1"),
+        ("POST", "blobs/uploads/"),
+    ):
         hidden, absent = (bob(method, f"/v2/ops/{name}/{end}") for name in ("private", "absent"))
         assert hidden.status == absent.status in {403, 404}
         assert hidden.body == absent.body.replace(b"absent", b"private")
@@ -210,7 +266,10 @@ def test_a_digest_gives_a_stranger_nothing(site):
     assert bob("POST", f"/v2/bob/own/{mount}").status == 202
     assert site.alice("POST", f"/v2/ops/mounted/{mount}").status == 201
     assert bob.put_manifest("bob/own", image).error == (400, "MANIFEST_BLOB_UNKNOWN")
-    assert bob.put_manifest("bob/own", index_of([image.entry()])).error == (400, "MANIFEST_BLOB_UNKNOWN")
+    assert bob.put_manifest("bob/own", index_of([image.entry()])).error == (
+        400,
+        "MANIFEST_BLOB_UNKNOWN",
+    )
     assert bob("GET", "/v2/_catalog").json() == {"repositories": ["bob/own"]}
     assert site.anonymous("GET", "/v2/ops/private/manifests/1").error == (401, "UNAUTHORIZED")
     site.swarm("repo", "update", "--public", "ops/private")
@@ -243,12 +302,17 @@ def test_a_token_is_limited_to_its_scope_and_ends_with_the_password(site):
     carol = site.client("carol", PASSWORD).at("m2")
     image = carol.push("carol/a", small_image("token"), "1")
     challenge = site.anonymous("GET", "/v2/carol/a/tags/list").headers["WWW-Authenticate"]
-    assert challenge == f'Bearer realm="https://{site.host()}/v2/token",service="swarm",scope="repository:carol/a:pull"'
+    assert (
+        challenge
+        == f'Bearer realm="https://{site.host()}/v2/token",service="swarm",scope="repository:carol/a:pull"'
+    )
     token = carol("GET", "/v2/token?service=swarm&scope=repository:carol/a:pull").json()["token"]
     holder = Client(site, "m3", f"Bearer {token}")
     assert holder.has("carol/a", image)
     assert "insufficient_scope" in holder.put_blob("carol/a", b"x").headers["WWW-Authenticate"]
-    assert [holder("GET", path).status for path in ("/v2/carol/b/tags/list", "/v2/token", "/services")] == [401] * 3
+    assert [
+        holder("GET", path).status for path in ("/v2/carol/b/tags/list", "/v2/token", "/services")
+    ] == [401] * 3
     assert Client(site, "m3", f"Bearer {token[:-4]}wxyz")("GET", "/v2/").status == 401
     assert site.client("carol", "wrong")("GET", "/v2/token").error == (401, "UNAUTHORIZED")
     site.post("/access/v1/users/carol/update", {"Password": "another long password"})
@@ -263,13 +327,21 @@ def test_immutable_tags_and_the_quota_hold_for_pushes_and_builds(site, base_laye
     assert site.alice.put_manifest("ops/strict", image, "v1").status == 201
     assert site.alice.try_push("ops/strict", small_image("v2"), "v1").error == (409, "DENIED")
     for reference in ("v1", image.digest):
-        assert site.alice.at("m2")("DELETE", f"/v2/ops/strict/manifests/{reference}").error == (409, "DENIED")
+        assert site.alice.at("m2")("DELETE", f"/v2/ops/strict/manifests/{reference}").error == (
+            409,
+            "DENIED",
+        )
     archive = site.cluster.lab.data / "strict.tar"
     archive.write_bytes(base_layer)
     for tag in ("v1", "built"):
         site.cluster.swarm("m2", "image", "import", str(archive), f"ops/strict:{tag}")
-    assert "immutable" in site.cluster.swarm("m2", "image", "publish", "ops/strict:v1", check=False).stderr
-    assert "immutable" in site.swarm("image", "rm", "--cluster", "ops/strict:v1", check=False).stderr
+    assert (
+        "immutable"
+        in site.cluster.swarm("m2", "image", "publish", "ops/strict:v1", check=False).stderr
+    )
+    assert (
+        "immutable" in site.swarm("image", "rm", "--cluster", "ops/strict:v1", check=False).stderr
+    )
     assert "immutable" in site.swarm("repo", "rm", "--force", "ops/strict", check=False).stderr
     site.cluster.swarm("m2", "image", "publish", "ops/strict:built")
     layer = site.alice("GET", "/v2/ops/strict/manifests/built").json()["layers"][0]["digest"]
@@ -282,8 +354,14 @@ def test_immutable_tags_and_the_quota_hold_for_pushes_and_builds(site, base_laye
 def test_a_service_runs_its_platform_of_an_index_and_follows_pushes(site, base_layer):
     """The second push is a plain image. A layer that a manifest only claims is not taken."""
     name, first = "ops/follow", tar_of({"version": b"one"})
-    images = {kind: site.alice.push(name, image_of(base_layer, first, architecture=kind)) for kind in ("s390x", "amd64")}
-    entries = [image.entry(platform={"os": "linux", "architecture": kind}) for kind, image in images.items()]
+    images = {
+        kind: site.alice.push(name, image_of(base_layer, first, architecture=kind))
+        for kind in ("s390x", "amd64")
+    }
+    entries = [
+        image.entry(platform={"os": "linux", "architecture": kind})
+        for kind, image in images.items()
+    ]
     site.alice.push(name, index_of(entries), "live")
     create = ("service", "create", *ON_WORKER, "--collection", SHOP)
     site.swarm(*create, "--name", "follow", "--label", "swarm.update.on-push=true", f"{name}:live")
@@ -293,7 +371,12 @@ def test_a_service_runs_its_platform_of_an_index_and_follows_pushes(site, base_l
     claimed = [digest_of(base_layer), digest_of(first)]
     site.alice.push(name, image_of(base_layer, tar_of({"other": b""}), diff_ids=claimed), "claimed")
     site.swarm(*create, "--name", "claimed", "--restart-condition", "none", f"{name}:claimed")
-    eventually(lambda: any("is not the layer" in task["Status"].get("Err", "") for task in tasks_of(site, "claimed")))
+    eventually(
+        lambda: any(
+            "is not the layer" in task["Status"].get("Err", "")
+            for task in tasks_of(site, "claimed")
+        )
+    )
 
 
 def test_a_webhook_needs_an_allowed_target_and_is_retried_in_order(site):
@@ -307,7 +390,9 @@ def test_a_webhook_needs_an_allowed_target_and_is_retried_in_order(site):
             self.end_headers()
 
     host = site.cluster.host("w1")
-    with in_network_of(host, lambda: http.server.HTTPServer((host.address, 9000), Receiver)) as server:
+    with in_network_of(
+        host, lambda: socketserver.TCPServer((host.address, 9000), Receiver)
+    ) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
             target = f"http://{host.address}:9000/hooks"
@@ -322,30 +407,21 @@ def test_a_webhook_needs_an_allowed_target_and_is_retried_in_order(site):
         finally:
             server.shutdown()
     events = [json.loads(body) for body, _ in received]
-    assert [(e["action"], e["tag"], e["digest"]) for e in events] == [(action, "1", image.digest) for action in ("push", "push", "delete")]
+    assert [(e["action"], e["tag"], e["digest"]) for e in events] == [
+        (action, "1", image.digest) for action in ("push", "push", "delete")
+    ]
     assert events[0] == events[1]
     assert events[0]["actor"] == "alice"
     body, headers = received[0]
     assert headers["X-Swarm-Signature"] == f"sha256={hmac.digest(b'sesame', body, 'sha256').hex()}"
 
 
-def test_deleting_frees_all_disks_but_keeps_what_a_service_uses(site):
+def test_deleting_frees_all_disks_but_keeps_what_a_service_uses(site, deleted):
     """An index takes its images and their signatures along; a retention rule does the same."""
-    site.swarm("repo", "create", "ops/gone", "--keep", "tags=pr-*,last=1")
-    child, used, old, new = (small_image(f"gone {i}") for i in range(4))
-    alice, signature = site.alice, artifact_of(b"gone", "application/signature", child)
-    for image, tag in ((child, ""), (signature, ""), (used, "used"), (old, "pr-1"), (new, "pr-2")):
-        alice.push("ops/gone", image, tag)
-    alice.push("ops/gone", index := index_of([child.entry()]), "multi")
-    site.swarm("service", "create", "--detach", "--replicas", "0", "--name", "user", "ops/gone:used")
-    for image in (index, used):
-        assert alice.at("m3")("DELETE", f"/v2/ops/gone/manifests/{image.digest}").status == 202
-    assert alice("GET", f"/v2/ops/gone/blobs/{digest_of(used.blobs[1])}").status == 404
-
-    def digests(*images: Image):
-        return {digest_of(data) for image in images for data in (image.manifest, *image.blobs[1:])}
-
-    gone = digests(index, child, signature, old)
-    eventually(lambda: all(gone.isdisjoint(site.blob_files(name)) for name in MANAGERS), within=120)
-    assert all(digests(used, new) <= site.blob_files(name) for name in MANAGERS)
-    assert alice.tags("ops/gone") == ["pr-2"]
+    gone, kept = (
+        {digest_of(data) for image in images for data in (image.manifest, *image.blobs[1:])}
+        for images in deleted
+    )
+    eventually(lambda: all(gone.isdisjoint(site.blob_files(m)) for m in MANAGERS), within=120)
+    assert all(kept <= site.blob_files(name) for name in MANAGERS)
+    assert site.alice.tags("ops/gone") == ["pr-2"]
