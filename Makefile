@@ -108,6 +108,11 @@ cycles: setup
 power-cuts: setup
 	SWARM_POWER_CUTS=100 $(PY) -m pytest tests/integration/cluster/test_image_store.py -k power
 
+# 1,000 pushes to the registry while managers lose power and garbage is collected. `make test-all` does 40.
+.PHONY: pushes
+pushes: setup
+	SWARM_PUSHES=1000 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/registry/test_faults.py
+
 # 1,500 generated specs of each kind against a real daemon; SEED chooses them.
 specs: setup
 	SWARM_SPECS=1500 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py

@@ -70,7 +70,9 @@ def image_of(*tars, architecture="amd64", diff_ids=None):
     """Return a container image with these layers, which runs `sleep`."""
     rootfs = {"type": "layers", "diff_ids": diff_ids or list(map(digest_of, tars))}
     run = {"Cmd": ["sleep", "10000"], "Env": ["PATH=/bin"], "StopSignal": "SIGKILL"}
-    config = json.dumps({"os": "linux", "architecture": architecture, "config": run, "rootfs": rootfs})
+    config = json.dumps(
+        {"os": "linux", "architecture": architecture, "config": run, "rootfs": rootfs}
+    )
     layers = [gzip.compress(tar, 1, mtime=0) for tar in tars]
     manifest = {"schemaVersion": 2, "mediaType": MANIFEST}
     manifest["config"] = descriptor(CONFIG, config.encode())
@@ -95,7 +97,9 @@ def artifact_of(data, artifact_type, subject=None):
 
 def index_of(entries):
     """Return an index of descriptors."""
-    return Image(json.dumps({"schemaVersion": 2, "mediaType": INDEX, "manifests": entries}).encode())
+    return Image(
+        json.dumps({"schemaVersion": 2, "mediaType": INDEX, "manifests": entries}).encode()
+    )
 
 
 class Answer(NamedTuple):
@@ -228,7 +232,9 @@ class Site:
 
     def client(self, name, password):
         """Return a client of m1 that sends a name and a password."""
-        return Client(self, "m1", f"Basic {base64.b64encode(f'{name}:{password}'.encode()).decode()}")
+        return Client(
+            self, "m1", f"Basic {base64.b64encode(f'{name}:{password}'.encode()).decode()}"
+        )
 
     def account(self, name, role=""):
         """Create a service account with a role on `SHOP`; return a client with its API token."""

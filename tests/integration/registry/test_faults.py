@@ -1,0 +1,99 @@
+"""Pushes while managers lose power and garbage is collected; `make pushes` runs 1,000."""
+
+import contextlib
+import http.client
+import itertools
+import os
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.integration.cluster.conftest import _eventually as eventually
+from tests.integration.registry.site import digest_of, image_of, registry_site, tar_of
+
+pytestmark = pytest.mark.integration
+PUSHES = int(os.environ.get("SWARM_PUSHES", "40"))
+SEED = int(os.environ.get("SWARM_SEED", "1"))
+MANAGERS = ("m1", "m2", "m3")
+PUSHERS = 4
+PUSHES_PER_FAULT = 25
+NAME = "ops/faults"
+
+
+def image_number(number):
+    """Return an image whose first layer returns every 20 images, when it may be garbage."""
+    shared = tar_of({"shared": random.Random(number % 20).randbytes(200_000)})
+    return image_of(shared, tar_of({"own": random.Random(-number).randbytes(50_000)}))
+
+
+def persistently(site, rng, request, statuses):
+    """Repeat a request at random managers, as a client behind a load balancer would."""
+
+    def has_succeeded():
+        # The host of a manager without power has no network to connect from.
+        with contextlib.suppress(OSError, http.client.HTTPException, TypeError):
+            return request(site.alice.at(rng.choice(MANAGERS))).status in statuses
+        return False
+
+    eventually(has_succeeded, within=120)
+
+
+def push_as_docker_does(client, image, tag):
+    """Upload only the blobs that the registry does not report."""
+    for blob in image.blobs:
+        if client("HEAD", f"/v2/{NAME}/blobs/{digest_of(blob)}").status != http.HTTPStatus.OK:
+            client.put_blob(NAME, blob)
+    return client.put_manifest(NAME, image, tag)
+
+
+def lose_power(site, victim):
+    """Cut a manager's power, and start it without the blobs that it wrote last.
+
+    The lab keeps what was not synced, so this does the worst that a power cut could.
+    """
+    site.cluster.lab.kill(victim)
+    for path in (site.cluster.host(victim).state / "blobs/sha256").iterdir():
+        if time.time() - path.stat().st_mtime < 1:
+            path.unlink()
+    time.sleep(2)
+    site.cluster.lab.start(victim)
+
+
+def test_no_acknowledged_image_is_lost():
+    """Two of three images are deleted again, so blobs are removed while others name them."""
+    numbers, kept, done = itertools.count(1), {}, threading.Semaphore(0)
+
+    def push_all(site, seed):
+        rng = random.Random(seed)
+        while (number := next(numbers)) <= PUSHES:
+            image, tag = image_number(number), str(number)
+            persistently(site, rng, lambda client: push_as_docker_does(client, image, tag), {201})  # noqa: B023 -- called at once
+            if rng.randrange(3):
+                path = f"/v2/{NAME}/manifests/{image.digest}"
+                persistently(site, rng, lambda client: client("DELETE", path), {202, 404})  # noqa: B023 -- the same
+            else:
+                kept[tag] = image
+            done.release()
+            time.sleep(rng.uniform(0.2, 0.6))
+
+    with registry_site("rf", 3, 0) as site, ThreadPoolExecutor(PUSHERS) as pool:
+        site.swarm("repo", "create", NAME)
+        pushers = [pool.submit(push_all, site, SEED * 100 + i) for i in range(PUSHERS)]
+        for fault in range(PUSHES // PUSHES_PER_FAULT):
+            assert all(done.acquire(timeout=150) for _ in range(PUSHES_PER_FAULT // 2))
+            lose_power(site, MANAGERS[fault % 3])
+            assert all(done.acquire(timeout=150) for _ in range(PUSHES_PER_FAULT // 2))
+        for pusher in pushers:
+            pusher.result()
+        assert len(kept) >= PUSHES // 10
+        for manager in MANAGERS:
+            client = site.alice.at(manager)
+            persistently(site, random.Random(0), lambda _: client("GET", "/v2/"), {200})  # noqa: B023 -- the same
+            assert sorted(client.tags(NAME)) == sorted(kept)
+            for tag, image in kept.items():
+                assert client("GET", f"/v2/{NAME}/manifests/{tag}").body == image.manifest
+                for blob in image.blobs:
+                    assert client("GET", f"/v2/{NAME}/blobs/{digest_of(blob)}").body == blob
