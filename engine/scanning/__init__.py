@@ -1,0 +1,1 @@
+"""The handlers of the routes for scans, advisories and dismissals."""

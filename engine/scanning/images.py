@@ -1,0 +1,181 @@
+"""Scans an image by its name, exports its SBOM, and lists the findings of many."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager
+from functools import cache
+from pathlib import Path
+
+from aiohttp import web
+
+from engine.gate.rights import rights_of
+from engine.gate.targets import resource_of
+from engine.gate.visibility import visibility_of
+from engine.requests import CLOCK, backend_of, flag, registry_auth
+from engine.routes.imageaccess import images_with, reading_access
+from engine.routes.imagestore import file_pieces
+from engine.scanning.convert import dismissals_for, repository_of
+from manager.access.places import collection_of_service
+from manager.access.rights import Rights
+from manager.store import View
+from manager.store.repositories import collections_with, find_manifest, split_name, subject_of_tag
+from manager.vulns.running import Running, is_scannable, running_tasks
+from manager.vulns.sources import LocalImage, RemoteImage, Source, StoredImage, TaskImage
+from manager.vulns.subjects import Selection, Subject
+from proto.errors import InvalidError, NotFoundError, SwarmError, with_message
+from proto.objects import ScanReport
+from proto.references import has_host
+from proto.scans import SEVERITIES, UNKNOWN, WireDismissal
+from proto.text import printable, quoted
+
+_SCAN, _INSPECT, _LIST = "image.scan", "vuln.inspect", "vuln.list"
+
+
+async def _send(
+    request: web.Request, report: AbstractAsyncContextManager[Path], kind: str
+) -> web.StreamResponse:
+    async with report as path:
+        response = web.StreamResponse(headers={"Content-Type": kind})
+        response.content_length = path.stat().st_size
+        await response.prepare(request)
+        async with contextlib.aclosing(file_pieces(path)) as pieces:
+            async for piece in pieces:
+                await response.write(piece)
+    return response
+
+
+def stored_image(view: View, rights: Rights, name: str) -> tuple[str, set[str]] | None:
+    """Return the digest and collections of a name in the store; None if absent or hidden."""
+    parts = split_name(view, name)
+    image = None if parts is None else find_manifest(view, parts[0], parts[2] or parts[1])
+    if parts is None or image is None:
+        return None
+    paths = collections_with(view, parts[0], image)
+    if tag := None if parts[2] else view.image_tags.get(f"{parts[0]}:{parts[1]}"):
+        paths = {tag.collection}
+    paths = {path for path in paths if rights.allows(_INSPECT, path)}
+    return (image.id, paths) if paths else None
+
+
+def _source(request: web.Request, view: View, name: str) -> tuple[Source, set[str]]:
+    """Find an image and its collections: in the store, here, in a task or in its registry.
+
+    Whoever may see an image of the store gets its findings. A new scan needs `image.scan`.
+    """
+    rights = rights_of(request)
+    if not name:
+        raise InvalidError("the name of the image is missing")
+    if found := stored_image(view, rights, name):
+        digest, paths = found
+        if digest not in view.table(ScanReport) and not any(
+            rights.allows(_SCAN, path) for path in paths
+        ):
+            rights.require(_SCAN, min(paths), "this image, which has not been scanned yet,")
+        return StoredImage(digest), paths
+    access = reading_access(request, _SCAN)
+    images = images_with(request, access, for_use=False)
+    if images.has(name):
+        return LocalImage(name, access), set(images.resolve(name).collections)
+    for task in running_tasks(view):
+        path = collection_of_service(task.service)
+        if name in {task.image, task.image.partition("@")[0]} and rights.allows(_SCAN, path):
+            return StoredImage(task.digest) if task.digest else TaskImage(task), {path}
+    if not has_host(name) or split_name(view, name) is not None:
+        hint = "" if has_host(name) else "; for Docker Hub, begin the name with docker.io/"
+        message = f"no such image in the cluster's store, on this manager or in a task{hint}"
+        raise NotFoundError("image", name, message)
+    rights.require(_SCAN, access.collection)
+    return RemoteImage(name, registry_auth(request), access.has_host_access), {access.collection}
+
+
+@contextlib.contextmanager
+def _naming(name: str) -> Iterator[None]:
+    try:
+        yield
+    except SwarmError as error:
+        raise with_message(error, f"cannot scan {printable(name, 300)}: {error.message}") from error
+
+
+async def scan(request: web.Request) -> web.StreamResponse:
+    """Respond with the findings of an image."""
+    backend, name = backend_of(request), request.query.get("name", "")
+    view = backend.control().cluster.state()
+    with _naming(name):
+        source, paths = _source(request, view, name)
+        dismissals = dismissals_for(
+            view, paths, repository_of(view, name), request.app[CLOCK].wall()
+        )
+        subject = Subject(image=name, dismissals=dismissals)
+        report = backend.scanner.scan(source, subject, request.query.get("platform", ""))
+        return await _send(request, report, "application/json")
+
+
+async def sbom(request: web.Request) -> web.StreamResponse:
+    """Respond with the CycloneDX document of an image."""
+    backend, name = backend_of(request), request.query.get("name", "")
+    view = backend.control().cluster.state()
+    with _naming(name):
+        source, _ = _source(request, view, name)
+        document = backend.scanner.sbom(source, name, request.query.get("platform", ""))
+        return await _send(request, document, "application/vnd.cyclonedx+json")
+
+
+def _selection(request: web.Request) -> Selection:
+    severity = request.query.get("severity", "").lower() or UNKNOWN
+    if severity not in SEVERITIES:
+        raise InvalidError(
+            f"invalid severity {quoted(severity)}: use one of {', '.join(SEVERITIES)}"
+        )
+    return Selection(
+        severity_min=severity,
+        vulnerability=request.query.get("id", "").strip(),
+        is_dismissed=flag(request, "dismissed"),
+    )
+
+
+def _visible_tasks(request: web.Request, view: View) -> list[Running]:
+    visibility, rights = visibility_of(request), rights_of(request)
+    tasks = visibility.rows_in(
+        list(running_tasks(view)),
+        lambda task: resource_of("service", task.service),
+        lambda task: collection_of_service(task.service),
+    )
+    return [task for task in tasks if rights.allows(_LIST, collection_of_service(task.service))]
+
+
+async def list_findings(request: web.Request) -> web.StreamResponse:
+    """Respond with the findings of the running services, and of the images in the store."""
+    backend, rights, now = backend_of(request), rights_of(request), request.app[CLOCK].wall()
+    view, selection = backend.control().cluster.state(), _selection(request)
+    tasks = _visible_tasks(request, view)
+
+    @cache
+    def dismissals(repository: str, *paths: str) -> tuple[WireDismissal, ...]:
+        return dismissals_for(view, paths, repository, now)
+
+    groups: dict[tuple[str, str], list[Running]] = {}
+    for task in tasks:
+        groups.setdefault((task.service.id, task.digest or task.key), []).append(task)
+    subjects = []
+    for (_, key), (first, *others) in groups.items():
+        name, repository = first.image.partition("@")[0], repository_of(view, first.image)
+        owners = stored_image(view, rights, first.image) if first.digest else None
+        paths = {collection_of_service(first.service), *(owners[1] if owners else ())}
+        subject = Subject(
+            image=name,
+            service=first.service.spec.name,
+            report=key,
+            platforms=tuple(sorted({task.platform for task in (first, *others)})),
+            dismissals=dismissals(repository, *sorted(paths)),
+        )
+        subjects.append(subject)
+    for tag in () if flag(request, "running") else view.image_tags:
+        is_image = not subject_of_tag(tag.tag) and is_scannable(view, view.images.get(tag.digest))
+        if is_image and rights.allows(_LIST, tag.collection):
+            known = dismissals(tag.repository, tag.collection)
+            subjects.append(Subject(image=tag.id, report=tag.digest, dismissals=known))
+    return await _send(
+        request, backend.scanner.findings(subjects, tasks, selection), "application/json"
+    )

@@ -1,0 +1,1 @@
+"""Inventories, advisories and findings. Everything here is pure."""

@@ -1,0 +1,30 @@
+"""What a report is asked about. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+
+from proto.scans import UNKNOWN, WireDismissal
+
+
+class Subject(msgspec.Struct, frozen=True, kw_only=True):
+    """An image, or a service with one of the images that it runs.
+
+    Attributes:
+        report: the ID of its `ScanReport`; "" if that is not known yet.
+        platforms: those of the service's nodes, such as `linux/amd64`.
+    """
+
+    image: str
+    service: str = ""
+    report: str = ""
+    platforms: tuple[str, ...] = ()
+    dismissals: tuple[WireDismissal, ...] = ()
+
+
+class Selection(msgspec.Struct, frozen=True, kw_only=True):
+    """Which findings are listed; `vulnerability` is a CVE or an advisory."""
+
+    severity_min: str = UNKNOWN
+    vulnerability: str = ""
+    is_dismissed: bool = False

@@ -1,0 +1,1 @@
+"""Scans images and imports advisories on a manager."""
