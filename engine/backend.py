@@ -55,6 +55,7 @@ from worker.summary import ContainerSummary
 from worker.volumes import VolumeStore
 
 if TYPE_CHECKING:
+    from engine.scanning.api import Scanner
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
 
@@ -418,6 +419,10 @@ class Backend(Protocol):
     @property
     def cluster_images(self) -> ImageStoreAccess:
         """The cluster's image store."""
+
+    @property
+    def scanner(self) -> Scanner:
+        """The scanner for vulnerabilities; it works only on a manager."""
 
     @property
     def node_id(self) -> str:

@@ -137,6 +137,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "blobs"
 
     @property
+    def scans_dir(self) -> Path:
+        """The temporary files of a manager's scanner."""
+        return self.state_dir / "scans"
+
+    @property
     def fetched_dir(self) -> Path:
         """The records of the images that this node has fetched from the cluster's store."""
         return self.images_dir / "fetched"

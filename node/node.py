@@ -101,6 +101,7 @@ if TYPE_CHECKING:
 if TYPE_CHECKING:
     from node.images.service import ClusterImages
     from node.manager import Manager
+    from node.scanning.scanner import Scanner
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -185,6 +186,8 @@ class SwarmNode:
         self._parts.builds.start()
         if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
             self._parts.cluster_images()  # It removes what is not needed any more.
+        if any(self.config.scans_dir.glob("*")):
+            self._parts.scanner()  # It removes the files of scans that were cut short.
         try:
             identity = read_identity(self._parts.config.identity_file)
         except SwarmError as error:
@@ -488,6 +491,11 @@ class SwarmNode:
     def cluster_images(self) -> ClusterImages:
         """The cluster's image store."""
         return self._parts.cluster_images()
+
+    @property
+    def scanner(self) -> Scanner:
+        """The scanner for vulnerabilities."""
+        return self._parts.scanner()
 
     @property
     def volumes(self) -> VolumeStore:

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from node.images.service import ClusterImages
     from node.manager import Manager
     from node.portwatch import PortWatch
+    from node.scanning.scanner import Scanner
     from node.taskapi import TaskCalls
 
 
@@ -87,6 +88,7 @@ class Parts:
         self._clock = clock
         self._rng = rng
         self._cluster_images: ClusterImages | None = None
+        self._scanner: Scanner | None = None
         self._task_calls: TaskCalls | None = None
         self._port_watch: PortWatch | None = None
         self.make_app: Callable[[], web.Application] | None = None
@@ -192,6 +194,8 @@ class Parts:
         await self._containers.stop()
         if self.resources.standalone is not None:
             await self.resources.standalone.close()
+        if self._scanner is not None:
+            await self._scanner.close()
         if self._cluster_images is not None:
             await self._cluster_images.close()
         await self._runtime.close()
@@ -205,6 +209,16 @@ class Parts:
 
             self._cluster_images = ClusterImages(self, self._images, self._clock, self._rng)
         return self._cluster_images
+
+    def scanner(self) -> Scanner:
+        """Return the scanner for vulnerabilities; its code is loaded at the first call."""
+        if self._scanner is None:
+            from node.scanning.scanner import Scanner  # noqa: PLC0415 -- see above
+
+            files, root = self.cluster_images().files, self.config.scans_dir
+            containers = self.resources.containers
+            self._scanner = Scanner(files, self._images, containers, root, self._clock)
+        return self._scanner
 
     def task_calls(self) -> TaskCalls:
         """Return what serves the API sockets of tasks; its code is loaded at the first call."""

@@ -8,6 +8,7 @@ from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.levels import IMAGE_STORE_LEVEL, REGISTRY_LEVEL
 from proto.objects import ClusterImage, ContainerSpec
 from proto.registry import RecordBlob, RecordManifest
+from proto.scanchanges import ScanChange
 from proto.storenames import PUSHED, STORE_LABEL, publication_line
 
 
@@ -82,5 +83,5 @@ class CopyReport(msgspec.Struct, frozen=True, tag=True):
     lacking: dict[str, str] = {}
 
 
-StoreChange = Upload | SetName | MoveName | CopyReport | RecordBlob | RecordManifest
+StoreChange = Upload | SetName | MoveName | CopyReport | RecordBlob | RecordManifest | ScanChange
 """What a manager asks the leader to store."""

@@ -30,6 +30,7 @@ from proto.imagestore import CopyReport, MoveName, SetName, StoreChange, Upload
 from proto.objects import ClusterImage, ImageTag
 from proto.references import is_digest
 from proto.registry import RecordBlob, RecordManifest
+from proto.scanchanges import ScanChange
 from proto.storenames import store_name
 from proto.text import printable
 
@@ -78,6 +79,10 @@ class ImageControl:
                     contents.record_blob(tx, manager_id, change)
                 case RecordManifest(destination=to, digest=digest, tag=tag):
                     contents.record_manifest(tx, to, _durable(tx, digest, managers), tag)
+                case ScanChange():
+                    from manager.vulns.state import apply_change  # noqa: PLC0415 -- when scanning
+
+                    apply_change(tx, change)
                 case _:
                     assert_never(change)
             return 0
