@@ -263,7 +263,12 @@ UPDATE_TIMEOUT = Period(
     "time an updated task may take to reach the running state; 0 means no limit",
 )
 PERIODS = (DRAIN_DELAY, DRAIN_TIMEOUT, STARTING_DEADLINE, UPDATE_TIMEOUT)
-CHOICES = (CANARY, AFFINITY, CLIENT_SOURCE, FILE_UPDATE, OVERLAP, STRATEGY)
+UPDATE_ON_PUSH = Choice(
+    "swarm.update.on-push",
+    ("false", "true"),
+    "whether the service is updated whenever its tag in the cluster's registry gets another image",
+)
+CHOICES = (UPDATE_ON_PUSH, CANARY, AFFINITY, CLIENT_SOURCE, FILE_UPDATE, OVERLAP, STRATEGY)
 VERSIONS_KEPT = Count(
     "swarm.versions.kept",
     5,

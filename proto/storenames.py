@@ -14,9 +14,6 @@ STORE_LABEL = "swarm.image.store"
 BUILT, PUSHED = "cluster", "registry"
 """Its values. Nodes need `REGISTRY_LEVEL` for an image that was pushed, or is an index."""
 
-ON_PUSH_LABEL = "swarm.update.on-push"
-"""The label of a service that is updated whenever its tag is pushed."""
-
 STORE_PATH = "/imagestore/v1"
 
 

@@ -14,16 +14,27 @@ from aiohttp import web
 
 from engine.attempts import Kind
 from engine.convert import registry as wire
+from engine.gate.policy import Resource
+from engine.gate.rights import state_of
 from engine.gate.route import UPLOAD, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import Scope, Target, created, listed, whole
 from engine.requests import body_decoder
 from engine.routes.lazy import lazy
+from proto.collections import ROOT
 from proto.registry import REGISTRY_PATH
+
+
+async def _lookup(request: web.Request, name: str) -> Resource:
+    view = state_of(request)
+    row = None if view is None else view.repositories.get(name)
+    return Resource("repo", name=name, collection=ROOT if row is None else row.collection)
+
 
 _REPOSITORY = Target(
     "repo",
     Scope.EXISTING,
     lambda request, _: (request.match_info["name"],),
+    _lookup,
     is_exact=True,
     may_be_absent=True,
 )

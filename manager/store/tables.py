@@ -18,6 +18,7 @@ import immutables
 import msgspec
 
 from proto.autoscaling import AUTOSCALE
+from proto.choices import UPDATE_ON_PUSH
 from proto.collections import ROOT
 from proto.errors import InvariantViolationError, UnavailableError
 from proto.fixed_addresses import has_fixed_address
@@ -69,7 +70,6 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.states import TaskState
-from proto.storenames import ON_PUSH_LABEL
 
 T = TypeVar("T", bound=Object)
 
@@ -277,7 +277,10 @@ SERVICES = TableSpec(
         _STACK,
         Index("image", lambda service: _stored_images(service.spec, service.previous_spec)),
         Index("collection", _service_collection),
-        Index("on_push", lambda service: (True,) if ON_PUSH_LABEL in service.spec.labels else ()),
+        Index(
+            "on_push",
+            lambda service: (True,) if UPDATE_ON_PUSH.label in service.spec.labels else (),
+        ),
     ),
 )
 SPEC_VERSIONS = TableSpec(

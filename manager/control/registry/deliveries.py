@@ -9,9 +9,9 @@ import msgspec
 
 from manager.store import Transaction, View
 from manager.store.repositories import split_name, subject_of_tag
+from proto.choices import UPDATE_ON_PUSH
 from proto.imagestore import stored_digest
 from proto.objects import Delivery, Repository, Service
-from proto.storenames import ON_PUSH_LABEL
 
 ATTEMPTS_MAX = 12
 RETRY_SECONDS_MIN = 2.0
@@ -58,7 +58,7 @@ def _make_room(tx: Transaction, name: str) -> None:
 def followed_tag(view: View, service: Service) -> tuple[str, str] | None:
     """Return the repository and tag whose pushes update a service."""
     container = service.spec.task.container
-    is_wanted = service.spec.labels.get(ON_PUSH_LABEL, "").lower() in {"true", "1"}
+    is_wanted = UPDATE_ON_PUSH.of(service.spec.labels) == "true"
     parts = split_name(view, container.image) if is_wanted and stored_digest(container) else None
     return None if parts is None or not parts[1] else parts[:2]
 

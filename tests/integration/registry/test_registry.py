@@ -202,6 +202,22 @@ def test_bad_input_gets_its_error_and_leaves_nothing(site):
     eventually(lambda: site.blob_files("m1") <= before)
 
 
+def test_a_full_disk_rejects_an_upload_of_unknown_length(site):
+    """The upload is discarded with its file."""
+    host, alice = site.cluster.host("m3"), site.alice.at("m3")
+    assert alice.put_blob("ops/full", b"small").status == 201
+    scratch = str(host.state / "blobs/tmp")
+    host.exec("mount", "-t", "tmpfs", "-o", "size=4m", "none", scratch)
+    try:
+        url = alice("POST", "/v2/ops/full/blobs/uploads/").headers["Location"]
+        answer = alice("PATCH", url, iter([bytes(1 << 20)] * 4))
+        assert (answer.status, b"no space left on device" in answer.body) == (507, True)
+        assert alice("GET", url).error == (404, "BLOB_UPLOAD_UNKNOWN")
+        eventually(lambda: not host.exec("ls", scratch).stdout)
+    finally:
+        host.exec("umount", "--lazy", scratch)
+
+
 def test_tags_come_in_pages(site):
     """The order ignores case."""
     image = site.alice.push("ops/pages", small_image("pages"), "b")
