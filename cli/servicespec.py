@@ -36,6 +36,7 @@ from proto.choices import (
     STARTING_DEADLINE,
     STRATEGY,
     TIME_ZONE,
+    UPDATE_ON_PUSH,
     UPDATE_TIMEOUT,
     Choice,
     Count,
@@ -332,8 +333,9 @@ _CHOICES: Mapping[str, Choice | Count | HostAddress | Period | SignalName] = {
 def apply_choices(spec: Spec, flags: Flags) -> None:
     """Set the labels by which a service chooses (`proto/choices.py`)."""
     chosen: dict[str, str] = {}
-    if "update-canary" in flags:
-        chosen[CANARY.label] = "true" if flags.is_on("update-canary") else "false"
+    for name, switch in (("update-canary", CANARY), ("update-on-push", UPDATE_ON_PUSH)):
+        if name in flags:
+            chosen[switch.label] = "true" if flags.is_on(name) else "false"
     for name, choice in _CHOICES.items():
         if name in flags:
             chosen[choice.label] = flags.text(name)

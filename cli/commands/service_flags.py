@@ -243,6 +243,7 @@ COMMON: tuple[Flag, ...] = (
         "",
         "Monitor the first updated tasks as a canary before updating the rest (default true)",
     ),
+    Flag("update-on-push", "", "Update the service whenever its tag in the cluster is pushed"),
     Flag(
         "schedule",
         "string",

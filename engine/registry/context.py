@@ -19,7 +19,7 @@ from manager.control.registry.access import (
     readable_collections,
 )
 from manager.store import View
-from manager.store.repositories import find_manifest, repository_name
+from manager.store.repositories import find_manifest, images_with_blob, repository_name
 from proto.errors import InvalidError, PreconditionError
 from proto.levels import REGISTRY_LEVEL
 from proto.objects import ApiToken, ClusterImage, ImageBlob, content_id
@@ -59,7 +59,7 @@ class Readable(NamedTuple):
 
     def blob(self, digest: str) -> Located | None:
         """Return a configuration or layer of one of its manifests, or an uploaded blob."""
-        for image in self.view.images.find("blob", digest):
+        for image in images_with_blob(self.view, self.name, digest):
             if may_read(self.view, self.collections, self.name, image):
                 return Located(image, next(blob for blob in image.blobs if blob.digest == digest))
         row = self.view.uploads.get(content_id(self.name, digest))

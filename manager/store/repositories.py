@@ -7,7 +7,7 @@ image, which has only a tag, is in the repository of its name, even if that has 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -87,6 +87,15 @@ def manifests_of(view: View, repository: str) -> list[ClusterImage]:
     digests = {row.digest for row in view.manifests.find("repository", repository)}
     digests.update(tag.digest for tag in view.image_tags.find("repository", repository))
     return [image for image in map(view.images.get, digests) if image is not None]
+
+
+def images_with_blob(view: View, repository: str, digest: str) -> Iterable[ClusterImage]:
+    """Return manifests with a blob: at least those of a repository, by the shorter search."""
+    size = sum(table.count("repository", repository) for table in (view.manifests, view.image_tags))
+    if view.images.count("blob", digest) <= size:
+        return view.images.find("blob", digest)
+    own = manifests_of(view, repository)
+    return (image for image in own if any(blob.digest == digest for blob in image.blobs[1:]))
 
 
 def referrers(view: View, repository: str, digest: str) -> list[ClusterImage]:

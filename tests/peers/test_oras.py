@@ -38,12 +38,12 @@ def test_oras_pushes_attaches_copies_and_deletes():
         oras("pull", "-o", "out", f"{host}/alice/chart:copy")
         assert (data / "out/chart.tgz").read_bytes() == content
         site.alice.push("ops/chart", small_image("image"), "image")
-        oras("manifest", "index", "create", f"{host}/ops/chart:multi", "image", "1")
+        oras("tag", f"{host}/ops/chart:image", "other")
         assert oras("repo", "tags", f"{host}/ops/chart").split() == [
             "1",
             "image",
             "latest",
-            "multi",
+            "other",
         ]
         assert oras("repo", "ls", host).split() == ["alice/chart", "ops/chart"]
         oras("manifest", "delete", "--force", f"{host}/alice/chart:copy")

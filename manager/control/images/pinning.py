@@ -20,7 +20,7 @@ from proto.imagestore import level_for_image, stored_digest
 from proto.objects import ClusterImage, ImageTag, Node, NodeState, Platform, ServiceSpec
 from proto.objects.images import ARTIFACT, DATA
 from proto.references import has_host, with_tag
-from proto.storenames import BUILT, PUSHED, STORE_LABEL
+from proto.storenames import BUILT, PUSHED, STORE_LABEL, store_name
 from proto.text import printable
 
 replace = msgspec.structs.replace
@@ -95,7 +95,9 @@ def pinned(
     if image is None:
         return _labelled(spec, "")
     if "@" not in text:
-        container = replace(task.container, image=f"{with_tag(text)}@{image.id}")
+        container = replace(
+            task.container, image=f"{store_name(text) or with_tag(text)}@{image.id}"
+        )
         spec = replace(spec, task=replace(task, container=container))
     inherited = () if former is None else former.task.placement.platforms
     if task.placement.platforms in {(), inherited}:

@@ -380,7 +380,7 @@ def test_a_service_runs_its_platform_of_an_index_and_follows_pushes(site, base_l
     ]
     site.alice.push(name, index_of(entries), "live")
     create = ("service", "create", *ON_WORKER, "--collection", SHOP)
-    site.swarm(*create, "--name", "follow", "--label", "swarm.update.on-push=true", f"{name}:live")
+    site.swarm(*create, "--name", "follow", "--update-on-push", f"{name}:live")
     eventually(lambda: version_in(site, "follow") == "one")
     site.alice.at("m2").push(name, image_of(base_layer, tar_of({"version": b"two"})), "live")
     eventually(lambda: version_in(site, "follow") == "two")
