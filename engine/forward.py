@@ -38,10 +38,12 @@ from engine.middleware import NOT_LEADER, REFUSAL, UNKNOWN
 from engine.ownnetworks import concerns_this_node
 from engine.peers import Peers
 from engine.requests import ATTEMPT, CALLER, RNG, Attempt, backend_of, body_bytes
+from engine.trust.hooks import has_policies
 from proto.errors import LockedError, NotLeaderError, ResourceExhaustedError, UnavailableError
 from proto.ids import NodeID, new_id
 from proto.json_text import JsonError, decode_json
 from proto.managers import ManagerPeer
+from proto.trust import REVIEW_SECONDS_MAX
 
 # Source: moby daemon/cluster/cluster.go (swarmRequestTimeout).
 PAUSE_SECONDS_MAX = 20.0
@@ -57,6 +59,7 @@ REPEAT = "Swarm-Repeat"
 SELF = "self"
 JOIN_PREFIX = "/join/"
 
+_REVIEWED = ("service.create", "service.update", "stack.deploy", "stack.rollback")
 _SENT_HEADERS = ("Content-Type", "X-Registry-Auth")
 _PASSED_HEADERS = ("Content-Type", "Warning")
 
@@ -186,7 +189,7 @@ class Forwarder:
         lost = f"lost the connection to the leader {leader.node_id} ({leader.address})"
         try:
             async with (
-                self._watch.while_leading(leader, ANSWER_SECONDS_MAX),
+                self._watch.while_leading(leader, _answer_seconds(request)),
                 self._session.ask(
                     leader,
                     request.method,
@@ -254,6 +257,12 @@ async def _answer_here(
         raise
     except UnavailableError as error:
         return _Unsettled(Ended.UNKNOWN, error.message)
+
+
+def _answer_seconds(request: web.Request) -> float:
+    """Give the leader time to check the images of a request, if there is a policy."""
+    is_reviewed = declared(request).action in _REVIEWED and has_policies(request)
+    return ANSWER_SECONDS_MAX + (REVIEW_SECONDS_MAX if is_reviewed else 0.0)
 
 
 def _is_for_joining(request: web.Request) -> bool:

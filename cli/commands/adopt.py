@@ -78,13 +78,19 @@ def _contents(directory: str, there: Inventory) -> dict[str, bytes]:
         raise CommandError(f"open {error.filename or directory}: {system_reason(error)}") from error
 
 
-def _checked(engine: Engine, plan: list[Adoption]) -> list[Adoption]:
+def _headers(flags: Flags, step: Adoption) -> dict[str, str]:
+    if step.kind != "service":
+        return {}
+    return registry_headers(flags, step.body["TaskTemplate"]["ContainerSpec"]["Image"])
+
+
+def _checked(engine: Engine, flags: Flags, plan: list[Adoption]) -> list[Adoption]:
     """Leave behind what the daemon would refuse, so that the plan says so before it is agreed."""
 
     def check(step: Adoption) -> Adoption:
         if step.action == "make" and step.kind in {"network", "service"}:
             try:
-                engine.post(f"/checks/v1/{step.kind}", step.body)
+                engine.post(f"/checks/v1/{step.kind}", step.body, headers=_headers(flags, step))
             except DaemonError as error:
                 # An older daemon lacks the route, and refuses only when the object is made.
                 if not error.is_not_found:
@@ -95,7 +101,7 @@ def _checked(engine: Engine, plan: list[Adoption]) -> list[Adoption]:
 
 
 def _make(console: Console, flags: Flags, step: Adoption) -> None:
-    engine, headers = console.engine, {}
+    engine = console.engine
     if step.kind == "node":
         node = engine.get(f"/nodes/{step.body['ID']}")
         spec = {**node["Spec"], "Labels": step.body["Labels"] | (node["Spec"].get("Labels") or {})}
@@ -106,8 +112,7 @@ def _make(console: Console, flags: Flags, step: Adoption) -> None:
         for kind, one in file_references(step.body):
             name = quoted(one[f"{kind.title()}Name"])
             one[f"{kind.title()}ID"] = engine.get(f"/{kind}s/{name}")["ID"]
-        headers = registry_headers(flags, step.body["TaskTemplate"]["ContainerSpec"]["Image"])
-    answer = engine.post(f"/{step.kind}s/create", step.body, headers=headers)
+    answer = engine.post(f"/{step.kind}s/create", step.body, headers=_headers(flags, step))
     common.print_warnings(console, answer)
 
 
@@ -140,7 +145,7 @@ def _adopt(console: Console, flags: Flags, _arguments: list[str]) -> None:
     there = _read_docker(flags.text("from"), console.engine.get("/swarm")["ID"])
     contents = _contents(flags.text("secrets"), there)
     plan = plan_adoption(there, _inventory(console.engine), contents, runs_jobs=flags.is_on("jobs"))
-    plan = _checked(console.engine, plan)
+    plan = _checked(console.engine, flags, plan)
     rows = [(one.action, one.kind, one.name, "; ".join(one.notes)) for one in plan]
     console.write(layout([("PLAN", "KIND", "NAME", "NOTES"), *rows]))
     console.line("\nImages, volume data and registry credentials are not copied.")

@@ -64,6 +64,7 @@ from engine.routes.imageaccess import (
     writing_access,
 )
 from engine.streams import with_progress
+from engine.trust.hooks import has_policies
 from engine.uploads import upload_of
 from proto.collections import ROOT
 from proto.errors import InvalidError, NotImplementedYetError, SwarmError
@@ -344,7 +345,11 @@ async def _pull(request: web.Request) -> web.StreamResponse:
         if reference.is_name_only:
             tagged = await store.registry_tags(reference, auth=auth, progress=show)
         for each in tagged:
-            await store.pull(each.familiar, auth=auth, platform=platform, progress=show)
+            image = await store.pull(each.familiar, auth=auth, platform=platform, progress=show)
+            if auth is not None and has_policies(request):
+                from engine.trust.containers import keep_signatures  # noqa: PLC0415 -- only then
+
+                await keep_signatures(request, each, image, has_host_access=access.has_host_access)
         _tell(request, access.collection, "pull", ref)
 
     # The first step is held back until the second: by then it is known whether the image exists,

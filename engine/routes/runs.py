@@ -58,6 +58,7 @@ from engine.routes.containers import (
     lookup_container,
 )
 from engine.routes.imageaccess import image_for_container
+from engine.trust.hooks import has_policies
 from gotext.logtag import check_log_option
 from proto.collections import ROOT
 from proto.errors import ConflictError, InvalidError, NotFoundError
@@ -112,6 +113,10 @@ async def create(request: web.Request) -> web.StreamResponse:
     collection, platform = admission.ownership.collection, request.query.get("platform", "")
     image = image_for_container(request, spec.image, collection, platform)
     admission = msgspec.structs.replace(admission, image=image)
+    if has_policies(request):
+        from engine.trust.containers import check_container  # noqa: PLC0415 -- only with policies
+
+        warnings = [*warnings, *await check_container(request, spec.image, image, collection)]
     rng = request.app[RNG]
     container_id = ContainerID(f"{rng.getrandbits(256):064x}")
     name = request.query.get("name", "").removeprefix("/")

@@ -49,6 +49,7 @@ from engine.requests import (
 )
 from engine.routes.nodes import node_resource
 from engine.timestamps import rfc3339
+from engine.trust.hooks import has_policies, with_review
 from manager.access.places import collection_of_service
 from manager.allocator.kept_ports import REMEDY, KeptPorts
 from manager.control import AuthSource, UpdateOrder, warnings_about
@@ -59,10 +60,12 @@ from proto.ids import ServiceID
 from proto.imagestore import stored_digest
 from proto.levels import STACK_LEVEL
 from proto.objects import RegistryAuth, ReplicatedMode, Service, ServiceSpec, with_ownership
+from proto.references import with_tag
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:
     from manager.control import Control
+    from manager.trust.review import Review
 
 NAME_ATTEMPTS_MAX = 10
 # Of how many services the tasks are counted at once.
@@ -146,7 +149,14 @@ async def history(request: web.Request) -> web.StreamResponse:
 
 async def check(request: web.Request) -> web.StreamResponse:
     """Refuse a spec that no service could have, and create nothing. Docker has no such route."""
-    backend_of(request).control().services.check(await _spec_of(request))
+    services, spec = backend_of(request).control().services, await _spec_of(request)
+    services.check(spec)
+
+    async def check_image(review: Review | None = None) -> None:
+        if review is not None:
+            services.check_image(spec, review, registry_auth(request))
+
+    await with_review(request, check_image)
     return web.Response()
 
 
@@ -154,16 +164,20 @@ async def create(request: web.Request) -> web.StreamResponse:
     """Create a service."""
     control = backend_of(request).control()
     spec = await _spec_of(request)
-    create_named = partial(
-        control.services.create,
-        service_id=attempt_of(request).object_id,
-        registry_auth=registry_auth(request),
-    )
-    if spec.name:
-        service_id = await create_named(spec)
-    else:
-        service_id = await _created_with_a_name(create_named, spec, request.app[RNG])
-    warnings = _source_notes(control, service_id) + _warnings(request, spec, service_id)
+
+    def created_with(**checks: Any) -> Awaitable[ServiceID]:
+        create_named = partial(
+            control.services.create,
+            service_id=attempt_of(request).object_id,
+            registry_auth=registry_auth(request),
+            **checks,
+        )
+        if spec.name:
+            return create_named(spec)
+        return _created_with_a_name(create_named, spec, request.app[RNG])
+
+    service_id, warnings = await with_review(request, created_with)
+    warnings += _source_notes(control, service_id) + _warnings(request, spec, service_id)
     return json_response({"ID": service_id, "Warnings": warnings or None}, 201)
 
 
@@ -227,28 +241,31 @@ async def update(request: web.Request) -> web.StreamResponse:
     rollback = request.query.get("rollback", "")
     number = whole_number(rollback)
     if number:
-        await control.services.return_to(reference, version, number)
-        return json_response({"Warnings": None})
+        return_to = partial(control.services.return_to, reference, version, number)
+        return json_response({"Warnings": (await with_review(request, return_to))[1] or None})
     if rollback not in {"", "previous"}:
         raise InvalidError(
             f"unrecognized rollback option {printable(rollback, 100)}: use previous, or a version "
             "number"
         )
+    change = partial(control.services.update, reference, version)
     if rollback:
-        await control.services.update(reference, version, ServiceSpec(), rollback=True)
-        return json_response({"Warnings": None})
+        _, warnings = await with_review(request, partial(change, ServiceSpec(), rollback=True))
+        return json_response({"Warnings": warnings or None})
     if "progress" in request.query:
         await control.services.order(reference, version, _order_of(request.query["progress"]))
         return json_response({"Warnings": None})
     spec, former = await _spec_of(request), _present_spec(control, reference)
-    auth = _new_registry_auth(request)
+    auth, warnings = _new_registry_auth(request), []
     try:
-        await control.services.update(reference, version, spec, registry_auth=auth)
+        _, warnings = await with_review(request, partial(change, spec, registry_auth=auth))
     except SequenceConflictError as error:
         if not attempt_of(request).is_repeat:
             raise
         found = control.services.get(reference)
         owned = with_ownership(spec, found.spec.task.ownership)
+        if has_policies(request):
+            owned = _with_checked_digest(owned, found.spec)
         settle_update(
             error,
             given=version,
@@ -256,8 +273,17 @@ async def update(request: web.Request) -> web.StreamResponse:
             is_wanted=(found.spec == owned or _has_pinned(control, found, owned))
             and (isinstance(auth, AuthSource) or found.registry_auth == auth),
         )
-    warnings = _source_notes(control, reference, former) + _warnings(request, spec, reference)
+    warnings += _source_notes(control, reference, former) + _warnings(request, spec, reference)
     return json_response({"Warnings": warnings or None})
+
+
+def _with_checked_digest(spec: ServiceSpec, stored: ServiceSpec) -> ServiceSpec:
+    """Give a spec the digest that a policy has added to the stored one, if the tag is the same."""
+    container, image = spec.task.container, stored.task.container.image
+    if stored_digest(stored.task.container) or image.partition("@")[0] != with_tag(container.image):
+        return spec
+    replace = msgspec.structs.replace
+    return replace(spec, task=replace(spec.task, container=replace(container, image=image)))
 
 
 def _has_pinned(control: Control, service: Service, spec: ServiceSpec) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -32,6 +34,7 @@ from engine.requests import (
 )
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
+from engine.trust.hooks import with_review
 from proto.errors import InvalidError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import StackRevision
@@ -39,6 +42,7 @@ from proto.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:
+    from manager.control.stacks.control import Outcome
     from manager.control.stacks.request import Deployment
     from manager.control.stacks.revisions import Origin
 
@@ -84,30 +88,36 @@ async def _rollback_in(request: web.Request) -> WireRollback:
     return await asked_of(request, WireRollback)
 
 
-async def deploy(request: web.Request) -> web.StreamResponse:
-    """Deploy a stack as one change."""
+async def _planned(
+    request: web.Request, change: Callable[..., Awaitable[Outcome]]
+) -> web.StreamResponse:
     from engine.stackplan import plan_of
 
+    outcome, warnings = await with_review(request, change)
+    return json_response(await plan_of(outcome._replace(warnings=(*outcome.warnings, *warnings))))
+
+
+async def deploy(request: web.Request) -> web.StreamResponse:
+    """Deploy a stack as one change."""
     stacks = backend_of(request).control().stacks
     deployment, is_dry_run = await _deployment_in(request), flag(request, "dryRun")
-    outcome = await stacks.deploy(deployment, _origin(request), is_dry_run=is_dry_run)
-    return json_response(await plan_of(outcome))
+    change = partial(stacks.deploy, deployment, _origin(request), is_dry_run=is_dry_run)
+    return await _planned(request, change)
 
 
 async def roll_back(request: web.Request) -> web.StreamResponse:
     """Deploy an earlier revision again."""
-    from engine.stackplan import plan_of
-
     stacks = backend_of(request).control().stacks
     auths = (await _rollback_in(request)).registry_auths
-    outcome = await stacks.roll_back(
+    change = partial(
+        stacks.roll_back,
         _name(request),
         _number(request.query.get("revision", "")),
         {name: registry_auth_in(value) for name, value in auths.items()},
         _origin(request),
         is_dry_run=flag(request, "dryRun"),
     )
-    return json_response(await plan_of(outcome))
+    return await _planned(request, change)
 
 
 def _revision_to_json(row: StackRevision) -> WireRevision:

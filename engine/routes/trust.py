@@ -1,7 +1,108 @@
-"""The routes for policies for images."""
+"""The routes for signatures and image policies. `engine.trust` has their handlers."""
 
 from __future__ import annotations
 
-from engine.gate.route import Route
+from collections.abc import Mapping
 
-ROUTES: tuple[Route, ...] = ()
+from aiohttp import web
+
+from engine.attempts import Kind
+from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.targets import DAEMON, listed, whole
+from engine.requests import body_decoder
+from engine.routes.lazy import lazy
+from proto.collections import COLLECTION_PARAMETER
+from proto.trust import (
+    POLICIES_PATH,
+    SIGNATURES_PATH,
+    NewSignatures,
+    PolicyChange,
+    PolicySpec,
+    SignedImage,
+    WirePolicy,
+)
+
+_POLICIES, _SIGNATURES = "engine.trust.policies", "engine.trust.signatures"
+_BODY_BYTES_MAX = 64 * 1024
+_COLLECTION = {COLLECTION_PARAMETER: "The policy's collection; by default `/`, the cluster."}
+_AUTH = {"X-Registry-Auth": "The credentials for the image's registry."}
+
+
+def _details(_request: web.Request, spec: PolicySpec) -> Mapping[str, str]:
+    mode = "warn-only" if spec.warn_only else "enforce"
+    return {"keys": str(len(spec.keys)), "max-severity": spec.max_severity, "mode": mode}
+
+
+ROUTES = (
+    Route(
+        "GET",
+        POLICIES_PATH,
+        lazy(_POLICIES, "list_all"),
+        "trust.list",
+        listed("trust"),
+        consistency=Consistency.FRESH,
+        doc=Doc("List the image policies that apply to the caller.", response=list[WirePolicy]),
+    ),
+    Route(
+        "POST",
+        POLICIES_PATH,
+        lazy(_POLICIES, "require"),
+        "trust.update",
+        whole("trust"),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(PolicySpec), _BODY_BYTES_MAX),
+        audited_query=(COLLECTION_PARAMETER,),
+        audit_details=_details,
+        doc=Doc(
+            "Require signatures, a highest severity or both for the images of a collection.",
+            query=_COLLECTION,
+            request=PolicySpec,
+            response=PolicyChange,
+        ),
+    ),
+    Route(
+        "DELETE",
+        POLICIES_PATH,
+        lazy(_POLICIES, "remove"),
+        "trust.update",
+        whole("trust"),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audited_query=(COLLECTION_PARAMETER, "kind"),
+        doc=Doc(
+            "Remove the image policies of a collection.",
+            query=_COLLECTION | {"kind": "`signature` or `severity`; by default both."},
+            status=204,
+        ),
+    ),
+    Route(
+        "GET",
+        SIGNATURES_PATH,
+        lazy(_SIGNATURES, "list_all"),
+        "registry.inspect",
+        DAEMON,
+        doc=Doc(
+            "Return an image's digest and signatures, for the client to verify.",
+            query={"image": "The image, in the cluster's store or in a registry."},
+            headers=_AUTH,
+            response=SignedImage,
+        ),
+    ),
+    Route(
+        "POST",
+        SIGNATURES_PATH,
+        lazy(_SIGNATURES, "push"),
+        "image.sign",
+        DAEMON,
+        body=Body(body_decoder(NewSignatures), _BODY_BYTES_MAX),
+        audited_query=("image",),
+        doc=Doc(
+            "Push signatures to an outside registry.",
+            query={"image": "The image, with its digest."},
+            headers=_AUTH,
+            request=NewSignatures,
+            status=204,
+        ),
+    ),
+)

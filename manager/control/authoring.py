@@ -7,7 +7,8 @@ rights on what the template has.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -30,10 +31,12 @@ from proto.objects import (
     Config,
     Network,
     Ownership,
+    RegistryAuth,
     Secret,
     Service,
     ServiceSpec,
     TaskSpec,
+    TrustPolicy,
     contents_of,
     file_version_id,
     ownership_of,
@@ -41,26 +44,50 @@ from proto.objects import (
 )
 from proto.text import quoted
 
+if TYPE_CHECKING:
+    from manager.trust.review import Review
+
 replace = msgspec.structs.replace
 _UNRESTRICTED = Ownership()
 
 
 def authored(
-    view: View, spec: ServiceSpec, former: ServiceSpec | None = None, *, is_rollback: bool = False
+    view: View,
+    spec: ServiceSpec,
+    former: ServiceSpec | None = None,
+    *,
+    is_rollback: bool = False,
+    review: Review | None = None,
+    auth_for: Callable[[ServiceSpec], RegistryAuth | None] = lambda _spec: None,
 ) -> ServiceSpec:
     """Return a spec with the ownership that it gets from the transaction's caller.
+
+    Under an image policy, it also has the digest that was checked.
 
     Args:
         view: the state of the cluster.
         spec: the new spec, whose references need not be complete.
         former: the service's spec until now; None if the service is new.
         is_rollback: whether `spec` is a stored one; its labels then move nothing.
+        review: the checks of the request's images. Without it, no policy admits a new image.
+        auth_for: returns the registry credentials that the service has with a spec.
 
     Raises:
-        DeniedError: the caller lacks a permission.
+        DeniedError: the caller lacks a permission, or a policy does not admit the image.
         NotFoundError: a collection or network does not exist, or the caller may not see it.
         InvalidError: the same for a secret, config or service account.
     """
+    owned = _owned(view, spec, former, is_rollback=is_rollback)
+    if not len(view.table(TrustPolicy)):
+        return owned
+    from manager.trust.review import Review  # noqa: PLC0415 -- only with policies
+
+    return (review or Review()).admit(view, owned, former, auth_for(owned))
+
+
+def _owned(
+    view: View, spec: ServiceSpec, former: ServiceSpec | None, *, is_rollback: bool
+) -> ServiceSpec:
     caller = caller_of(view)
     kept = None if former is None else former.task.ownership
     if caller is None:

@@ -161,8 +161,7 @@ def updated(
     """
     spec = completed_spec(view, spec, service.spec)
     endpoint = allocate_endpoint(view, service.id, spec, service.endpoint)
-    if isinstance(registry_auth, AuthSource):
-        registry_auth = _stored_auth(service, spec, registry_auth)
+    registry_auth = auth_after(service, registry_auth, spec)
     changed = msgspec.structs.replace(
         service, spec=spec, endpoint=endpoint, registry_auth=registry_auth
     )
@@ -252,6 +251,15 @@ def _run_again(changed: Service, service: Service, version: int) -> Service:
         previous_registry_auth=service.registry_auth,
         update_status=None,
     )
+
+
+def auth_after(
+    service: Service | None, given: RegistryAuth | AuthSource | None, spec: ServiceSpec
+) -> RegistryAuth | None:
+    """Return the credentials that a service has with a new spec; `service` is None if it is new."""
+    if not isinstance(given, AuthSource):
+        return given
+    return None if service is None else _stored_auth(service, spec, given)
 
 
 def _stored_auth(service: Service, spec: ServiceSpec, source: AuthSource) -> RegistryAuth | None:

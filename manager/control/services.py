@@ -9,12 +9,13 @@ import asyncio
 import random
 from collections import Counter
 from functools import partial
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
+from manager.access.caller import caller_of
 from manager.control import service_changes as changes
-from manager.control.authoring import authored
+from manager.control.authoring import authored, collection_of_spec
 from manager.control.balance import PlannedMove, begun, obstacle_of, planned, refuse_bound
 from manager.control.history import KeptVersion, kept_versions, returned_to
 from manager.control.images.pinning import pinned
@@ -27,11 +28,23 @@ from manager.store import Store, Transaction
 from manager.store.left_data import leave_data
 from manager.store.privileges import refuse_disallowed
 from manager.store.revisions import forget_removed_stack
+from proto.collections import ROOT
 from proto.errors import InvalidError
 from proto.ids import ServiceID, new_id
-from proto.objects import Node, RegistryAuth, Service, ServiceSpec, spec_version_id, with_ownership
+from proto.objects import (
+    Node,
+    Ownership,
+    RegistryAuth,
+    Service,
+    ServiceSpec,
+    spec_version_id,
+    with_ownership,
+)
 from proto.pacing import Breaks
 from scheduler import NodeAnswer
+
+if TYPE_CHECKING:
+    from manager.trust.review import Review
 
 # How many services a transaction lets begin to move their tasks.
 _BEGUN_MAX = 100
@@ -95,6 +108,14 @@ class ServiceControl:
         refuse_unsupported(spec)
         refuse_disallowed(self._store.view(), spec)
 
+    def check_image(self, spec: ServiceSpec, review: Review, auth: RegistryAuth | None) -> None:
+        """Raise what `create` would because of the image policies."""
+        view = self._store.view()
+        caller = caller_of(view)
+        collection = ROOT if caller is None else collection_of_spec(view, caller, spec, None)
+        owned = with_ownership(pinned(view, spec), Ownership(collection=collection))
+        review.admit(view, owned, None, auth)
+
     def pinned(self, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
         """Return a spec as an update from `former` would pin it to the cluster's image store."""
         return pinned(self._store.view(), spec, former)
@@ -105,6 +126,7 @@ class ServiceControl:
         *,
         service_id: str = "",
         registry_auth: RegistryAuth | None = None,
+        review: Review | None = None,
     ) -> ServiceID:
         """Create a service, with its published ports and the first version of its spec.
 
@@ -116,6 +138,7 @@ class ServiceControl:
                 not know the outcome of the first attempt, draws it, so that the second attempt does
                 not create another service. If it is "", an ID is drawn here.
             registry_auth: the credentials with which nodes pull the service's image.
+            review: what is known about the image, if a policy applies; also in the other changes.
 
         Returns:
             The service's ID.
@@ -134,7 +157,7 @@ class ServiceControl:
         def change(tx: Transaction) -> None:
             if service_id and new in tx.services:
                 return  # An earlier attempt has created the service.
-            owned = authored(tx, pinned(tx, spec))
+            owned = authored(tx, pinned(tx, spec), review=review, auth_for=lambda _: registry_auth)
             refuse_disallowed(tx, owned)
             service = changes.created(
                 tx, new, owned, version=tx.version, registry_auth=registry_auth
@@ -153,6 +176,7 @@ class ServiceControl:
         *,
         rollback: Literal["", "previous"] | bool = "",
         registry_auth: RegistryAuth | changes.AuthSource | None = changes.AuthSource.SPEC,
+        review: Review | None = None,
     ) -> None:
         """Change a service's spec; with `rollback`, return to the previous one and ignore `spec`.
 
@@ -181,9 +205,13 @@ class ServiceControl:
             check_version("service", service, version)
             if rollback:
                 updated = changes.rolled_back(tx, service, now=tx.now, version=tx.version)
-                updated = _authored_rollback(tx, updated, service)
+                updated = _authored_rollback(tx, updated, service, review)
             else:
-                owned = authored(tx, pinned(tx, spec, service.spec), service.spec)
+                owned = authored(
+                    *(tx, pinned(tx, spec, service.spec), service.spec),
+                    review=review,
+                    auth_for=partial(changes.auth_after, service, registry_auth),
+                )
                 refuse_disallowed(tx, with_ownership(spec, owned.task.ownership), service.spec)
                 updated = changes.updated(
                     tx, service, owned, version=tx.version, registry_auth=registry_auth
@@ -197,7 +225,9 @@ class ServiceControl:
         view = self._store.view()
         return kept_versions(view, find_service(view, ref))
 
-    async def return_to(self, ref: str, version: int, number: int) -> None:
+    async def return_to(
+        self, ref: str, version: int, number: int, review: Review | None = None
+    ) -> None:
         """Return a service to a kept version of its spec; see `returned_to`.
 
         Raises:
@@ -210,7 +240,7 @@ class ServiceControl:
             service = find_service(tx, ref)
             check_version("service", service, version)
             returned = returned_to(tx, service, number, now=tx.now, version=tx.version)
-            write_update(tx, _authored_rollback(tx, returned, service))
+            write_update(tx, _authored_rollback(tx, returned, service, review))
 
         await self._store.update(change)
 
@@ -271,9 +301,16 @@ class ServiceControl:
         await self._store.update(change)
 
 
-def _authored_rollback(tx: Transaction, returned: Service, former: Service) -> Service:
+def _authored_rollback(
+    tx: Transaction, returned: Service, former: Service, review: Review | None
+) -> Service:
     """Check a rollback like an update. A template with another ownership is a new version."""
-    spec = authored(tx, returned.spec, former.spec, is_rollback=True)
+    spec = authored(
+        *(tx, returned.spec, former.spec),
+        is_rollback=True,
+        review=review,
+        auth_for=lambda _: returned.registry_auth,
+    )
     refuse_disallowed(tx, spec, former.spec)
     if spec == returned.spec:
         return returned

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 import structlog
@@ -12,11 +13,12 @@ from manager.control.registry.deliveries import followed_tag
 from proto.errors import DeniedError
 from proto.imageaccess import ImageAccess
 from proto.imagestore import stored_digest
-from proto.objects import Delivery, ownership_of
+from proto.objects import Delivery, TrustPolicy, ownership_of
 
 if TYPE_CHECKING:
     from node.images.peers import NodeParts
     from node.manager import Manager
+    from node.parts import Parts as ScanningParts
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -27,7 +29,7 @@ async def update_service(parts: NodeParts, manager: Manager, delivery: Delivery)
     """Give a service the image that its tag has now, if it still follows that tag.
 
     Raises:
-        SwarmError: the service may not use the image, or the update was rejected.
+        SwarmError: the service may not use the image, or a policy or rule rejects the update.
     """
     view = manager.store.view()
     service = view.services.get(delivery.service_id)
@@ -48,5 +50,13 @@ async def update_service(parts: NodeParts, manager: Manager, delivery: Delivery)
         return
     container = replace(task.container, image=f"{name}@{image.id}")
     spec = replace(service.spec, task=replace(task, container=container))
-    await manager.control.services.update(service.id, service.version, spec)
+    update = partial(manager.control.services.update, service.id, service.version, spec)
+    if len(view.table(TrustPolicy)):
+        from engine.trust.inspector import Inspector, reviewed  # noqa: PLC0415 -- only then
+
+        node = cast("ScanningParts", parts)
+        inspector = Inspector(manager.store.view, lambda: node.cluster_images().files, node.scanner)
+        await reviewed(inspector.answer, lambda review: update(review=review))
+    else:
+        await update()
     log.info("service_updated_on_push", service=service.spec.name, digest=image.id)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import msgspec
 
@@ -47,6 +48,9 @@ from proto.objects import Config, File, FileSpec, NetworkSpec, Secret, Service, 
 from proto.schedules import schedule_of
 from proto.text import printable
 
+if TYPE_CHECKING:
+    from manager.trust.review import Review
+
 F = TypeVar("F", Secret, Config)
 replace = msgspec.structs.replace
 
@@ -63,14 +67,18 @@ class Applied(NamedTuple):
 
 
 def apply_deployment(
-    tx: Transaction, deployment: Deployment, checks: SpecChecks, rng: random.Random
+    tx: Transaction,
+    deployment: Deployment,
+    checks: SpecChecks,
+    rng: random.Random,
+    review: Review | None = None,
 ) -> Applied:
     """Create, update and remove the objects of a stack.
 
     Raises:
         InvalidError: with all problems. The transaction must then be discarded.
     """
-    return _Application(tx, deployment, checks, rng).run()
+    return _Application(tx, deployment, checks, rng, review).run()
 
 
 def service_named(view: View, name: str) -> Service | None:
@@ -80,9 +88,15 @@ def service_named(view: View, name: str) -> Service | None:
 
 class _Application:
     def __init__(
-        self, tx: Transaction, deployment: Deployment, checks: SpecChecks, rng: random.Random
+        self,
+        tx: Transaction,
+        deployment: Deployment,
+        checks: SpecChecks,
+        rng: random.Random,
+        review: Review | None,
     ) -> None:
         self._tx = tx
+        self._review = review
         self._deployment = deployment
         self._stack = deployment.stack
         self._checks = checks
@@ -251,7 +265,12 @@ class _Application:
         elif former is not None:
             # A revision names its networks, so an unchanged template would look like a new one.
             spec = service_changes.completed_spec(tx, spec, former)
-        spec = authored(tx, spec, former, is_rollback=bool(self._deployment.restores and former))
+        spec = authored(
+            *(tx, spec, former),
+            is_rollback=bool(self._deployment.restores and former),
+            review=self._review,
+            auth_for=partial(service_changes.auth_after, service, wanted.registry_auth),
+        )
         self._warnings += warnings_about(spec)
         if service is None:
             self._create_service(spec, wanted)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Mapping
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from manager.control.admission import (
     check_deployment_place,
@@ -33,6 +33,9 @@ from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
 from proto.levels import STACK_LEVEL
 from proto.objects import RegistryAuth, StackRevision
+
+if TYPE_CHECKING:
+    from manager.trust.review import Review
 
 CHECKED_PER_TURN = 20
 """How many services are validated in one turn of the event loop."""
@@ -120,7 +123,12 @@ class StackControl:
         return Comparison(row.number, decode_state(row.data), state_of(view, stack), view)
 
     async def deploy(
-        self, deployment: Deployment, origin: Origin, *, is_dry_run: bool = False
+        self,
+        deployment: Deployment,
+        origin: Origin,
+        *,
+        is_dry_run: bool = False,
+        review: Review | None = None,
     ) -> Outcome:
         """Apply a deployment whole, or not at all.
 
@@ -145,6 +153,7 @@ class StackControl:
             origin,
             action="stack.deploy",
             is_dry_run=is_dry_run,
+            review=review,
         )
 
     async def roll_back(
@@ -155,6 +164,7 @@ class StackControl:
         origin: Origin,
         *,
         is_dry_run: bool = False,
+        review: Review | None = None,
     ) -> Outcome:
         """Deploy a revision again, as a new one; 0 means the previous one.
 
@@ -174,6 +184,7 @@ class StackControl:
             origin,
             action="stack.rollback",
             is_dry_run=is_dry_run,
+            review=review,
         )
 
     async def _run(
@@ -185,6 +196,7 @@ class StackControl:
         *,
         action: str,
         is_dry_run: bool,
+        review: Review | None,
     ) -> Outcome:
         def change(tx: Transaction) -> Outcome:
             view = self._store.head()
@@ -194,7 +206,9 @@ class StackControl:
             require_on_stack(view, stack, action)
             if action == "stack.deploy":
                 check_deployment_place(view, stack)
-            outcome = _deploy(target, view, deployment_in(view), checks, origin, rng=self._rng)
+            outcome = _deploy(
+                target, view, deployment_in(view), checks, origin, rng=self._rng, review=review
+            )
             require_on_stack(target, stack, action)
             if is_dry_run:
                 finish_admission(target)
@@ -211,12 +225,13 @@ def _deploy(
     origin: Origin,
     *,
     rng: random.Random,
+    review: Review | None,
 ) -> Outcome:
     """Apply and record a deployment in a transaction that begins at `view`."""
     stack = deployment.stack
     tx.allow_parts()
     old = state_of(view, stack)
-    applied = apply_deployment(tx, deployment, checks, rng)
+    applied = apply_deployment(tx, deployment, checks, rng, review)
     new = state_of(tx, stack)
     if new != old:
         record_found(tx, stack, old, view)

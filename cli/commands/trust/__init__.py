@@ -1,0 +1,1 @@
+"""The commands for signatures and image policies."""

@@ -1,0 +1,1 @@
+"""Reads signatures from registries, and applies image policies to requests."""

@@ -1,0 +1,1 @@
+"""Policies that admit only signed or scanned images. Pure."""

@@ -1,0 +1,1 @@
+"""Image signatures in the formats of cosign, and their keys. Pure."""
