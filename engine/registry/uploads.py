@@ -14,7 +14,7 @@ from aiohttp import web
 
 from engine.forward import FORWARDED_BY, FORWARDER
 from engine.gate.call import CALL
-from engine.registry.context import as_seen, checked_digest, files_in, name_in, view_in, writable
+from engine.registry.context import as_seen, checked_digest, files_in, view_in, writable
 from engine.registry.errors import coded, error_response
 from engine.registry.pulling import DIGEST_HEADER
 from engine.registry.ranges import chunk_range
@@ -107,7 +107,7 @@ def _on_upload(step: Step) -> Callable[[web.Request], Awaitable[web.StreamRespon
 
     @wraps(step)
     async def handler(request: web.Request) -> web.StreamResponse:
-        upload_id, name = request.match_info["upload"], name_in(request)
+        upload_id, name = request.match_info["upload"], writable(request).name
         node_id, uploads = upload_id.partition(".")[2], request.app[WEB].registry_uploads
         if node_id != request.app[BACKEND].node_id and FORWARDED_BY not in request.headers:
             return await _passed_on(request, node_id)

@@ -4,6 +4,7 @@ The roles are on `/Shared/own`. Nobody has anything on `/Shared/foreign`, whose 
 that word in their names. m1 leads and is foreign, m2 is asked, and w1 is own and runs the tasks.
 """
 
+import contextlib
 import http.client
 import json
 import re
@@ -15,6 +16,7 @@ import pytest
 from engine.app import ROUTES
 from engine.gate.route import Audience, Place
 from engine.gate.targets import Scope
+from engine.timestamps import rfc3339
 from lab.engine import EngineRefusedError
 from manager.access.actions import ADMIN_ONLY, GRANTABLE
 from proto.names import NAMESPACE_LABEL
@@ -33,10 +35,11 @@ CONTROL = INSIDE | {"service.trace", "network.diagnose", "node.update", "node.re
 CONTROL |= {
     f"{kind}.{verb}" for kind in ("collection", "grant") for verb in ("create", "update", "remove")
 }
-NOT_VIEWING = CONTROL | {"container.attach", "image.save"}
+NOT_VIEWING = CONTROL | {"container.attach", "image.save", "repo.push", "repo.update"}
 ROLES = {
     "view-only": lambda route: (
-        route.action == "container.wait" or (route.is_read and route.action not in NOT_VIEWING)
+        route.action in {"container.wait", "vuln.inspect"}
+        or (route.is_read and route.action not in NOT_VIEWING)
     ),
     "restricted-control": lambda route: route.action not in CONTROL,
     "scheduler": lambda route: route.action == "node.inspect",
@@ -61,6 +64,8 @@ ON_OBJECTS = [
     if route.resource.scope in {Scope.EXISTING, Scope.NEW}
     and not route.action.endswith(".validate")
 ]
+EMPTY_INDEX = {"schemaVersion": 2, "manifests": []}
+PARAMETERS = {"revision": "1", "reference": "1", "digest": f"sha256:{'0' * 64}", "webhook": "1"}
 DENIAL = re.compile(r"lacks the permission ([a-z.-]+)")
 
 
@@ -106,6 +111,7 @@ class World:
     def user(self, name, role):
         """Create a user with a role on the own collection."""
         self.post("/access/v1/users", {"Name": name})
+        self.asking = name
         grant_id = grant(self.cluster, name, role, "/Shared/own")
         return self.bundle_of(name), grant_id
 
@@ -136,6 +142,9 @@ class World:
             "m2", "image", "import", "--collection", path, str(self.rootfs), f"{word}-image:1"
         )
         self.cluster.swarm("m2", "image", "publish", "--collection", path, f"{word}-image:1")
+        with contextlib.suppress(EngineRefusedError):  # Its name is taken.
+            self.post(f"/registry/v1/repositories{at}", {"Name": f"{word}-repo"})
+        self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", EMPTY_INDEX)
         self.cluster.docker("m2", "rm", "-f", f"{word}-container")
         idle = {"Image": IMAGE, "Cmd": ["sleep", "10000"]}
         self.post(f"/containers/create{at}&name={word}-container", idle, "m2")
@@ -167,8 +176,8 @@ class World:
         key = "exec" if route.path.startswith("/exec/") else kind
         key = "remote" if key == "container" and route.place is Place.TASK_NODE else key
         name = names.get(key, f"{word}-{kind}")
-        path = route.pattern.replace("{revision}", "1")
-        path = re.sub(r"\{\w+\}", quote(name, safe=":"), path)
+        quoted = quote(name, safe=":")
+        path = re.sub(r"\{(\w+)\}", lambda match: PARAMETERS.get(match[1], quoted), route.pattern)
         image = names["image"]
         query = (
             f"collection=/Shared/{word}&version=1&stdout=1&path=/www&port=80&host=x&t=0&stream=0"
@@ -178,6 +187,7 @@ class World:
         query += {"/images/create": "&fromSrc=-", "/imagestore/v1/publish": f"&name={image}"}.get(
             route.path, ""
         )
+        query += f"&name={image}" if route.action == "vuln.inspect" else ""
         query += "&repo=new" if route.action in {"image.tag", "image.create"} else ""
         status, text = bundle.ask(
             *(self.follower, route.method, f"/v1.47{path}?{query}"),
@@ -190,6 +200,14 @@ class World:
         """Return a body with the members of all requests."""
         spec = {"Name": "new", "TaskTemplate": {"ContainerSpec": {"Image": "none:1"}}}
         spec["Mode"] = {"Replicated": {"Replicas": 0}}
+        if route.action == "repo.create":
+            return {"Name": f"{self.asking}/new", "Collection": f"/Shared/{word}"}
+        if route.action == "vuln.dismiss":
+            return {
+                "Vulnerability": "CVE-1-1",
+                "Reason": "x",
+                "ExpiresAt": rfc3339(time.time() + 600),
+            }
         if route.action == "stack.deploy":
             spec |= {"Name": f"{word}-more", "Labels": {NAMESPACE_LABEL: f"{word}-stack"}}
             return {"Services": [{"Spec": spec}]}
@@ -220,7 +238,7 @@ class World:
             "/images/json",
             "/imagestore/v1/images",
         )
-        paths += ("/access/v1/collections", "/access/v1/grants")
+        paths += ("/access/v1/collections", "/access/v1/grants", "/registry/v1/repositories")
         rows = [row for path in paths for row in self.cluster.api("m2", "GET", path)]
         # The store removes an image some seconds after it has lost its last name.
         rows = [row for row in rows if row.get("Names") != []]
@@ -261,7 +279,9 @@ def wrong_on_foreign(world, bundle):
             foreign, absent = (world.ask(bundle, route, word) for word in ("foreign", "absent"))
             if route.action == "stack.deploy" and foreign[0] == 409:
                 continue  # Its name is taken.
-            if foreign != absent or (foreign[0] not in {403, 404} and foreign != (200, "[]")):
+            # The referrers API may not return a 404.
+            is_empty = foreign[0] == 200 and foreign[1].endswith(("[]", '"manifests":[]}'))
+            if foreign != absent or (foreign[0] not in {403, 404} and not is_empty):
                 yield route.method, route.path, foreign, absent
 
 

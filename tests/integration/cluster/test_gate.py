@@ -134,7 +134,8 @@ def walk(world, client, routes):
 def denial(client, route):
     """Return the response to a caller without the route's action."""
     message = f"access denied: {client} lacks the permission {route.action}"
-    text = json.dumps({"message": message}, separators=(",", ":"))
+    errors = {"errors": [{"code": "DENIED", "message": message}]} if route.is_registry else {}
+    text = json.dumps({**errors, "message": message}, separators=(",", ":"))
     return 403, "" if route.method == "HEAD" else text
 
 
@@ -163,9 +164,10 @@ def test_having_an_action_is_not_enough_without_the_object(world):
     """Named objects look absent, and everything else is denied."""
     for route, (status, text) in walk(world, "blind", AUTHORIZED):
         assert status == (404 if route.resource.scope is Scope.EXISTING else 403), route.path
-        assert route.method == "HEAD" or re.fullmatch(
-            r'\{"message":"(No such \w+: |access denied: )[^{}]*"\}', text
-        ), (route.path, text)
+        if route.method != "HEAD":
+            body = json.loads(text)
+            assert set(body) == ({"errors", "message"} if route.is_registry else {"message"})
+            assert re.match(r"No such \w+: |access denied: ", body["message"]), (route.path, text)
 
 
 def test_lists_streams_and_reports_show_only_visible_objects(world):

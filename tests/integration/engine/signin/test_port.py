@@ -32,7 +32,9 @@ async def test_strangers_reach_only_the_sign_in_routes(web, monkeypatch):
         for route in ROUTES:
             path = route.pattern.replace("{", "").replace("}", "")
             async with session.request(route.method, f"{web.url}/v1.47{path}") as response:
-                found.setdefault(route.audience, set()).add(response.status)
+                # The registry gives a stranger a token for its public repositories.
+                audience = Audience.SIGN_IN if route.path == "/v2/token" else route.audience
+                found.setdefault(audience, set()).add(response.status)
     assert found.pop(Audience.AUTHORIZED) == {401}
     assert found.pop(Audience.SIGN_IN) == {200, 400}
     assert set().union(*found.values()) == {404}
