@@ -164,14 +164,14 @@ async def create(request: web.Request) -> web.StreamResponse:
     """Create a service."""
     control = backend_of(request).control()
     spec = await _spec_of(request)
+    create_one: Callable[..., Awaitable[ServiceID]] = partial(
+        control.services.create,
+        service_id=attempt_of(request).object_id,
+        registry_auth=registry_auth(request),
+    )
 
-    def created_with(**checks: Any) -> Awaitable[ServiceID]:
-        create_named = partial(
-            control.services.create,
-            service_id=attempt_of(request).object_id,
-            registry_auth=registry_auth(request),
-            **checks,
-        )
+    def created_with(**checks: Review) -> Awaitable[ServiceID]:
+        create_named = partial(create_one, **checks)
         if spec.name:
             return create_named(spec)
         return _created_with_a_name(create_named, spec, request.app[RNG])

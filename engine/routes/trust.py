@@ -8,7 +8,7 @@ from aiohttp import web
 
 from engine.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
-from engine.gate.targets import DAEMON, listed, whole
+from engine.gate.targets import DAEMON, Scope, Target, listed, whole
 from engine.requests import body_decoder
 from engine.routes.lazy import lazy
 from proto.collections import COLLECTION_PARAMETER
@@ -25,6 +25,8 @@ from proto.trust import (
 _POLICIES, _SIGNATURES = "engine.trust.policies", "engine.trust.signatures"
 _BODY_BYTES_MAX = 64 * 1024
 _COLLECTION = {COLLECTION_PARAMETER: "The policy's collection; by default `/`, the cluster."}
+# The handler decides, since the image may be in a public repository or in another registry.
+_REPOSITORY = Target("repo", Scope.WHOLE, may_be_absent=True)
 _AUTH = {"X-Registry-Auth": "The credentials for the image's registry."}
 
 
@@ -80,8 +82,8 @@ ROUTES = (
         "GET",
         SIGNATURES_PATH,
         lazy(_SIGNATURES, "list_all"),
-        "registry.inspect",
-        DAEMON,
+        "repo.pull",
+        _REPOSITORY,
         doc=Doc(
             "Return an image's digest and signatures, for the client to verify.",
             query={"image": "The image, in the cluster's store or in a registry."},

@@ -21,13 +21,13 @@ from engine.trust.hooks import inspector_of, with_review
 from engine.trust.inspector import merged, verified
 from engine.trust.reading import Found
 from manager.store import View
-from manager.store.repositories import is_own_registry, split_name
+from manager.store.repositories import is_own_registry
 from manager.trust.policies import policies_for
 from manager.trust.queries import Answer, Query, SignatureQuery, Signers, unreadable
-from manager.trust.review import Review
+from manager.trust.review import Review, is_signed_in_store
 from manager.vulns.sources import LocalImage, RemoteImage, StoredImage
 from proto.errors import SwarmError, reason_of
-from proto.references import Reference, has_host, parse_reference, registry_of
+from proto.references import Reference, parse_reference, registry_of
 from worker.images.api import Image
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -84,7 +84,7 @@ def _origins(view: View, name: str, image: Image) -> list[str]:
 async def _signers(request: web.Request, name: str, origin: str, keys: tuple[str, ...]) -> Signers:
     backend, inspector = request.app[BACKEND], inspector_of(request)
     view, digest = backend.control().view(), origin.partition("@")[2]
-    if split_name(view, origin) is not None and (digest in view.images or has_host(origin)):
+    if is_signed_in_store(view, origin):
         return await inspector.signers(StoredImage(digest), origin, keys)
     auth = registry_auth(request) if registry_of(origin) == registry_of(name) else None
     remote = RemoteImage(origin, auth, has_host_access=True)  # The inspector may confine it.

@@ -21,6 +21,7 @@ from engine.requests import (
 from engine.routes.imageaccess import reading_access
 from engine.trust import reading
 from engine.trust.reading import REGISTRY_SECONDS_MAX, StoredRepository
+from manager.access.rights import denial
 from manager.control.images.access import USE
 from manager.control.images.pinning import find_image
 from manager.store import View
@@ -37,7 +38,7 @@ from proto.trust import Format, NewSignatures, SignedImage
 from worker.images.distribution.attachments import Attachments
 from worker.images.manifests import parse_manifest
 
-_PULL = "repo.pull"
+_PULL, _INSPECT = "repo.pull", "registry.inspect"
 
 
 def _remote(request: web.Request) -> RemoteImage:
@@ -63,6 +64,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         if (stored := await _in_store(request, backend.control().view(), image.name)) is not None:
             return json_response(stored)
     try:
+        if not (rights := rights_of(request)).may_ask(_INSPECT):
+            raise denial(rights.name, _INSPECT, "any collection, needed for other registries")
         return json_response(await _in_registry(image))
     except TimeoutError:
         raise _too_slow(image) from None

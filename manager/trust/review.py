@@ -33,6 +33,7 @@ from manager.vulns.verdict import Verdict
 from proto.errors import DeniedError, PreconditionError
 from proto.imagestore import stored_digest
 from proto.objects import RegistryAuth, ServiceSpec, TrustPolicy, ownership_of
+from proto.objects.images import DATA
 from proto.references import has_host, is_digest, is_hex_id, with_tag
 from proto.signatures.payloads import describe_others
 from proto.text import printable
@@ -83,7 +84,9 @@ class Review:
             return spec
         remote = RemoteImage(name, auth, ownership.has_host_access)
         if digest := stored_digest(container):
-            self.check(StoredImage(digest), name, policies)
+            stored = StoredImage(digest)
+            origin = stored if is_signed_in_store(view, name) else remote
+            self.check(stored, name, policies, signed_at=origin)
             return spec
         resolved = self._resolved(view, remote)
         if resolved.error:
@@ -112,15 +115,25 @@ class Review:
         store = "" if has_host(name) else "it is not in the cluster's image store, and "
         return Resolved(error=f"{store}its digest is unknown: {resolved.error}")
 
-    def check(self, source: Source, name: str, policies: Sequence[TrustPolicy]) -> bool:
+    def check(
+        self,
+        source: Source,
+        name: str,
+        policies: Sequence[TrustPolicy],
+        *,
+        signed_at: Source | None = None,
+    ) -> bool:
         """Check an image against policies; return False if one of them only warns of a violation.
+
+        `signed_at` has its signatures, if they are not where it is read from.
 
         Raises:
             DeniedError: a policy does not admit the image.
             PreconditionError: an answer is missing; see `open_queries`.
         """
         # An image that is refused for its signature is not downloaded for a scan.
-        unsigned = list(self._unsigned(source, name, [row for row in policies if row.keys]))
+        keyed = [row for row in policies if row.keys]
+        unsigned = list(self._unsigned(signed_at or source, name, keyed))
         self._report(name, unsigned)
         limits = [row for row in policies if row.max_severity]
         vulnerable = list(self._vulnerable(source, name, limits))
@@ -175,6 +188,22 @@ class Review:
             if not policy.is_warn_only:
                 raise DeniedError(f"image {_shown(name)} is refused by {by}: {reason}")
             self.warnings[f"image {_shown(name)} violates {by} (warn-only): {reason}"] = None
+
+
+def is_signed_in_store(view: View, name: str) -> bool:
+    """Tell whether the store has the repository of `name@digest`, and so its signatures.
+
+    The store may have an image of Docker Hub in its cache, or under another name.
+    """
+    parts = split_name(view, name)
+    if parts is None or has_host(name):
+        return parts is not None
+    repository, _, digest = parts
+    image = view.images.get(digest)
+    if image is None or image.kind == DATA:
+        return False
+    is_known = repository in view.repositories or view.image_tags.count("repository", repository)
+    return bool(is_known) or not image.is_pushed
 
 
 def _shown(name: str) -> str:

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from proto.signatures.keys import public_pem
 from tests.integration.cluster.conftest import eventually
-from tests.integration.registry.site import SHOP, image_of, registry_site, tar_of
+from tests.integration.registry.site import SHOP, image_of, registry_site, small_image, tar_of
 from tests.registries import PASSWORD, USER, serving
 
 __all__ = ["eventually"]
@@ -119,6 +119,23 @@ def test_a_failed_update_is_rolled_back_to_an_unsigned_image(site, base_layer, e
     eventually(lambda: state().startswith("rollback"))
     eventually(lambda: running(site, "old") == [f"ops/old:1@{old.digest}"])
     docker(site, "service", "rm", "old")
+
+
+def test_stacks_and_checks_get_the_same_answer(site, tmp_path):
+    """A dry run and the plan of `swarm adopt` say what a deployment would; warnings reach users."""
+    site.swarm("repo", "create", "ops/site", "--collection", SHOP)
+    site.alice.push("ops/site", small_image("site"), "1")
+    service = {"image": "ops/site:1", "deploy": {"replicas": 0}}
+    (tmp_path / "site.yml").write_text(json.dumps({"services": {"web": service}}))
+    deploy = ("stack", "deploy", "-d", "--collection", SHOP, "-c", str(tmp_path / "site.yml"))
+    require(site)
+    assert REFUSED in site.swarm(*deploy, "--dry-run", "site", check=False).stderr
+    spec = {"Name": "adopted", "TaskTemplate": {"ContainerSpec": {"Image": "ops/site:1"}}}
+    assert REFUSED in site.cluster.refused(
+        "m1", "POST", f"/checks/v1/service?collection={SHOP}", spec
+    )
+    require(site, "--warn-only")
+    assert "(warn-only): it must be signed" in site.swarm(*deploy, "site").stderr
 
 
 def test_containers_need_a_signed_image_or_get_a_warning(site, base_layer, tmp_path):

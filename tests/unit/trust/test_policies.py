@@ -12,7 +12,7 @@ from manager.control.stacks.request import Deployment
 from manager.control.stacks.revisions import Origin
 from manager.trust import policies
 from manager.trust.queries import DigestQuery, Resolved, SignatureQuery, Signers
-from manager.vulns.sources import StoredImage
+from manager.vulns.sources import RemoteImage, StoredImage
 from manager.vulns.verdict import Verdict
 from proto.errors import (
     DeniedError,
@@ -154,6 +154,15 @@ async def test_an_image_of_the_store_is_checked_by_its_digest_there(outside, wor
     with refused():
         await outside.update(with_container(image="bad:1"))
     assert all(isinstance(query.source, StoredImage) for query in outside.queries)
+
+
+async def test_a_copy_in_the_store_does_not_hide_the_signatures_of_its_origin(outside, world):
+    """Docker's client names Docker Hub's image by a digest that the store may have as well."""
+    await outside.require("/", OURS, max_severity="high")
+    copy = ClusterImage(id=DIGESTS[GOOD], is_pushed=True)
+    await world.store.update(lambda tx: tx.create(copy))
+    await outside.create(f"web:1@{copy.id}")
+    assert [type(query.source) for query in outside.queries] == [RemoteImage, StoredImage]
 
 
 async def test_a_change_without_a_review_is_refused(outside, world):
