@@ -11,6 +11,7 @@ from engine.gate.rights import collection_for, rights_of
 from engine.gate.visibility import visibility_of
 from engine.requests import CLOCK, backend_of, body_decoder, json_response
 from engine.scanning.convert import repository_of, wire_dismissal
+from engine.scanning.subjects import LIST
 from gotext.durations import parse_instant
 from manager.access.rights import Rights
 from manager.store import View
@@ -23,7 +24,7 @@ from proto.scanchanges import Dismiss, ScanChange, Undismiss
 from proto.scans import DismissalSpec
 from proto.text import quoted
 
-_DISMISS, _LIST = "vuln.dismiss", "vuln.list"
+_DISMISS = "vuln.dismiss"
 
 
 def _repository(view: View, name: str) -> str:
@@ -71,7 +72,7 @@ async def create(request: web.Request) -> web.StreamResponse:
 def _visible(request: web.Request, rights: Rights) -> list[Dismissal]:
     rows = backend_of(request).control().cluster.state().table(Dismissal)
     now = request.app[CLOCK].wall()
-    return [row for row in rows if row.expires_at > now and rights.allows(_LIST, row.collection)]
+    return [row for row in rows if row.expires_at > now and rights.allows(LIST, row.collection)]
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:

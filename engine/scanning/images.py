@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from contextlib import AbstractAsyncContextManager
-from functools import cache
 from pathlib import Path
 
 from aiohttp import web
@@ -17,20 +16,20 @@ from engine.requests import CLOCK, backend_of, flag, registry_auth
 from engine.routes.imageaccess import images_with, reading_access
 from engine.routes.imagestore import file_pieces
 from engine.scanning.convert import dismissals_for, repository_of
+from engine.scanning.subjects import LIST, image_subjects, service_subjects, stored_image
 from manager.access.places import collection_of_service
-from manager.access.rights import Rights
 from manager.store import View
-from manager.store.repositories import collections_with, find_manifest, split_name, subject_of_tag
-from manager.vulns.running import Running, is_scannable, running_tasks
+from manager.store.repositories import split_name
+from manager.vulns.running import Running, running_tasks
 from manager.vulns.sources import LocalImage, RemoteImage, Source, StoredImage, TaskImage
 from manager.vulns.subjects import Selection, Subject
 from proto.errors import InvalidError, NotFoundError, SwarmError, with_message
 from proto.objects import ScanReport
 from proto.references import has_host
-from proto.scans import SEVERITIES, UNKNOWN, WireDismissal
+from proto.scans import SEVERITIES, UNKNOWN
 from proto.text import printable, quoted
 
-_SCAN, _INSPECT, _LIST = "image.scan", "vuln.inspect", "vuln.list"
+_SCAN = "image.scan"
 
 
 async def _send(
@@ -44,19 +43,6 @@ async def _send(
             async for piece in pieces:
                 await response.write(piece)
     return response
-
-
-def stored_image(view: View, rights: Rights, name: str) -> tuple[str, set[str]] | None:
-    """Return the digest and collections of a name in the store; None if absent or hidden."""
-    parts = split_name(view, name)
-    image = None if parts is None else find_manifest(view, parts[0], parts[2] or parts[1])
-    if parts is None or image is None:
-        return None
-    paths = collections_with(view, parts[0], image)
-    if tag := None if parts[2] else view.image_tags.get(f"{parts[0]}:{parts[1]}"):
-        paths = {tag.collection}
-    paths = {path for path in paths if rights.allows(_INSPECT, path)}
-    return (image.id, paths) if paths else None
 
 
 def _source(request: web.Request, view: View, name: str) -> tuple[Source, set[str]]:
@@ -142,7 +128,7 @@ def _visible_tasks(request: web.Request, view: View) -> list[Running]:
         lambda task: resource_of("service", task.service),
         lambda task: collection_of_service(task.service),
     )
-    return [task for task in tasks if rights.allows(_LIST, collection_of_service(task.service))]
+    return [task for task in tasks if rights.allows(LIST, collection_of_service(task.service))]
 
 
 async def list_findings(request: web.Request) -> web.StreamResponse:
@@ -150,32 +136,9 @@ async def list_findings(request: web.Request) -> web.StreamResponse:
     backend, rights, now = backend_of(request), rights_of(request), request.app[CLOCK].wall()
     view, selection = backend.control().cluster.state(), _selection(request)
     tasks = _visible_tasks(request, view)
-
-    @cache
-    def dismissals(repository: str, *paths: str) -> tuple[WireDismissal, ...]:
-        return dismissals_for(view, paths, repository, now)
-
-    groups: dict[tuple[str, str], list[Running]] = {}
-    for task in tasks:
-        groups.setdefault((task.service.id, task.digest or task.key), []).append(task)
-    subjects = []
-    for (_, key), (first, *others) in groups.items():
-        name, repository = first.image.partition("@")[0], repository_of(view, first.image)
-        owners = stored_image(view, rights, first.image) if first.digest else None
-        paths = {collection_of_service(first.service), *(owners[1] if owners else ())}
-        subject = Subject(
-            image=name,
-            service=first.service.spec.name,
-            report=key,
-            platforms=tuple(sorted({task.platform for task in (first, *others)})),
-            dismissals=dismissals(repository, *sorted(paths)),
-        )
-        subjects.append(subject)
-    for tag in () if flag(request, "running") else view.image_tags:
-        is_image = not subject_of_tag(tag.tag) and is_scannable(view, view.images.get(tag.digest))
-        if is_image and rights.allows(_LIST, tag.collection):
-            known = dismissals(tag.repository, tag.collection)
-            subjects.append(Subject(image=tag.id, report=tag.digest, dismissals=known))
+    subjects = service_subjects(view, rights, tasks, now)
+    if not flag(request, "running"):
+        subjects += image_subjects(view, rights, now)
     return await _send(
         request, backend.scanner.findings(subjects, tasks, selection), "application/json"
     )

@@ -75,7 +75,7 @@ def next_update_at(database: VulnDatabase) -> float | None:
         return None
     if database.failed_at:
         return database.failed_at + min(RETRY_SECONDS, database.interval_seconds)
-    if not database.images:
+    if database.is_download_due or not database.images:
         return database.updated_at
     return database.imported_at + database.interval_seconds
 
@@ -168,7 +168,7 @@ def _scheduled(database: VulnDatabase, change: SetSchedule) -> VulnDatabase:
     if seconds and not INTERVAL_SECONDS_MIN <= seconds <= INTERVAL_SECONDS_MAX:
         raise InvalidError("the interval must be between a minute and a year, or 0 for never")
     if urls != database.urls:
-        database = replace(database, failed_at=0.0, error="")
+        database = replace(database, failed_at=0.0, error="", is_download_due=True)
     return replace(database, urls=urls, interval_seconds=seconds)
 
 

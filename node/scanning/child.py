@@ -58,6 +58,11 @@ async def scratch_in(root: Path) -> AsyncIterator[Path]:
         await asyncio.shield(asyncio.to_thread(shutil.rmtree, scratch))
 
 
+def command_for(scratch: Path, limits: Limits) -> list[str]:
+    """Return the command that does the job in a directory."""
+    return [sys.executable, "-P", "-c", _PROGRAM, *map(str, (_PACKAGES, scratch, *limits))]
+
+
 async def run_job(job: Job, scratch: Path, limits: Limits | None = None) -> Path:
     """Do a job, by default with the limits of its kind; return the file with its result.
 
@@ -69,11 +74,10 @@ async def run_job(job: Job, scratch: Path, limits: Limits | None = None) -> Path
     limits = limits or limits_of(job)
     data = msgspec.msgpack.encode(job)
     await in_blob_thread(lambda _: (scratch / JOB).write_bytes(data), scratch)
-    arguments = (_PACKAGES, scratch, *limits)
     try:
         async with asyncio.timeout(limits.seconds):
             finished = await spawn.run(
-                [sys.executable, "-P", "-c", _PROGRAM, *map(str, arguments)],
+                command_for(scratch, limits),
                 environment=os.environ | {"TMPDIR": str(scratch), "SQLITE_TMPDIR": str(scratch)},
                 output_bytes_max=_LOGGED_BYTES_MAX,
                 oom_score=OOM_SCORE,

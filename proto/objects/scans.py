@@ -59,6 +59,7 @@ class VulnDatabase(Stored, frozen=True):
         urls: the archives to download; none means the default ones.
         interval_seconds: the time between downloads; 0 is never.
         failed_at: when the last download failed, with `error`; 0 if it did not.
+        is_download_due: whether the URLs have changed since the last update.
     """
 
     id: str
@@ -74,3 +75,4 @@ class VulnDatabase(Stored, frozen=True):
     interval_seconds: float = 0.0
     failed_at: float = 0.0
     error: str = ""
+    is_download_due: bool = False

@@ -1,0 +1,91 @@
+"""Schedules, dismissals and the removal of reports."""
+
+import pytest
+
+from manager.store import Transaction, View
+from manager.vulns import state
+from manager.vulns.verdict import applicable
+from proto.errors import InvalidError
+from proto.levels import FEATURE_LEVEL
+from proto.objects import Cluster, ClusterImage, Dismissal, ScanReport, VulnDatabase
+
+DAY = 86_400
+
+
+@pytest.mark.parametrize(
+    ("fields", "due_at"),
+    [
+        ({"interval_seconds": 0}, None),
+        ({"images": ()}, 7),
+        ({}, 100 + DAY),
+        ({"failed_at": 2 * DAY}, 2 * DAY + 3600),
+    ],
+)
+def test_next_download(fields, due_at):
+    """A failed one is repeated sooner."""
+    usual = {"images": ("x",), "updated_at": 7, "imported_at": 100, "interval_seconds": DAY}
+    assert state.next_update_at(VulnDatabase(id="", **usual | fields)) == due_at
+
+
+@pytest.mark.parametrize(
+    "url",
+    ["file:///x", "http://", "http://a b", "http://a:x/", "http://u:secret@a/", "http://a/?secret"],
+)
+def test_invalid_urls(url):
+    """The message repeats no secret."""
+    with pytest.raises(InvalidError) as caught:
+        state.check_urls([url])
+    assert "secret" not in caught.value.message
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"reason": ""},
+        {"reason": "a\nb"},
+        {"vulnerability": "*"},
+        {"expires_at": 1},
+        {"expires_at": 1e9},
+    ],
+)
+def test_invalid_dismissals(fields):
+    """Each needs a reason, and an expiry within a year."""
+    valid = {"id": "", "vulnerability": "CVE-2024-1", "reason": "unused", "expires_at": DAY}
+    state.check_dismissal(Dismissal(**valid), 10)
+    with pytest.raises(InvalidError):
+        state.check_dismissal(Dismissal(**valid | fields), 10)
+
+
+def test_a_dismissal_holds_in_its_collection_and_repository_until_it_expires():
+    """One in a collection below does not count."""
+    rows = [
+        Dismissal(id="above", collection="/Shared", expires_at=20),
+        Dismissal(id="expired", expires_at=10),
+        Dismissal(id="below", collection="/Shared/shop/test", expires_at=20),
+        Dismissal(id="image", repository="ops/shop", expires_at=20),
+        Dismissal(id="other", repository="ops/other", expires_at=20),
+    ]
+    assert [row.id for row in applicable(rows, ["/Shared/shop"], "ops/shop", 10)] == [
+        "above",
+        "image",
+    ]
+
+
+def test_reports_stay_while_their_image_is_stored_or_running():
+    """Others stay until their time is up."""
+    tx = Transaction(View.empty(), 0.0)
+    tx.create(Cluster(id="c", feature_level=FEATURE_LEVEL))
+    tx = Transaction(tx.to_view(), 0.0)
+    tx.create(ClusterImage(id="stored"))
+    for fields in (
+        {"id": "stored"},
+        {"id": "deleted"},
+        {"id": "recent", "kept_until": 200},
+        {"id": "running", "tasks": ("a",)},
+        {"id": "stopped", "tasks": ("b",)},
+    ):
+        tx.create(ScanReport(**fields))
+    changes = state.tidy_reports(tx, {"a"}, 100)
+    assert changes.keys() == {"deleted", "stopped"}
+    assert changes["deleted"] is None
+    assert (changes["stopped"].tasks, changes["stopped"].kept_until) == ((), 100 + DAY)
