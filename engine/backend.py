@@ -8,7 +8,7 @@ interface to the other managers is in `peers.py`.
 from __future__ import annotations
 
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Literal, Protocol
 
@@ -21,9 +21,11 @@ from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
 from pki.identity import Credentials
+from proto.bucket import BucketReport
 from proto.checks import Check
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
 from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.imagecache import CacheAnswer, CacheRequest
 from proto.imagestore import Export, Publication
 from proto.logdrivers import LOG_DRIVERS
 from proto.logs import LogOptions, LogRecord
@@ -37,6 +39,7 @@ from proto.objects import (
     Network,
     NodeAvailability,
     Object,
+    StorageSettings,
     Task,
 )
 from worker.build.supervisor import BuildSupervisor
@@ -307,6 +310,18 @@ class ImageStoreAccess(Protocol):
 
     async def blob_path(self, digest: str) -> str:
         """Return the path of this node's file with a blob, or raise `NotFoundError`."""
+
+    def from_bucket(self, digest: str) -> tuple[int, AsyncGenerator[bytes]] | None:
+        """Return the size and the pieces of a blob of the bucket; None if that lacks it."""
+
+    async def claim_bucket(self, view: View, wanted: StorageSettings) -> None:
+        """Check a bucket before it is used."""
+
+    async def note_bucket(self, report: BucketReport) -> None:
+        """Store another manager's report about the bucket."""
+
+    def leading_cache(self) -> Callable[[CacheRequest], Awaitable[CacheAnswer]] | None:
+        """Return the function that answers requests to the cache, if this node is the leader."""
 
     def verify_soon(self, digest: str) -> None:
         """Verify a blob that another node has found damaged; it is replaced if that is so."""

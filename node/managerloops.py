@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 LOOPS: Mapping[str, tuple[type[Object], ...]] = {
     "node.registry.loop": (Repository, Delivery),
     "node.scanning.loop": (Repository, ScanReport, VulnDatabase),
-    "node.storage.loop": (StorageSettings, CacheSettings, CachedImage),
+    "node.blobstore.loop": (StorageSettings, CacheSettings, CachedImage),
 }
 """The modules with a function `run(parts, manager, clock)`, and the rows that they work on."""
 

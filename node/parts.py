@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from disk.files import Files
 from manager.store import View
+from manager.store.imagecopies import cached_registries
 from node import events as on
 from node.certificate import NodeCertificate
 from node.config import DaemonConfig
@@ -27,11 +28,14 @@ from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.collections import ROOT
 from proto.ids import new_id
+from proto.imagecache import is_cached
 from proto.managers import ManagerPeer
 from proto.objects import ClusterImage, Departure, NodeDescription, NodeRole, Repository
 from raft.core import NOBODY
 from worker.apisockets import ApiSockets
 from worker.build.supervisor import BuildSupervisor
+from worker.images.cached import PullCache
+from worker.images.clusterroots import use_cluster_roots
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
 from worker.runtime.api import Runtime
@@ -95,6 +99,10 @@ class Parts:
         self.life = Lifecycle()
         self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
+        self._cached_registries: tuple[str, ...] = ()
+        images.pull_cache = PullCache(
+            self._is_cached, lambda request: self.cluster_images().find_cached(request)
+        )
         self.builds = BuildSupervisor(config.builder, images, standalone)
         self.builds.publish = lambda names, access: self.cluster_images().publish(
             names, None, access
@@ -157,6 +165,7 @@ class Parts:
                 is_member=lambda: self.life.identity is not None,
                 new_id=lambda: new_id(rng),
             )
+        use_cluster_roots(self._roots)
         self.certificate.follow(self.link.certificate_changed)
         self.certificate.follow(lambda _is_other: self.managing.certificate_changed())
         steps = Steps(
@@ -219,6 +228,17 @@ class Parts:
             containers = self.resources.containers
             self._scanner = Scanner(files, self._images, containers, root, self._clock)
         return self._scanner
+
+    def _roots(self) -> bytes:
+        credentials = self.certificate.credentials
+        return b"" if credentials is None else credentials.source().roots_pem
+
+    def _is_cached(self, domain: str) -> bool:
+        """Tell whether the cluster's pull-through cache takes the images of a registry."""
+        manager = self.managing.manager
+        if manager is not None:
+            return is_cached(cached_registries(manager.store.view()), domain)
+        return self.life.identity is not None and is_cached(self._cached_registries, domain)
 
     def task_calls(self) -> TaskCalls:
         """Return what serves the API sockets of tasks; its code is loaded at the first call."""
@@ -295,6 +315,7 @@ class Parts:
         if self.certificate.credentials is None:
             return
         self.link.learn(session.managers)
+        self._cached_registries = session.cached_registries
         if self.resources.agent is not None:
             self.resources.agent.meter.want(session.measures_usage)
         standalone = self.resources.standalone

@@ -16,6 +16,7 @@ import msgspec
 from engine.backend import RestoreRequest
 from manager.authority.authority import CertificateAuthority
 from manager.control.nodes import demote_others
+from manager.control.storage.bucket import mark_restored
 from manager.orchestrator.runs import without_overdue
 from manager.store import Store
 from manager.store.backup import load_state
@@ -109,6 +110,7 @@ async def restore(
         ),
     )
     await load_state(store, cluster, manager, view)
+    await store.update(mark_restored)
     await store.batch(view.clients, lambda tx, client: tx.delete(ClientCertificate, client.id))
     await store.batch(view.tokens, lambda tx, token: tx.delete(ApiToken, token.id))
     await store.batch(view.services, lambda tx, one: tx.update(without_overdue(one, tx.now)))

@@ -157,6 +157,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
             before it registers again, so that not all nodes come at once; once more as long if it
             has found the managers busy.
         measures_usage: whether the node has to report what its tasks use.
+        cached_registries: those whose images the node gets from the pull-through cache.
     """
 
     session_id: str
@@ -167,6 +168,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
     renew_certificate: bool = False
     spread_seconds: float = 0.0
     measures_usage: bool = False
+    cached_registries: tuple[str, ...] = ()
 
     def says_the_same(self, other: SessionInfo) -> bool:
         """Tell whether another message would tell the node nothing new.
@@ -184,6 +186,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
             and self.renew_certificate == other.renew_certificate
             and self.spread_seconds == other.spread_seconds
             and self.measures_usage is other.measures_usage
+            and self.cached_registries == other.cached_registries
         )
 
 

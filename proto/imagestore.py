@@ -28,7 +28,7 @@ class Publication(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
     Attributes:
         digest: the digest of the image in the store; "" if it has stayed local.
-        copies: how many managers had it when the name was set.
+        copies: how many managers had it when the name was set; 0 if the bucket has it.
         reason: why it has stayed local; "" outside a swarm, where nobody expects otherwise.
     """
 

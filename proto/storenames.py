@@ -15,6 +15,8 @@ BUILT, PUSHED = "cluster", "registry"
 """Its values. Nodes need `REGISTRY_LEVEL` for an image that was pushed, or is an index."""
 
 STORE_PATH = "/imagestore/v1"
+STORAGE_PATH = "/registry/v1/storage"
+CACHE_PATH = "/registry/v1/cache"
 
 
 def store_name(text: str) -> str:
@@ -30,6 +32,8 @@ def store_name(text: str) -> str:
 
 
 def publication_line(name: str, digest: str, copies: int) -> str:
-    """Tell the user that an image has entered the store."""
+    """Tell the user that an image has entered the store; without `copies` it is in the bucket."""
+    if not copies:
+        return f"{name} is in the cluster's image store, in its bucket: {digest}"
     managers = f"{copies} manager{'' if copies == 1 else 's'}"
     return f"{name} is in the cluster's image store, on {managers}: {digest}"

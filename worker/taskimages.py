@@ -28,6 +28,7 @@ from proto.errors import (
     with_message,
 )
 from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.imagecache import task_access
 from proto.imagestore import stored_digest
 from proto.objects import RegistryAuth
 from proto.references import DEFAULT_DOMAIN, is_digest, registry_of
@@ -205,14 +206,7 @@ class TaskImages:
 
 def _access_of(assignment: Assignment) -> ImageAccess:
     template = assignment.spec.task
-    ownership = template.ownership
-    if ownership is None or stored_digest(template.container):
-        return FULL_ACCESS
-    return ImageAccess(
-        collection=ownership.collection,
-        subtrees=ownership.images,
-        has_host_access=ownership.has_host_access,
-    )
+    return FULL_ACCESS if stored_digest(template.container) else task_access(template.ownership)
 
 
 def _local(images: Images, reference: str) -> Image | None:

@@ -109,7 +109,7 @@ def _warn_of_missing_images(console: Console, query: Query) -> None:
             raise CommandError("this daemon has no image store: omit --images") from error
         raise
     for image in images:
-        if not image["Copies"]:
+        if not image["Copies"] and not image.get("InBucket"):
             name = f"{image['LastName']}@{image['Digest']}"
             console.warn(f"WARNING: no manager has the image {name}, so the backup lacks it")
 

@@ -41,6 +41,10 @@ VIEW = Listing(
 def _rows(image: Mapping[str, Any], now: float, *, truncate: bool) -> Iterator[Row]:
     age = now - datetime.fromisoformat(image["CreatedAt"]).timestamp()
     copies = f"{len(image['Copies'])}/{image['Managers']}"
+    if image.get("InBucket"):
+        copies = "bucket"
+    elif not image["Copies"]:
+        copies += " missing"
     users = ", ".join(image["Services"])
     if image["Rollbacks"]:
         users = f"{users} (rollback: {', '.join(image['Rollbacks'])})".lstrip()
@@ -54,7 +58,7 @@ def _rows(image: Mapping[str, Any], now: float, *, truncate: bool) -> Iterator[R
             "CreatedSince": f"{human_duration(age)} ago",
             "Size": human_size(image["Size"], SIZE_DIGITS),
             "Platform": image["Platform"],
-            "Copies": copies if image["Copies"] else f"{copies} missing",
+            "Copies": copies,
             "Managers": ",".join(image["Copies"]),
             "Users": users,
             "Collection": image.get("Collections", {}).get(name, ROOT) if image["Names"] else "",

@@ -33,6 +33,7 @@ class WireStoredImage(
         services: the services that run it.
         rollbacks: the services and stack revisions that keep it for a rollback.
         collections: the collection of each of its names, unless that is `/`.
+        in_bucket: whether the store's bucket has it.
     """
 
     digest: str
@@ -48,6 +49,7 @@ class WireStoredImage(
     services: list[str]
     rollbacks: list[str]
     collections: dict[str, str] = {}
+    in_bucket: bool = False
 
 
 def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireStoredImage]:
@@ -87,6 +89,7 @@ def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireSto
                 },
                 services=services,
                 rollbacks=rollbacks,
+                in_bucket=image.is_in_bucket,
             )
         )
     return found

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+import structlog
 from aiohttp import web
 
 from engine.convert.common import Json, compact
@@ -22,14 +23,21 @@ from engine.requests import FRESHNESS, backend_of, json_response, registry_auth
 from engine.routes.imageaccess import images_with, reading_access
 from manager.control.images.access import USE
 from manager.control.images.pinning import find_image, images_in
+from manager.store.imagecopies import cached_registries
 from manager.store.repositories import split_name
-from proto.errors import NotFoundError, UnavailableError
+from proto.errors import NotFoundError, SwarmError, UnavailableError, reason_of
 from proto.imageaccess import ImageAccess
+from proto.imagecache import CacheRequest
 from proto.json_text import JsonError, decode_json
 from proto.references import Reference, has_host, parse_tagged
 from proto.text import printable
 from worker.images.config import digest_of
 from worker.images.manifests import checked_digest, parse_manifest
+
+if TYPE_CHECKING:
+    from worker.images.sources import Source
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 # Clients wait for the answer before they create a service. So a registry that cannot be reached is
 # given up soon, and only one that responds gets more time.
@@ -50,6 +58,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 
     _refuse_local(request, reference, access)
     auth, limits = registry_auth(request), sources.quick_limits(CONNECT_SECONDS_MAX)
+    if (cached := await _in_cache(request, reference, access)) is not None:
+        return json_response(cached)
     try:
         async with (
             asyncio.timeout(REGISTRY_SECONDS_MAX),
@@ -57,18 +67,44 @@ async def inspect(request: web.Request) -> web.StreamResponse:
                 reference, auth, limits, has_host_access=access.has_host_access
             ) as repository,
         ):
-            manifest = await repository.manifest(reference)
-            parsed = parse_manifest(manifest, reference.familiar)
-            platforms = _platforms_of_index(manifest) if parsed.is_index else None
-            if platforms is None and parsed.config is not None:
-                digest = checked_digest(parsed.config, reference.familiar)
-                image = reference.with_digest(digest_of(manifest))
-                platforms = _platforms_of_config(await repository.config(image, digest))
+            return json_response(await _described(repository, reference))
     except TimeoutError:
         raise UnavailableError(
             f"the registry {reference.domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"
         ) from None
-    return json_response(distribution_to_json(manifest, platforms or []))
+
+
+async def _described(repository: Source, reference: Reference) -> Json:
+    manifest = await repository.manifest(reference)
+    parsed = parse_manifest(manifest, reference.familiar)
+    platforms = _platforms_of_index(manifest) if parsed.is_index else None
+    if platforms is None and parsed.config is not None:
+        digest = checked_digest(parsed.config, reference.familiar)
+        image = reference.with_digest(digest_of(manifest))
+        platforms = _platforms_of_config(await repository.config(image, digest))
+    return distribution_to_json(manifest, platforms or [])
+
+
+async def _in_cache(request: web.Request, reference: Reference, access: ImageAccess) -> Json | None:
+    """Describe the image through the pull-through cache, which also works without its registry."""
+    backend = backend_of(request)
+    if not backend.is_manager or not cached_registries(backend.control().cluster.state()):
+        return None
+    cache = backend.images.pull_cache
+    if cache is None or not cache.takes(reference.domain):
+        return None
+    from worker.images.sources import cached_repository  # noqa: PLC0415 -- loaded on first use
+
+    wanted = CacheRequest(reference=reference.full(), auth=registry_auth(request), access=access)
+    try:
+        async with (
+            asyncio.timeout(REGISTRY_SECONDS_MAX),
+            backend.images.content.scratch() as scratch,
+        ):
+            return await _described(await cached_repository(cache, wanted, scratch), reference)
+    except (SwarmError, TimeoutError) as error:
+        log.info("cache_not_used", image=reference.familiar, reason=reason_of(error))
+        return None
 
 
 async def _in_store(request: web.Request, access: ImageAccess) -> Json | None:

@@ -39,13 +39,14 @@ from proto.errors import (
     InvalidError,
     NotFoundError,
     SwarmError,
+    TooManyRequestsError,
     reason_of,
     with_message,
 )
 from proto.ids import NodeID
 from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagestore import Publication, StoreChange
-from proto.objects import NodeRole
+from proto.objects import CachedImage, NodeRole
 from proto.references import is_digest
 from proto.storenames import STORE_PATH, store_name
 from proto.text import printable
@@ -132,12 +133,21 @@ async def remove_name(request: web.Request) -> web.StreamResponse:
 # --- for other nodes ---
 
 
-def _calling_node(request: web.Request) -> NodeID:
+def calling_node(request: web.Request) -> NodeID:
     """Return the node that has sent a request; "" for a manager on a relayed connection."""
     principal = principal_of(request)
     if principal.kind != "node":
         raise DeniedError("only the nodes of the cluster may make this request")
     return NodeID(principal.id)
+
+
+def calling_manager(request: web.Request) -> NodeID:
+    """Return the manager that has sent a request; deny any other caller."""
+    node_id = calling_node(request)
+    node = backend_of(request).control().cluster.state().nodes.get(node_id)
+    if node is None or node.role is not NodeRole.MANAGER:
+        raise DeniedError(f"node {node_id} is not a manager of this cluster")
+    return node_id
 
 
 def _is_allowed(request: web.Request, node_id: NodeID, digest: str) -> bool:
@@ -152,12 +162,16 @@ def _is_allowed(request: web.Request, node_id: NodeID, digest: str) -> bool:
     if backend_of(request).cluster_images.is_granted(node_id, image_digest):
         image = view.images.get(image_digest)
         return image is not None and blob_in(view, image, digest) is not None
+    if view.table(CachedImage).count("image", image_digest):
+        from manager.control.storage.cache import may_read_cached
+
+        return may_read_cached(view, node_id, image_digest, digest)
     return may_read(view, node_id, image_digest, digest)
 
 
 async def _readable_blob(request: web.Request) -> str:
     """Return the digest in the path if the caller may read that blob."""
-    node_id, digest = _calling_node(request), request.match_info["digest"]
+    node_id, digest = calling_node(request), request.match_info["digest"]
     if not is_digest(digest):
         raise InvalidError(f"{printable(digest, 100)} is not a SHA-256 digest")
     if node_id and not _is_allowed(request, node_id, digest):
@@ -171,44 +185,61 @@ async def _readable_blob(request: web.Request) -> str:
 async def send_blob(request: web.Request) -> web.StreamResponse:
     """Send a blob to another node, which verifies it."""
     digest = await _readable_blob(request)
-    path = Path(await backend_of(request).cluster_images.blob_path(digest))
+    store = backend_of(request).cluster_images
     try:
+        path = Path(await store.blob_path(digest))
         size = path.stat().st_size
         if size <= _PIECE_BYTES:
             body = await asyncio.to_thread(path.read_bytes)
             return web.Response(body=body, content_type=_BINARY)
-    except FileNotFoundError:
-        raise NotFoundError("blob", digest, "it has just removed the blob") from None
-    sends = request.app[SENDS]
-    try:
-        async with asyncio.timeout(SEND_WAIT_SECONDS_MAX):
-            await sends.acquire()
-    except TimeoutError:
-        message = f"it is sending {SENDS_MAX} blobs already"
-        return json_response({"message": message}, HTTPStatus.TOO_MANY_REQUESTS)
-    try:
-        return await _send_file(request, path, size)
-    finally:
-        sends.release()
+        pieces = file_pieces(path)
+    except (NotFoundError, FileNotFoundError) as error:
+        # Another manager asks because the bucket has failed it, and must not be asked in turn.
+        arriving = store.from_bucket(digest) if _is_from_worker(request) else None
+        if arriving is None:
+            raise NotFoundError("blob", digest, "it does not have the blob") from error
+        size, pieces = arriving
+    async with contextlib.aclosing(pieces):
+        sends = request.app[SENDS]
+        try:
+            async with asyncio.timeout(SEND_WAIT_SECONDS_MAX):
+                await sends.acquire()
+        except TimeoutError:
+            raise TooManyRequestsError(f"it is sending {SENDS_MAX} blobs already") from None
+        try:
+            return await _send_pieces(request, pieces, size)
+        finally:
+            sends.release()
 
 
-async def _send_file(request: web.Request, path: Path, size: int) -> web.StreamResponse:
-    """Send a file piece by piece. After a failure the connection ends before the stated length."""
+def _is_from_worker(request: web.Request) -> bool:
+    backend, node_id = backend_of(request), calling_node(request)
+    node = backend.control().cluster.state().nodes.get(node_id) if node_id else None
+    return node is not None and node.role is not NodeRole.MANAGER
+
+
+async def _send_pieces(
+    request: web.Request, pieces: AsyncGenerator[bytes], size: int
+) -> web.StreamResponse:
+    """Send a blob. After a failure in its middle the connection ends before the stated length."""
     response = web.StreamResponse(headers={"Content-Type": _BINARY})
     response.content_length = size
-    sent = 0
+    sent, digest = 0, request.match_info["digest"]
     with request.app[STREAMS].held():
-        await response.prepare(request)
         try:
-            async with contextlib.aclosing(file_pieces(path)) as pieces:
-                async for piece in pieces:
-                    async with asyncio.timeout(SEND_SILENCE_SECONDS_MAX):
-                        await response.write(piece)
-                    sent += len(piece)
+            async for piece in pieces:
+                await response.prepare(request)
+                async with asyncio.timeout(SEND_SILENCE_SECONDS_MAX):
+                    await response.write(piece)
+                sent += len(piece)
+        except SwarmError as error:
+            if not response.prepared:
+                raise
+            log.info("blob_not_sent", digest=digest, error=error.message)
         except OSError as error:
-            log.info("blob_not_sent", path=str(path), error=reason_of(error))
+            log.info("blob_not_sent", digest=digest, error=reason_of(error))
             if not isinstance(error, ConnectionError | TimeoutError):
-                backend_of(request).cluster_images.verify_soon(request.match_info["digest"])
+                backend_of(request).cluster_images.verify_soon(digest)
     if sent != size and request.transport is not None:
         request.transport.abort()
     return response
@@ -229,10 +260,7 @@ async def verify_blob(request: web.Request) -> web.StreamResponse:
 
 async def change(request: web.Request) -> web.StreamResponse:
     """Store a manager's upload, name or report; only the leader can."""
-    node_id = _calling_node(request)
-    node = backend_of(request).control().cluster.state().nodes.get(node_id)
-    if node is None or node.role is not NodeRole.MANAGER:
-        raise DeniedError(f"node {node_id} is not a manager of this cluster")
+    node_id = calling_manager(request)
     try:
         wanted = msgspec.msgpack.decode(await body_bytes(request), type=StoreChange)
     except msgspec.MsgspecError as error:
@@ -242,7 +270,7 @@ async def change(request: web.Request) -> web.StreamResponse:
 
 async def export(request: web.Request) -> web.StreamResponse:
     """Describe an image of this node for the manager that publishes it."""
-    if _calling_node(request):
+    if calling_node(request):
         raise DeniedError("only a manager may ask this, on a relayed connection")
     try:
         given = request.query.get("access")  # A manager of an earlier version has no users.

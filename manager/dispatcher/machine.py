@@ -88,6 +88,7 @@ from manager.dispatcher.subscriptions import (
     node_asked_by,
     obstacle_to,
 )
+from manager.store.imagecopies import cached_registries
 from manager.store.tables import View
 from manager.store.watch import Change, Resync
 from nodeport.allowance import Allowance, Rate
@@ -145,6 +146,7 @@ class _Common(msgspec.Struct, frozen=True):
     roots_pem: bytes
     spread_seconds: float
     measures_usage: bool
+    cached_registries: tuple[str, ...]
 
 
 class DispatcherMachine:
@@ -170,7 +172,7 @@ class DispatcherMachine:
         self._wall_offset = facts.wall - now
         self._common: _Common | None = None
         # Whether nodes were told to measure what their tasks use, and of which managers.
-        self._told = (False, facts.managers)
+        self._told = (False, facts.managers, cached_registries(facts.view))
         self._heartbeats = _heartbeats_of(facts.view)
         self._detector = FailureDetector(
             facts.view, self._heartbeats.timeout_seconds, now, wall=facts.wall, own_id=facts.own_id
@@ -555,6 +557,7 @@ class DispatcherMachine:
                 roots.encode(),
                 spread_seconds(len(view.nodes)),
                 self._is_measuring(),
+                cached_registries(view),
             )
         return SessionInfo(
             session_id=session.id,
@@ -564,6 +567,7 @@ class DispatcherMachine:
             roots_pem=common.roots_pem,
             spread_seconds=common.spread_seconds,
             measures_usage=common.measures_usage,
+            cached_registries=common.cached_registries,
             renew_certificate=node.id in self._facts.renewing
             or session.has_certificate_of_other_role(node),
         )
@@ -573,11 +577,12 @@ class DispatcherMachine:
         return bool(self._view.services.count("autoscaled", True))
 
     def _tell_urgent(self, now: float) -> None:
-        """Tell nodes at once whether they are to measure their tasks, and of other managers.
+        """Tell nodes at once whether to measure their tasks, of the cache, and of other managers.
 
         Before the next review, the only manager that a node knows may have been demoted.
         """
-        if self._told != (present := (self._is_measuring(), self._facts.managers)):
+        present = (self._is_measuring(), self._facts.managers, cached_registries(self._view))
+        if self._told != present:
             self._told = present
             self._review(now)
 

@@ -1,6 +1,7 @@
 """Decides where the copies of images belong. Pure.
 
-Every manager keeps every image. A name is set only while a majority of the managers has the image.
+Every manager keeps every image, unless a bucket has it; then its blobs on a disk are only a cache.
+A name is set only while the bucket or a majority of the managers has the image.
 """
 
 from __future__ import annotations
@@ -11,10 +12,13 @@ from typing import NamedTuple
 from manager.store.tables import View
 from proto.ids import NodeID
 from proto.imagestore import CopyReport
-from proto.objects import ClusterImage, NodeRole
+from proto.objects import CacheSettings, ClusterImage, NodeRole
 
 REPORTED_MAX = 100
 """How many images one report may change; a transaction has at most 200 changes."""
+
+CACHED_SECONDS_MIN = 5.0
+"""A blob of the bucket stays on a disk for this long after its last use, whatever the limit."""
 
 
 class ReplicaPlan(NamedTuple):
@@ -24,11 +28,13 @@ class ReplicaPlan(NamedTuple):
         report: what the replicated state has wrong about them; None if it is right.
         fetch: the images of which blobs are missing, those with the fewest copies first.
         delete: the digests of blobs that no image has.
+        cached: those of blobs that only images in the bucket have.
     """
 
     report: CopyReport | None
     fetch: list[ClusterImage]
     delete: list[str]
+    cached: frozenset[str] = frozenset()
 
 
 def managers_of(view: View) -> frozenset[NodeID]:
@@ -38,6 +44,12 @@ def managers_of(view: View) -> frozenset[NodeID]:
         for node in view.nodes
         if node.role is NodeRole.MANAGER and node.manager_status is not None
     )
+
+
+def cached_registries(view: View) -> tuple[str, ...]:
+    """Return the registries of the pull-through cache; () while it is off."""
+    table = view.table(CacheSettings)
+    return next(iter(table)).registries if len(table) else ()
 
 
 def majority(count: int) -> int:
@@ -50,9 +62,18 @@ def copies_of(image: ClusterImage, managers: Collection[NodeID]) -> int:
     return sum(node_id in managers for node_id in image.holders)
 
 
-def is_durable(image: ClusterImage, managers: Collection[NodeID]) -> bool:
-    """Tell whether a majority of the managers has an image."""
+def is_durable(
+    image: ClusterImage, managers: Collection[NodeID], *, counts_bucket: bool = True
+) -> bool:
+    """Tell whether the bucket or a majority of the managers has an image."""
+    if counts_bucket and image.is_in_bucket:
+        return True
     return copies_of(image, managers) >= majority(len(managers))
+
+
+def is_available(image: ClusterImage, managers: Collection[NodeID]) -> bool:
+    """Tell whether the bucket or any manager has an image."""
+    return image.is_in_bucket or copies_of(image, managers) > 0
 
 
 def is_hopeless(image: ClusterImage, managers: Collection[NodeID]) -> bool:
@@ -66,6 +87,8 @@ def plan_replica(
     sizes: Mapping[str, int],
     leased: Collection[str] = (),
     problems: Mapping[str, str] = {},
+    *,
+    has_bucket: bool = False,
 ) -> ReplicaPlan:
     """Compare a manager's disk with the replicated state.
 
@@ -75,14 +98,24 @@ def plan_replica(
         sizes: the sizes of the blobs on its disk, by digest.
         leased: the blobs that operations on this manager are using.
         problems: why it could not store images, by their digests.
+        has_bucket: whether images belong in a bucket.
     """
     needed: set[str] = set()
+    cached: set[str] = set()
     held: list[str] = []
     lacking: dict[str, str] = {}
     fetch = []
     for image in sorted(images, key=lambda image: (len(image.holders), image.id)):
-        needed.update(blob.digest for blob in image.blobs)
         has_room = len(held) + len(lacking) < REPORTED_MAX
+        # A holder keeps the blobs until the state says otherwise: a move back would count on it.
+        is_cached = has_bucket and image.is_in_bucket and me not in image.holders
+        (cached if is_cached else needed).update(blob.digest for blob in image.blobs)
+        if has_bucket and image.is_in_bucket:
+            if (me in image.holders or me in image.problems) and has_room:
+                lacking[image.id] = ""
+            continue
+        if has_bucket and image.leased_until:
+            continue  # The manager that has received it is uploading it.
         if all(sizes.get(blob.digest) == blob.size for blob in image.blobs):
             if me not in image.holders and has_room:
                 held.append(image.id)
@@ -92,8 +125,34 @@ def plan_replica(
         if (me in image.holders or image.problems.get(me, "") != problem) and has_room:
             lacking[image.id] = problem
     report = CopyReport(tuple(held), lacking) if held or lacking else None
-    delete = sorted(digest for digest in sizes if digest not in needed and digest not in leased)
-    return ReplicaPlan(report, fetch, delete)
+    spare = sizes.keys() - needed - set(leased)
+    return ReplicaPlan(report, fetch, sorted(spare - cached), frozenset(spare & cached))
+
+
+def evicted(
+    sizes: Mapping[str, int],
+    used_at: Mapping[str, float],
+    now: float,
+    bytes_max: int,
+    spare_bytes: int,
+) -> list[str]:
+    """Return the cached blobs to delete, the least recently used first.
+
+    Args:
+        sizes: those of the cached blobs that nothing is using, by digest.
+        used_at: when each was last used.
+        now: the time on the same clock.
+        bytes_max: the limit of the cache.
+        spare_bytes: the free space of the disk. The cache takes at most half of what it could have.
+    """
+    total = sum(sizes.values())
+    excess, found = total - min(bytes_max, (total + spare_bytes) // 2), []
+    for digest in sorted(sizes, key=lambda digest: (used_at[digest], digest)):
+        if excess <= 0 or now - used_at[digest] < CACHED_SECONDS_MIN:
+            break
+        found.append(digest)
+        excess -= sizes[digest]
+    return found
 
 
 def awaited_images(
@@ -111,7 +170,9 @@ def awaited_images(
     alive = [node_id for node_id in staying if node_id in reachable]
     needed = min(majority(len(staying)), len(alive))
     return [
-        image for image in images if leaving in image.holders and copies_of(image, alive) < needed
+        image
+        for image in images
+        if leaving in image.holders and not image.is_in_bucket and copies_of(image, alive) < needed
     ]
 
 

@@ -23,10 +23,11 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from manager.store import View
+from manager.store.bucket import images_with, storage_of
 from node.images.copies import Copies
 from proto.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 from proto.errors import InvalidError, SwarmError, with_message
-from proto.objects import ImageBlob
+from proto.objects import ClusterImage, ImageBlob
 from proto.references import is_digest
 from worker.diskspace import check_reserve
 from worker.images.blobs.verify import in_blob_thread, read_file
@@ -78,11 +79,13 @@ async def held_blobs(
     """Provide the verified blobs of a state's images, and keep them from being collected.
 
     Of an image that no manager has, and of an unfinished upload, only what is here is included.
+    The blobs of images in the bucket may not all fit on the disk, so `frames` fetches each in turn.
 
     Raises:
         SwarmError: this manager has no intact copy of another image, and cannot get one.
     """
-    images = {blob: image for image in view.images for blob in image.blobs}
+    in_bucket = {blob for image in view.images if image.is_in_bucket for blob in image.blobs}
+    images = {blob for image in view.images for blob in image.blobs} - in_bucket
     needed = {
         blob: image
         for image in view.images
@@ -93,18 +96,45 @@ async def held_blobs(
         await copies.directory.scan()
         for blob in images:
             if not await copies.verify(blob.digest) and blob in needed:
-                try:
-                    await copies.ensure(manager, needed[blob], blob)
-                except SwarmError as error:
-                    message = f"cannot back up the image {needed[blob].name}: {error.message}"
-                    raise with_message(error, message) from error
-        yield sorted(filter(copies.directory.has, images), key=lambda blob: blob.digest)
+                await _fetch(manager, copies, needed[blob], blob)
+        # Once the response has begun, the client cannot be told why the bucket fails.
+        absent = [blob for blob in in_bucket if not copies.directory.has(blob)]
+        if absent:
+            await _is_here(manager, copies, min(absent, key=lambda blob: blob.size))
+        found = in_bucket.union(filter(copies.directory.has, images))
+        yield sorted(found, key=lambda blob: blob.digest)
+
+
+async def _fetch(manager: Manager, copies: Copies, image: ClusterImage, blob: ImageBlob) -> None:
+    try:
+        await copies.ensure(manager, image, blob)
+    except SwarmError as error:
+        message = f"cannot back up the image {image.name or image.id}: {error.message}"
+        raise with_message(error, message) from error
+
+
+async def _is_here(manager: Manager, copies: Copies, blob: ImageBlob) -> bool:
+    """Bring a blob of the bucket to the disk; return False if its images were deleted meanwhile."""
+    view = manager.store.view()
+    is_cached = storage_of(view) is not None or not copies.directory.has(blob)
+    if not is_cached or await copies.verify(blob.digest):
+        return True
+    image = next(images_with(view, blob.digest), None)
+    if image is not None:
+        await _fetch(manager, copies, image, blob)
+    return image is not None
 
 
 async def frames(
-    copies: Copies, state: bytes, blobs: list[ImageBlob], key: bytes, rng: random.Random
+    copies: Copies,
+    state: bytes,
+    blobs: list[ImageBlob],
+    key: bytes,
+    rng: random.Random,
+    *,
+    manager: Manager | None = None,
 ) -> AsyncGenerator[bytes]:
-    """Yield a whole backup; `state` is the encrypted state."""
+    """Yield a whole backup; `state` is the encrypted state, and `manager` has the bucket."""
     cipher, root = _Cipher(key, state), copies.directory.root
 
     def piece(blob: ImageBlob, offset: int, _stop: object) -> bytes:
@@ -115,10 +145,13 @@ async def frames(
     yield _NUMBER.pack(len(state))
     yield state
     for blob in blobs:
-        head = _BLOB + _NUMBER.pack(blob.size) + blob.digest.encode()
-        yield cipher.seal(rng.randbytes(NONCE_BYTES), head)
-        for offset in range(0, blob.size, _PIECE_BYTES):
-            yield await in_blob_thread(partial(piece, blob, offset), root)
+        with copies.directory.lease([blob.digest]):
+            if manager is not None and not await _is_here(manager, copies, blob):
+                continue
+            head = _BLOB + _NUMBER.pack(blob.size) + blob.digest.encode()
+            yield cipher.seal(rng.randbytes(NONCE_BYTES), head)
+            for offset in range(0, blob.size, _PIECE_BYTES):
+                yield await in_blob_thread(partial(piece, blob, offset), root)
     yield cipher.seal(rng.randbytes(NONCE_BYTES), _END)
 
 

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import structlog
 
 from manager.control.images.usage import nodes_with_tasks
+from manager.store.bucket import generation_of, storage_of
 from manager.store.imagecopies import managers_of
 from node.images.peers import Peers
 from proto.errors import CorruptError, InvalidError, RuntimeFailedError, UnavailableError
@@ -25,6 +27,7 @@ from worker.images.blobs.verify import Consume, ignore, in_blob_thread, is_damag
 from worker.images.content import Content
 
 if TYPE_CHECKING:
+    from node.blobstore.bucket import BucketBlobs
     from node.manager import Manager
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -64,6 +67,7 @@ class Copies:
         directory: the files.
         verified: for each blob, its modification time when it was last verified, and when that was.
         changed: is set when a blob was added or dropped.
+        arriving: the temporary file of each blob that is being downloaded.
     """
 
     def __init__(
@@ -73,12 +77,28 @@ class Copies:
         self.directory = BlobDirectory(root)
         self.verified: dict[str, tuple[int, float]] = {}
         self.changed = asyncio.Event()
+        self.arriving: dict[str, Path] = {}
+        self._bucket: BucketBlobs | None = None
         self._content = content
         self._peers = peers
         self._downloads = downloads
         self._rng = rng
         self._not_repackable: set[str] = set()
         self._expected_bytes = 0
+
+    @property
+    def bucket(self) -> BucketBlobs:
+        """The store's bucket; its code is loaded at the first use."""
+        if self._bucket is None:
+            from node.blobstore.bucket import BucketBlobs  # noqa: PLC0415 -- see above
+
+            self._bucket = BucketBlobs(self, self._peers)
+        return self._bucket
+
+    async def close(self) -> None:
+        """End the process that talks to the bucket."""
+        if self._bucket is not None:
+            await self._bucket.client.close()
 
     def has_all(self, image: ClusterImage) -> bool:
         """Tell whether this manager has all blobs of an image."""
@@ -99,7 +119,7 @@ class Copies:
         blob: ImageBlob,
         sources: Sequence[Peer] | None = None,
     ) -> None:
-        """Bring a blob to this manager's disk, from its own images, from `sources`, or from anyone.
+        """Bring a blob to this disk: from the node's images, the bucket, `sources`, or anyone.
 
         Raises:
             UnavailableError: no node has sent it.
@@ -114,8 +134,7 @@ class Copies:
                 is_here = own.exists()
                 if not is_here or not await self._linked(own, file, blob):
                     if not await self._repacked(blob, file):
-                        peers = self._sources(manager, image) if sources is None else sources
-                        await self._download(peers, image, blob, file)
+                        await self._download(manager, sources, image, blob, file)
                     if is_here:
                         await self._replace_own(own, file, blob)
                 await self.add(blob.digest, file)
@@ -157,15 +176,51 @@ class Copies:
         log.info("layer_repacked", digest=blob.digest)
         return True
 
-    async def _download(
-        self, peers: Sequence[Peer], image: ClusterImage, blob: ImageBlob, file: Path
-    ) -> None:
+    @contextlib.contextmanager
+    def receiving(self, blob: ImageBlob) -> Iterator[None]:
+        """Count a blob against the disk's free space while it is being written.
+
+        Raises:
+            ResourceExhaustedError: it would take the disk's reserve.
+        """
         check_reserve(self.directory.root, self._expected_bytes + blob.size)
         self._expected_bytes += blob.size
         try:
-            await self._downloads.download(peers, image.id, blob, file, ignore)
+            yield
         finally:
             self._expected_bytes -= blob.size
+
+    async def _download(
+        self,
+        manager: Manager,
+        sources: Sequence[Peer] | None,
+        image: ClusterImage,
+        blob: ImageBlob,
+        file: Path,
+    ) -> None:
+        async def from_nodes() -> None:
+            peers = self._sources(manager, image) if sources is None else sources
+            await self._downloads.download(peers, image.id, blob, file, ignore)
+
+        async def from_bucket() -> None:
+            await self.bucket.download(manager, blob, file)
+
+        view, ways, reasons = manager.store.view(), [from_nodes], {}
+        if (settings := storage_of(view)) is not None and generation_of(view, blob.digest):
+            # A bucket that has a problem may take long to fail.
+            ways.insert(1 if settings.problem else 0, from_bucket)
+        with self.receiving(blob):
+            self.arriving[blob.digest] = file
+            try:
+                for way in ways:
+                    try:
+                        return await way()
+                    except UnavailableError as error:
+                        reasons[way] = error.message
+            finally:
+                del self.arriving[blob.digest]
+        found = filter(None, (reasons.get(from_bucket), reasons[from_nodes]))
+        raise UnavailableError(", and ".join(found))
 
     async def _replace_own(self, own: Path, file: Path, blob: ImageBlob) -> None:
         """Repair the node's own image, whose blob was the same damaged file."""
@@ -255,13 +310,14 @@ class Copies:
             link_or_copy(source, target)
 
         for _ in range(2):
-            await self.ensure(manager, image, blob)
-            try:
-                await in_blob_thread(link, target.parent)
-                await read_file(target, blob, consume)
-            except (CorruptError, RuntimeFailedError):
-                if await self.verify(blob.digest):
-                    raise
-            else:
-                return
+            with self.directory.lease([blob.digest]):
+                await self.ensure(manager, image, blob)
+                try:
+                    await in_blob_thread(link, target.parent)
+                    await read_file(target, blob, consume)
+                except (CorruptError, RuntimeFailedError):
+                    if await self.verify(blob.digest):
+                        raise
+                else:
+                    return
         raise UnavailableError(f"this manager's disk keeps damaging the blob {blob.digest}")

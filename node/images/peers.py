@@ -7,7 +7,7 @@ import contextlib
 import random
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Protocol
 
@@ -105,25 +105,31 @@ class Peers:
         Raises:
             UnavailableError: there is no leader. The change may have been stored nevertheless.
         """
+        apply = partial(manager.control.images.apply, self.me.node_id, change)
+        return await self.ask_leader(manager, "/changes", msgspec.msgpack.encode(change), apply)
+
+    async def ask_leader(
+        self, manager: Manager, path: str, body: bytes, apply: Callable[[], Awaitable[int]]
+    ) -> int:
+        """Send a repeatable request to the leader; if that is this manager, call `apply`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + LEADER_SECONDS_MAX
         while not manager.is_majority_lost and loop.time() < deadline:
             try:
                 async with asyncio.timeout(_ATTEMPT_SECONDS_MAX):
-                    return await self._tell_once(manager, change)
+                    return await (
+                        apply() if manager.store.term else self._send(manager, path, body)
+                    )
             except (UnavailableError, TimeoutError) as error:
                 log.debug("image_change_repeated", error=reason_of(error))
                 await asyncio.sleep(_RETRY_SECONDS)
         raise UnavailableError(NO_QUORUM if manager.is_majority_lost else "no leader has responded")
 
-    async def _tell_once(self, manager: Manager, change: StoreChange) -> int:
-        if manager.store.term:
-            return await manager.control.images.apply(self.me.node_id, change)
+    async def _send(self, manager: Manager, path: str, body: bytes) -> int:
         leader = ManagerPeer(manager.leader_node_id(), manager.leader_node_port())
         if not leader.address or leader.node_id == self.me.node_id:
             raise UnavailableError("there is no leader")
-        body = msgspec.msgpack.encode(change)
-        return int(await request(self._manager(leader), "POST", "/changes", read_all, body))
+        return int(await request(self._manager(leader), "POST", path, read_all, body))
 
 
 @contextlib.asynccontextmanager

@@ -2,7 +2,8 @@
 
 1. This manager stores the blobs, and has the leader create the image with a lease.
 2. The other managers see the image, fetch it as they do any missing copy, and report that.
-3. When a majority has it, the leader sets the name.
+   With a bucket, this manager uploads it there instead.
+3. When a majority or the bucket has it, the leader sets the name.
 
 If a step fails, the lease ends and the image is collected.
 """
@@ -19,6 +20,7 @@ import msgspec
 from manager.control.images.access import check_name
 from manager.control.images.control import LEASE_SECONDS
 from manager.store import View
+from manager.store.bucket import active_storage
 from manager.store.imagecopies import copies_of, is_durable, is_hopeless, managers_of
 from node.images.copies import Copies
 from node.images.peers import NO_QUORUM, Peers
@@ -35,6 +37,7 @@ from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagestore import Export, Publication, SetName, Upload
 from proto.objects import ClusterImage
 from proto.references import is_digest
+from proto.waiting import until_first
 from worker.images import manifests
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import Peer, read_all, request
@@ -99,6 +102,7 @@ class Publisher:
                 self._manager,
                 self._peers,
                 msgspec.structs.replace(image, name=name, collections=owners),
+                self._copies,
             )
             return await self._named(name, image)
 
@@ -119,11 +123,18 @@ class Publisher:
 
     async def _named(self, name: str, image: ClusterImage) -> Publication:
         copies = await self._peers.tell_leader(self._manager, SetName(name, image.id, self._access))
-        return Publication(name=name, digest=image.id, copies=copies)
+        row = self._manager.store.view().images.get(image.id)
+        is_in_bucket = row is not None and row.is_in_bucket
+        return Publication(name=name, digest=image.id, copies=0 if is_in_bucket else copies)
 
 
-async def replicate(manager: Manager, peers: Peers, image: ClusterImage) -> None:
-    """Renew the lease of an image until a majority of the managers has it."""
+async def replicate(
+    manager: Manager, peers: Peers, image: ClusterImage, copies: Copies | None = None
+) -> None:
+    """Renew the lease of an image until the bucket, or else a majority of the managers, has it.
+
+    With a bucket, `copies` needs only the blobs that are not there yet.
+    """
     now, store = asyncio.get_running_loop().time, manager.store
     deadline = now() + COPY_SECONDS_MIN + image.size_bytes / COPY_BYTES_PER_SECOND_MIN
     renew_at, former = now(), store.view().images.get(image.id)
@@ -134,7 +145,21 @@ async def replicate(manager: Manager, peers: Peers, image: ClusterImage) -> None
         view = store.view()
         row, managers = view.images.get(image.id), managers_of(view)
         if row is not None and row is not former:  # This manager has applied the upload.
-            if is_durable(row, managers):
+            if copies is not None and active_storage(view) is not None and not row.is_in_bucket:
+                # If the settings change meanwhile, the next round goes by the new ones.
+                with contextlib.suppress(PreconditionError):
+                    await until_first(
+                        copies.bucket.store(manager, image.id), _keep_lease(manager, peers, image)
+                    )
+                    await _applied(manager, image.id)
+                    return
+                deadline = max(deadline, now() + COPY_SECONDS_MIN)
+            elif copies is not None and not row.is_in_bucket and not copies.has_all(image):
+                # The caller has counted on a bucket that the cluster is leaving.
+                await until_first(
+                    copies.ensure_all(manager, image), _keep_lease(manager, peers, image)
+                )
+            elif is_durable(row, managers):
                 return
             if is_hopeless(row, managers):
                 raise ResourceExhaustedError(_problems_of(view, row))
@@ -150,13 +175,27 @@ async def replicate(manager: Manager, peers: Peers, image: ClusterImage) -> None
                 await store.row_changed(image.id)
 
 
+async def _keep_lease(manager: Manager, peers: Peers, image: ClusterImage) -> None:
+    while True:
+        await asyncio.sleep(LEASE_SECONDS / 3)
+        await peers.tell_leader(manager, Upload(image))
+
+
+async def _applied(manager: Manager, digest: str) -> None:
+    """Wait until this manager's state has the upload that the leader has just recorded."""
+    row = manager.store.view().images.get(digest)
+    if row is None or not row.is_in_bucket:
+        await manager.store.read_barrier()
+
+
 def _known_version(view: View, new: ClusterImage) -> ClusterImage | None:
     """Return the same image if the store has it, perhaps with layers that are compressed otherwise.
 
     A push compresses the layers of a node's image. That must not give it a new digest here.
     """
-    found = view.images.find("image_id", new.image_id)
-    rows = [row for row in found if row.holders and (row.id == new.id or not row.is_pushed)]
+    same = view.images.find("image_id", new.image_id)
+    found = [row for row in same if row.holders or row.is_in_bucket]
+    rows = [row for row in found if (row.id == new.id or not row.is_pushed)]
     return min(rows, key=lambda row: (row.created_at, row.id), default=None)
 
 
@@ -187,7 +226,14 @@ async def export_of(peer: Peer, name: str, access: ImageAccess = FULL_ACCESS) ->
         raise InvalidError(f"{peer.name} has sent an invalid description of {name}")
     return Export(
         msgspec.structs.replace(
-            image, holders=(), problems={}, collections=(), kind="", children=(), subject=""
+            image,
+            holders=(),
+            problems={},
+            collections=(),
+            kind="",
+            children=(),
+            subject="",
+            generations=(),
         ),
         exported.manifest,
     )

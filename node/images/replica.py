@@ -12,14 +12,16 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from manager.store.imagecopies import ReplicaPlan, plan_replica
+from manager.store.bucket import active_storage, images_with
+from manager.store.imagecopies import ReplicaPlan, evicted, plan_replica
 from node.images.copies import Copies
 from node.images.peers import Peers
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.objects import ClusterImage
+from proto.objects import ClusterImage, StorageSettings
 from proto.pacing import rest_after
 from proto.waiting import until_first
+from worker.diskspace import spare_bytes
 
 if TYPE_CHECKING:
     from node.manager import Manager
@@ -55,6 +57,7 @@ class Replica:
         # For each image whose fetch has failed: its lease and holders then, the time of the next
         # attempt, and the pause before that.
         self._retries: dict[str, tuple[object, float, float]] = {}
+        self._used_at: dict[str, float] = {}
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -68,7 +71,7 @@ class Replica:
             await asyncio.gather(*fetches, return_exceptions=True)
 
     async def _follow(self) -> None:
-        async with self._manager.store.watch(ClusterImage) as watch:
+        async with self._manager.store.watch(ClusterImage, StorageSettings) as watch:
             self._copies.changed.set()
             async for _ in watch:
                 self._copies.changed.set()
@@ -89,7 +92,10 @@ class Replica:
         view, directory = self._manager.store.view(), self._directory
         kept = {*directory.leased, *(upload.digest for upload in view.uploads)}
         me = self._peers.me.node_id
-        return plan_replica(view.images, me, directory.sizes, kept, self._problems)
+        has_bucket = active_storage(view) is not None
+        return plan_replica(
+            view.images, me, directory.sizes, kept, self._problems, has_bucket=has_bucket
+        )
 
     async def _reconcile(self) -> None:
         while True:
@@ -103,6 +109,8 @@ class Replica:
                     await self._peers.tell_leader(self._manager, plan.report)
                 if plan.delete:
                     await self._delete_unused()
+                if self._evictions(plan):
+                    await self._evict()
             except (SwarmError, TimeoutError) as error:
                 log.info("image_copies_not_reconciled", error=reason_of(error))
                 await asyncio.sleep(1.0)
@@ -131,6 +139,36 @@ class Replica:
             if latest.uploads.count("digest", digest):
                 continue
             if digest not in self._directory.leased and not lock.locked():
+                async with lock:
+                    await self._directory.remove(digest)
+                self._copies.verified.pop(digest, None)
+
+    def _evictions(self, plan: ReplicaPlan) -> list[str]:
+        """Return the blobs beyond the cache's limit, if the bucket is known to have them."""
+        directory, now = self._directory, self._clock.monotonic()
+        self._used_at = {
+            digest: now if digest in directory.touched else self._used_at.get(digest, now)
+            for digest in plan.cached & directory.sizes.keys()
+        }
+        directory.touched.clear()
+        settings = active_storage(self._manager.store.view())
+        if settings is None or not settings.is_checked or not self._used_at:
+            return []
+        sizes = {digest: directory.sizes[digest] for digest in self._used_at}
+        return evicted(sizes, self._used_at, now, settings.cache_bytes, spare_bytes(directory.root))
+
+    async def _evict(self) -> None:
+        """Delete cached blobs, by a state that a majority has confirmed."""
+        store = self._manager.store
+        async with asyncio.timeout(_BARRIER_SECONDS_MAX):
+            await store.read_barrier()
+        for digest in self._evictions(self._plan()):
+            view, lock = store.view(), self._directory.lock(digest)
+            if active_storage(view) is None:
+                return
+            is_spare = all(image.is_in_bucket for image in images_with(view, digest))
+            is_wanted = view.uploads.count("digest", digest) or digest in self._directory.leased
+            if is_spare and not is_wanted and not lock.locked():
                 async with lock:
                     await self._directory.remove(digest)
                 self._copies.verified.pop(digest, None)

@@ -15,10 +15,12 @@ import structlog
 
 from manager.control.images.pinning import find_image
 from manager.store import View
+from manager.store.bucket import generation_of, images_with
 from manager.store.repositories import blob_in
 from node.images.copies import Copies, Downloads
 from node.images.peers import NO_QUORUM, NodeParts, Peers
 from node.supervisor import Supervisor
+from proto.bucket import BucketReport
 from proto.clock import Clock
 from proto.collections import ROOT
 from proto.errors import (
@@ -32,18 +34,22 @@ from proto.errors import (
 )
 from proto.ids import ImageID, NodeID
 from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.imagecache import CacheRequest
 from proto.imagestore import Export, MoveName, Publication
 from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL
-from proto.objects import ImageBlob
+from proto.objects import ImageBlob, StorageSettings
 from proto.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
 from worker.images.api import Image
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import FetchedImages
-from worker.images.blobs.verify import Consume
+from worker.images.blobs.verify import Consume, ignore
+from worker.images.cached import CachedFiles
 from worker.images.config import digest_of
 from worker.images.store import ImageStore
 
 if TYPE_CHECKING:
+    from node.blobstore.cache import ImageCache
+    from node.blobstore.cacheclient import AskHere, CacheClient
     from node.images.backup import BackupReader
     from node.images.files import StoredFiles
     from node.manager import Manager
@@ -84,6 +90,7 @@ class ClusterImages:
         self._fetched = FetchedImages(config.fetched_dir, images, parts.resources.images_in_use)
         self._publishing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._verifying: dict[str, asyncio.Task[bool]] = {}
+        self._arrivals: dict[str, asyncio.Task[str]] = {}
         self._grants: list[tuple[NodeID, str]] = []
         self._supervisor = Supervisor()
         self._supervisor.start("unused images", self._clean_up)
@@ -104,10 +111,11 @@ class ClusterImages:
     async def close(self) -> None:
         """Stop all work in the background."""
         await self._supervisor.stop()
-        verifying = list(self._verifying.values())
-        for task in verifying:
+        tasks = [*self._verifying.values(), *self._arrivals.values()]
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*verifying, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await self.copies.close()
 
     async def replicate(self, manager: Manager) -> None:
         """Keep a copy of every image, until cancelled."""
@@ -304,6 +312,52 @@ class ClusterImages:
         else:
             await self._downloads.download(self._peers.managers(), digest, blob, target, consume)
 
+    # --- the bucket and the pull-through cache ---
+
+    async def claim_bucket(self, view: View, wanted: StorageSettings) -> None:
+        """Check a bucket before it is used; see `BucketBlobs.claim`."""
+        await self.copies.bucket.claim(view, wanted)
+
+    async def note_bucket(self, report: BucketReport) -> None:
+        """Store another manager's report about the bucket, on the leader."""
+        from node.blobstore.bucket import apply_report  # noqa: PLC0415 -- only with a bucket
+
+        await apply_report(self._running_manager().store, report)
+
+    @cached_property
+    def cache(self) -> ImageCache:
+        """The leader's part of the pull-through cache."""
+        from node.blobstore.cache import ImageCache  # noqa: PLC0415 -- only with the cache
+
+        return ImageCache(self.files, self._clock)
+
+    @cached_property
+    def _cache_client(self) -> CacheClient:
+        from node.blobstore.cacheclient import CacheClient  # noqa: PLC0415 -- only with the cache
+
+        return CacheClient(self._peers, self.leading_cache)
+
+    def leading_cache(self) -> AskHere | None:
+        """Return the function that answers requests to the cache, if this node is the leader."""
+        manager = self._parts.managing.manager
+        return self.cache.answer if manager is not None and manager.store.term else None
+
+    async def find_cached(self, request: CacheRequest) -> CachedFiles:
+        """Have an image of a registry cached.
+
+        Raises:
+            UnavailableError: this node has to ask the registry itself.
+        """
+        manager = self._parts.managing.manager
+        if manager is not None and manager.is_majority_lost:
+            raise UnavailableError(NO_QUORUM)
+        digest, image = await self._cache_client.ask(request)
+
+        async def obtain(blob: ImageBlob, target: Path) -> None:
+            await self._obtain_once(image.id, blob, target, ignore)
+
+        return CachedFiles(digest, {blob.digest: blob for blob in image.blobs}, obtain)
+
     # --- backups ---
 
     @contextlib.asynccontextmanager
@@ -313,8 +367,9 @@ class ClusterImages:
         """Provide the pieces of a backup: the encrypted `state` of a view, and its images."""
         from node.images.backup import frames, held_blobs  # noqa: PLC0415 -- only for backups
 
-        async with held_blobs(self._running_manager(), self.copies, view) as blobs:
-            yield frames(self.copies, state, blobs, key, self._rng)
+        manager = self._running_manager()
+        async with held_blobs(manager, self.copies, view) as blobs:
+            yield frames(self.copies, state, blobs, key, self._rng, manager=manager)
 
     def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> BackupReader:
         """Begin to read a backup with images."""
@@ -351,8 +406,29 @@ class ClusterImages:
         """
         for path in (self.copies.directory.path(digest), self._images.content.disk.blob(digest)):
             if path.is_file():
+                self.copies.directory.touch(digest)
                 return str(path)
         raise NotFoundError("blob", digest, "it does not have the blob")
+
+    def from_bucket(self, digest: str) -> tuple[int, AsyncGenerator[bytes]] | None:
+        """Return the size and the pieces of a blob that this manager downloads from the bucket.
+
+        The result is None if the bucket does not have it; see `arriving_pieces` for the pieces.
+        """
+        manager = self._parts.managing.manager
+        view = None if manager is None else manager.store.view()
+        if manager is None or view is None or not generation_of(view, digest):
+            return None
+        from node.blobstore.arrivals import arrive, arriving_pieces  # noqa: PLC0415 -- with a bucket
+
+        image = next(images_with(view, digest))
+        blob = next(blob for blob in image.blobs if blob.digest == digest)
+        task = self._arrivals.get(digest)
+        if task is None:
+            task = asyncio.create_task(arrive(manager, self.copies, image, blob))
+            task.add_done_callback(lambda _: self._arrivals.pop(digest))
+            self._arrivals[digest] = task
+        return blob.size, arriving_pieces(self.copies, blob, task)
 
     def verify_soon(self, digest: str) -> None:
         """Verify a blob that another node has found damaged; it is replaced if that is so."""

@@ -176,6 +176,7 @@ def _info(session: SessionInfo) -> pb.SessionInfo:
         renew_certificate=session.renew_certificate,
         spread_milliseconds=round(session.spread_seconds * 1000),
         measures_usage=session.measures_usage,
+        cached_registries=session.cached_registries,
     )
 
 
@@ -196,6 +197,7 @@ def session_of(info: pb.SessionInfo) -> SessionInfo:
         renew_certificate=info.renew_certificate,
         spread_seconds=info.spread_milliseconds / 1000,
         measures_usage=info.measures_usage,
+        cached_registries=tuple(info.cached_registries),
     )
 
 

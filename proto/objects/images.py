@@ -34,6 +34,8 @@ class ClusterImage(Stored, frozen=True):
         subject: the digest of the manifest that it refers to, as a signature does.
         is_pushed: whether a client wrote the manifest, so that its layers may not be what its
             configuration says.
+        generations: for each blob, the generation of its object in the bucket, negated if that is
+            lost; () if the image was not uploaded.
     """
 
     id: str
@@ -55,6 +57,12 @@ class ClusterImage(Stored, frozen=True):
     children: tuple[str, ...] = ()
     subject: str = ""
     is_pushed: bool = False
+    generations: tuple[int, ...] = ()
+
+    @property
+    def is_in_bucket(self) -> bool:
+        """Whether the bucket has all its blobs."""
+        return bool(self.generations) and min(self.generations) > 0
 
     @property
     def size_bytes(self) -> int:

@@ -387,6 +387,7 @@ class SessionInfo(_message.Message):
     RENEW_CERTIFICATE_FIELD_NUMBER: _builtins.int
     SPREAD_MILLISECONDS_FIELD_NUMBER: _builtins.int
     MEASURES_USAGE_FIELD_NUMBER: _builtins.int
+    CACHED_REGISTRIES_FIELD_NUMBER: _builtins.int
     session_id: _builtins.str
     node: _builtins.bytes
     """msgpack of proto.objects.Node: this node as the managers see it, with its wanted role."""
@@ -404,6 +405,10 @@ class SessionInfo(_message.Message):
     """Whether the node is to report what its tasks use, for services that are scaled by that."""
     @_builtins.property
     def managers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ManagerPeer]: ...
+    @_builtins.property
+    def cached_registries(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The registries whose images the node is to get from the pull-through cache; `*` for all."""
+
     def __init__(
         self,
         *,
@@ -415,10 +420,11 @@ class SessionInfo(_message.Message):
         renew_certificate: _builtins.bool = ...,
         spread_milliseconds: _builtins.int = ...,
         measures_usage: _builtins.bool = ...,
+        cached_registries: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["heartbeat_milliseconds", b"heartbeat_milliseconds", "managers", b"managers", "measures_usage", b"measures_usage", "node", b"node", "renew_certificate", b"renew_certificate", "roots_pem", b"roots_pem", "session_id", b"session_id", "spread_milliseconds", b"spread_milliseconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cached_registries", b"cached_registries", "heartbeat_milliseconds", b"heartbeat_milliseconds", "managers", b"managers", "measures_usage", b"measures_usage", "node", b"node", "renew_certificate", b"renew_certificate", "roots_pem", b"roots_pem", "session_id", b"session_id", "spread_milliseconds", b"spread_milliseconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

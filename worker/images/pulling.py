@@ -18,14 +18,17 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import msgspec
+import structlog
 
-from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
+from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError, SwarmError
 from proto.ids import ImageID
+from proto.imagecache import CacheRequest
 from proto.objects import RegistryAuth
 from proto.references import Reference, hex_of
 from worker.images import manifests, sources
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage, TagCheck
+from worker.images.cached import PullCache
 from worker.images.config import (
     ImagePlatform,
     Parsed,
@@ -40,6 +43,8 @@ from worker.images.manifests import Descriptor, ImageManifest
 from worker.images.removal import short_id
 from worker.images.state import Blob
 from worker.images.work import sentence_of, to_the_end
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 # Source: Docker's `max-concurrent-downloads`.
 DOWNLOADS_MAX = 3
@@ -74,31 +79,54 @@ async def pull(
     host: ImagePlatform,
     progress: ProgressSink,
     check: TagCheck | None = None,
+    cache: PullCache | None = None,
 ) -> Image:
     """Pull an image, and give it the name by which it was requested; see `ImageStore.pull`."""
     wanted = parse_platform(platform, with_cpu_variant(host, _cpu_flags()))
     label = reference.tag or reference.digest
-    async with (
-        content.scratch() as scratch,
-        sources.open_repository(
-            reference,
-            auth,
-            sources.transfer_limits(),
-            scratch=scratch,
-            on_retry=retry_progress(progress),
-            has_host_access=content.access.has_host_access,
-        ) as repository,
-    ):
+    before = states.find_image(content.state, reference.full())
+
+    async def pull_from(repository: sources.Source, scratch: Path) -> tuple[str, ImageID]:
         progress(ProgressMessage(status=f"Pulling from {reference.path}", id=label))
         job = _Pull(content, repository, reference, scratch, progress)
         digest = await job.resolve(check)
-        before = states.find_image(content.state, reference.full())
         image_id = None if platform else job.unchanged(digest, wanted)
         if image_id is None:
             async with nullcontext() if check is None else check.download_slot:
                 digest = await job.fetch_top(digest)
                 found = await job.find(digest, wanted, is_asked=bool(platform))
                 image_id = await job.take(digest, found, is_check=check is not None)
+        return digest, image_id
+
+    pulled = None
+    if cache is not None and cache.takes(reference.domain):
+        request = CacheRequest(
+            reference=reference.full(),
+            auth=auth,
+            access=content.access,
+            platform=str(wanted),
+            is_check=check is not None,
+        )
+        try:
+            async with content.scratch() as scratch:
+                cached = await sources.cached_repository(cache, request, scratch)
+                pulled = await pull_from(cached, scratch)
+        except SwarmError as error:
+            log.info("cache_not_used", image=reference.familiar, reason=error.message)
+    if pulled is None:
+        async with (
+            content.scratch() as scratch,
+            sources.open_repository(
+                reference,
+                auth,
+                sources.transfer_limits(),
+                scratch=scratch,
+                on_retry=retry_progress(progress),
+                has_host_access=content.access.has_host_access,
+            ) as repository,
+        ):
+            pulled = await pull_from(repository, scratch)
+    digest, image_id = pulled
     progress(ProgressMessage(status=f"Digest: {digest}"))
     is_new = before is None or before[0] != image_id
     what = "Downloaded newer image" if is_new else "Image is up to date"
@@ -112,7 +140,7 @@ class _Pull:
     def __init__(
         self,
         content: Content,
-        repository: sources.Repository,
+        repository: sources.Source,
         reference: Reference,
         scratch: Path,
         progress: ProgressSink,

@@ -21,6 +21,7 @@ from proto.references import Reference, hex_of, parse_reference
 from worker.images import manifests
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage, PushedManifest, TagCheck
+from worker.images.cached import PullCache
 from worker.images.compression import Hashing, decompressed, gzip_to
 from worker.images.config import ImagePlatform, digest_of
 from worker.images.content import Content, ProgressSink, retry_progress
@@ -44,6 +45,7 @@ async def pull(
     host: ImagePlatform,
     progress: ProgressSink,
     check: TagCheck | None = None,
+    cache: PullCache | None = None,
 ) -> Image:
     """Pull an image, and give it the name by which it was requested.
 
@@ -56,7 +58,14 @@ async def pull(
     from worker.images import pulling  # noqa: PLC0415 -- loaded on first use
 
     return await pulling.pull(
-        content, reference, auth=auth, platform=platform, host=host, progress=progress, check=check
+        content,
+        reference,
+        auth=auth,
+        platform=platform,
+        host=host,
+        progress=progress,
+        check=check,
+        cache=cache,
     )
 
 

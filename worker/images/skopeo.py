@@ -17,7 +17,7 @@ import asyncio
 import base64
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -37,8 +37,10 @@ from proto.errors import (
 )
 from proto.objects import RegistryAuth
 from proto.references import Reference
+from worker.images.clusterroots import cluster_roots
 from worker.images.registriesconf import LOOKUP_ENVIRONMENT, mirrors_of
 from worker.images.registriesconf import REGISTRIES_VARIABLE as REGISTRIES_VARIABLE  # noqa: PLC0414 -- exported
+from worker.images.work import sentence_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -242,7 +244,7 @@ class Registry:
         ]
         for pause in (*pauses, None):
             try:
-                return await _call(words, on_line, self._authfile)
+                return await _call(words, on_line, self._authfile, _trusting(self._directory))
             except _StalledError:
                 error: SwarmError = UnavailableError(
                     f"the registry {self._reference.domain} sent no data for {STALLED_SECONDS:g} s"
@@ -285,7 +287,7 @@ async def check_login(domain: str, auth: RegistryAuth, directory: Path) -> None:
         *(f"--username={auth.username}", "--password-stdin", domain),
     ]
     try:
-        await _call(words, None, auth.password.encode())
+        await _call(words, None, auth.password.encode(), _trusting(directory))
     except (_FailedError, _StalledError) as error:
         message = str(error) or f"it sent nothing for {STALLED_SECONDS:g} s"
         if "invalid username/password" in message or _reason(message) == "unauthorized":
@@ -435,8 +437,27 @@ def _pair(username: str, password: str) -> str:
     return base64.b64encode(f"{username}:{password}".encode()).decode()
 
 
+def _trusting(directory: Path) -> dict[str, str]:
+    """Return the variable by which skopeo trusts the cluster's roots besides the machine's.
+
+    Source: the documentation of Go's package crypto/x509.
+    """
+    roots, own = cluster_roots(), directory / "roots"
+    if not roots:
+        return {}
+    try:
+        own.mkdir(exist_ok=True)
+        (own / "cluster.crt").write_bytes(roots)
+    except OSError as error:
+        raise sentence_of(error, directory) from error
+    return {"SSL_CERT_DIR": f"{own}:{os.environ.get('SSL_CERT_DIR') or '/etc/ssl/certs'}"}
+
+
 async def _call(
-    words: Sequence[str], on_line: Callable[[str], None] | None, given: bytes = b""
+    words: Sequence[str],
+    on_line: Callable[[str], None] | None,
+    given: bytes = b"",
+    variables: Mapping[str, str] = {},
 ) -> bytes:
     """Run a program; kill it if the caller is cancelled, or if it transfers no data.
 
@@ -445,6 +466,7 @@ async def _call(
         on_line: called with each line of the output; with None the output is returned.
         given: the program's standard input. It is a file in memory, so that credentials are never
             on a disk, not even after this daemon was killed.
+        variables: are added to its environment.
 
     Raises:
         _FailedError: it ended with an error, or waits for a registry that refuses more requests.
@@ -460,7 +482,7 @@ async def _call(
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.PIPE,
                 limit=_LINE_BYTES_MAX,
-                env=LOOKUP_ENVIRONMENT | os.environ | _NO_OWN_LOGIN,
+                env=LOOKUP_ENVIRONMENT | os.environ | _NO_OWN_LOGIN | dict(variables),
             )
     except FileNotFoundError as error:
         raise RuntimeFailedError(

@@ -17,11 +17,14 @@ from pathlib import Path
 from yarl import URL
 
 from disk import jobthread
-from proto.errors import InvalidError, UnavailableError, reason_of
+from proto.errors import InvalidError, PreconditionError, UnavailableError, reason_of
+from proto.imageaccess import ImageAccess
+from proto.imagecache import CacheRequest
 from proto.objects import RegistryAuth
-from proto.references import Reference, hex_of
+from proto.references import Reference, hex_of, parse_tagged
 from worker.images import manifests, skopeo
 from worker.images.addresses import needs_host_access
+from worker.images.cached import CachedRepository, PullCache
 from worker.images.config import digest_of
 from worker.images.distribution import client, hostconfig, server
 from worker.images.distribution.client import RepositoryClient
@@ -117,6 +120,31 @@ class SkopeoRepository:
 
 
 Repository = RepositoryClient | SkopeoRepository
+Source = Repository | CachedRepository
+"""Where a pull gets an image."""
+
+
+async def cached_repository(
+    cache: PullCache, request: CacheRequest, scratch: Path
+) -> CachedRepository:
+    """Have the cluster's cache provide an image, unless this node's own settings forbid that.
+
+    Raises:
+        SwarmError: the node has to ask the registry itself.
+    """
+    reference = parse_tagged(request.reference)
+    (await jobthread.begin(hostconfig.read_rules)).endpoints(reference)  # It may be blocked.
+    has_policy = await jobthread.begin(partial(_has_policy, reference))
+    if has_policy and request.platform:
+        raise PreconditionError("this node's signature policy needs the registry")
+    return CachedRepository(await cache.find(request), scratch)
+
+
+async def has_own_credentials(access: ImageAccess) -> bool:
+    """Tell whether this node's credential helpers would serve a caller who has no credentials."""
+    if not access.has_host_access:
+        return False
+    return bool((await jobthread.begin(hostconfig.read_rules)).credential_helpers)
 
 
 @asynccontextmanager

@@ -30,6 +30,7 @@ from proto.references import Reference
 from worker.images import archive, holdings, registry, removal, saving
 from worker.images import state as states
 from worker.images.api import HINT_MARK, Deletion, Image, ProgressMessage, PushedManifest, TagCheck
+from worker.images.cached import PullCache
 from worker.images.changes import apply_changes
 from worker.images.compression import Hashing, decompressed
 from worker.images.config import (
@@ -61,12 +62,17 @@ def _ignore(_: ProgressMessage) -> None:
 
 
 class ImageStore:
-    """The images of this node."""
+    """The images of this node.
+
+    Attributes:
+        pull_cache: the cluster's pull-through cache, which pulls try first.
+    """
 
     def __init__(
         self, content: Content, clock: Clock, host: ImagePlatform, *, for_use: bool = True
     ) -> None:
         """Create the store for `content`; callers use `open` instead."""
+        self.pull_cache: PullCache | None = None
         self._for_use = for_use
         self._content = content
         self._clock = clock
@@ -113,7 +119,9 @@ class ImageStore:
         Unless it is `for_use`, the operation only shows or removes images, so that `resolve` also
         takes names without trust.
         """
-        return ImageStore(self._content.within(access), self._clock, self._host, for_use=for_use)
+        store = ImageStore(self._content.within(access), self._clock, self._host, for_use=for_use)
+        store.pull_cache = self.pull_cache
+        return store
 
     @property
     def has_collections(self) -> bool:
@@ -386,6 +394,7 @@ class ImageStore:
                 host=self._host,
                 progress=progress,
                 check=check,
+                cache=self.pull_cache,
             )
         except (NotFoundError, DeniedError, UnavailableError) as error:
             if hint := self._hint(ref):

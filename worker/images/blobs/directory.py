@@ -53,6 +53,7 @@ class BlobDirectory:
     Attributes:
         sizes: the size of each blob, by digest.
         modified: when each blob's file was last written, in nanoseconds.
+        touched: the blobs that were used since somebody has last emptied this set.
     """
 
     def __init__(self, root: Path) -> None:
@@ -60,6 +61,7 @@ class BlobDirectory:
         self.root = root
         self.sizes: dict[str, int] = {}
         self.modified: dict[str, int] = {}
+        self.touched: set[str] = set()
         self._blobs = root / "sha256"
         self._scratch = root / "tmp"
         self._leases: Counter[str] = Counter()
@@ -128,6 +130,12 @@ class BlobDirectory:
             yield
         finally:
             self._leases -= counts
+            self.touched.update(counts.keys() & self.sizes.keys())
+
+    def touch(self, digest: str) -> None:
+        """Note a use of a blob."""
+        if digest in self.sizes:
+            self.touched.add(digest)
 
     def lock(self, digest: str) -> asyncio.Lock:
         """Return the lock of whoever creates or verifies a blob."""

@@ -18,6 +18,7 @@ import msgspec
 from proto.errors import InvalidError, RuntimeFailedError, reason_of
 from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
+from worker.images.clusterroots import cluster_roots
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.registriesconf import REGISTRIES_VARIABLE, parse_registries
 
@@ -71,6 +72,8 @@ def tls_context(domain: str, *, is_insecure: bool) -> ssl.SSLContext:
         context.verify_mode = ssl.CERT_NONE
     else:
         context.load_default_certs()
+        if roots := cluster_roots():
+            context.load_verify_locations(cadata=roots.decode("ascii"))
     for directory in (DOCKER_DIRECTORY, SYSTEM_DIRECTORY, user_directory()):
         for path in sorted((directory / "certs.d" / domain).glob("*")):
             try:

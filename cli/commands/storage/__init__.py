@@ -1,0 +1,1 @@
+"""The commands `swarm registry storage` and `swarm registry cache`."""

@@ -1,0 +1,1 @@
+"""The replicated state of the bucket and of the pull-through cache."""
