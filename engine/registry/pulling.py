@@ -83,7 +83,7 @@ async def get_blob(request: web.Request) -> web.StreamResponse:
     headers = _headers_for(digest, "application/octet-stream") | {"Accept-Ranges": "bytes"}
     if request.method == "HEAD":
         # A client that hears of a blob does not upload it, so it must really be there.
-        if found.is_waiting or not found.image.holders:
+        if found.is_waiting or not (found.image.holders or found.image.is_in_bucket):
             async with opened(request, found._replace(is_waiting=True)):
                 pass
         return web.Response(headers={**headers, "Content-Length": str(size)})

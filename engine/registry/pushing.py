@@ -54,7 +54,7 @@ async def put_manifest(request: web.Request) -> web.StreamResponse:
     check_manifest(repository.view, to, image, tag)  # The leader decides; this saves the copying.
     async with contextlib.AsyncExitStack() as stack:
         stack.enter_context(files.directory.lease(blob.digest for blob in image.blobs))
-        for part in parts:
+        for part in (part for part in parts if not part.image.is_in_bucket):
             try:
                 await stack.enter_async_context(opened(request, part))
             except NotFoundError as error:

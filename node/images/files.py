@@ -90,7 +90,7 @@ class StoredFiles:
 
     async def replicate(self, image: ClusterImage) -> None:
         """Add an image whose blobs this manager has; return when it is durable, with a lease."""
-        await replicate(self.manager(), self.peers, image)
+        await replicate(self.manager(), self.peers, image, self.copies)
 
     async def add_data(self, path: Path) -> ClusterImage:
         """Store a copy of a file. A row must name the result in its `images` within the lease."""

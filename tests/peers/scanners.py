@@ -52,7 +52,7 @@ def save(image, path):
 
 
 def measured(command, scratch, **variables):
-    """Run a command without a network; return its output, its seconds and its peak memory in MiB."""
+    """Run a command without a network; return its output, seconds and peak memory in MiB."""
     # GNU time is small, whereas a child of this process would inherit its peak.
     wrapper = ["unshare", "--net", needs.program("time"), "-qo", scratch / "peak", "-f", "%M"]
     environment = os.environ | {"HOME": str(scratch), "TMPDIR": str(scratch)} | variables
