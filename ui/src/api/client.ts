@@ -1,0 +1,92 @@
+// Requests to the public API of the manager that served the page.
+
+import { signal } from "@preact/signals";
+
+export type Query = Record<string, string | number | boolean | object | undefined>;
+
+export interface Options {
+  query?: Query;
+  body?: unknown;
+  signal?: AbortSignal;
+}
+
+const CSRF_KEY = "swarm.csrf";
+
+export class ApiError extends Error {
+  /** `status` is 0 if there was no response. */
+  constructor(
+    readonly status: number,
+    message: string,
+  ) {
+    super(message);
+  }
+
+  get isTemporary(): boolean {
+    return [0, 429, 502, 503, 504].includes(this.status);
+  }
+}
+
+/** Counts the responses with status 401, after which the session has to be checked. */
+export const rejections = signal(0);
+
+/** The half of the session token that is not in the cookie. Neither half works alone. */
+export function csrfToken(): string {
+  return localStorage.getItem(CSRF_KEY) ?? "";
+}
+
+export function setCsrfToken(token: string): void {
+  if (token) localStorage.setItem(CSRF_KEY, token);
+  else localStorage.removeItem(CSRF_KEY);
+}
+
+/** Appends a query. Empty values are left out, and objects (`filters`) are sent as JSON. */
+export function withQuery(path: string, query: Query = {}): string {
+  const params = new URLSearchParams();
+  for (const [name, value] of Object.entries(query)) {
+    if (value === undefined || value === false || value === "") continue;
+    if (typeof value === "object") params.set(name, JSON.stringify(value));
+    else params.set(name, value === true ? "1" : String(value));
+  }
+  return params.size ? `${path}?${params}` : path;
+}
+
+/** Returns a successful response, for streams and downloads. Throws `ApiError` otherwise. */
+export async function request(method: string, path: string, options: Options = {}) {
+  const { query, body, signal } = options;
+  const headers = new Headers();
+  if (csrfToken()) headers.set("Swarm-CSRF-Token", csrfToken());
+  if (body !== undefined) headers.set("Content-Type", "application/json");
+  let response: Response;
+  try {
+    const init = { method, headers, signal, body: JSON.stringify(body) };
+    response = await fetch(withQuery(path, query), { ...init, cache: "no-store" });
+  } catch (error) {
+    throw signal?.aborted ? error : new ApiError(0, "The manager cannot be reached.");
+  }
+  if (response.status === 401) rejections.value++;
+  if (response.status >= 400) throw new ApiError(response.status, await errorText(response));
+  return response;
+}
+
+async function errorText(response: Response): Promise<string> {
+  const isJson = response.headers.get("Content-Type")?.includes("json");
+  const text = isJson ? (await response.json()).message : await response.text();
+  return text || `The request failed with status ${response.status}.`;
+}
+
+async function json<T>(method: string, path: string, options: Options): Promise<T> {
+  const text = await (await request(method, path, options)).text();
+  return text ? JSON.parse(text) : (undefined as T);
+}
+
+export function get<T>(path: string, options: Options = {}): Promise<T> {
+  return json("GET", path, options);
+}
+
+export function post<T = void>(path: string, body?: unknown, options: Options = {}): Promise<T> {
+  return json("POST", path, { ...options, body });
+}
+
+export function del<T = void>(path: string, options: Options = {}): Promise<T> {
+  return json("DELETE", path, options);
+}

@@ -1,0 +1,64 @@
+import { useId } from "preact/hooks";
+import type { Option } from "./Filters";
+
+export interface FieldSpec {
+  label: string;
+  /** By default text, or a list if there are `options`. A checkbox has the value "on" or "". */
+  kind?: "number" | "password" | "lines" | "checkbox";
+  options?: readonly Option[];
+  initial?: string;
+  hint?: string;
+  placeholder?: string;
+  required?: boolean;
+  autocomplete?: string;
+}
+
+interface Props extends FieldSpec {
+  value: string;
+  onChange: (value: string) => void;
+}
+
+export function Field(props: Props) {
+  const id = useId();
+  return (
+    <div class={props.kind === "checkbox" ? "field checkbox" : "field"}>
+      <label for={id}>{props.label}</label>
+      <Control {...props} id={id} />
+      {props.hint && <small id={`${id}-hint`}>{props.hint}</small>}
+    </div>
+  );
+}
+
+function Control(props: Props & { id: string }) {
+  const { id, kind, value, onChange } = props;
+  const shared = { id, required: props.required, "aria-describedby": props.hint && `${id}-hint` };
+  const edit = (event: { currentTarget: { value: string } }) => onChange(event.currentTarget.value);
+  if (kind === "checkbox") {
+    const toggle = () => onChange(value ? "" : "on");
+    return <input {...shared} type="checkbox" checked={Boolean(value)} onChange={toggle} />;
+  }
+  if (props.options) {
+    return (
+      <select {...shared} value={value} onChange={edit}>
+        {props.options.map(([option, label]) => (
+          <option key={option} value={option}>
+            {label}
+          </option>
+        ))}
+      </select>
+    );
+  }
+  const text = {
+    ...shared,
+    value,
+    onInput: edit,
+    placeholder: props.placeholder,
+    autocomplete: props.autocomplete ?? "off",
+    autocapitalize: "off" as const,
+    spellcheck: false,
+  };
+  if (kind === "lines") return <textarea {...text} rows={4} />;
+  if (kind === "number") return <input {...text} type="number" min={0} />;
+  if (kind === "password") return <input {...text} type="password" />;
+  return <input {...text} type="text" />;
+}

@@ -1,0 +1,83 @@
+// The dialog that finds a page, stack, service or node by its name.
+
+import { Boxes, Layers, type LucideIcon, Server } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { closeDialog, Dialog, openDialog } from "@/components/Dialog";
+import { matcher } from "@/lib/lists";
+import { nodeName, nodes, services, servicesByStack } from "@/live/store";
+import { navigate } from "@/router/location";
+import { href } from "@/router/match";
+import { visibleGroups } from "./navigation";
+
+const RESULTS_MAX = 10;
+
+type Target = [label: string, kind: string, icon: LucideIcon, href: string];
+
+function targets(): Target[] {
+  const pages = visibleGroups().flatMap(([, entries]) => entries);
+  const stacks = [...servicesByStack.value.keys()];
+  return [
+    ...pages.map(({ label, icon, path }): Target => [label, "Page", icon, `/ui${path}`]),
+    ...stacks.map((name): Target => [name, "Stack", Layers, href`/stacks/${name}`]),
+    ...services.value.map(({ Name }): Target => [Name, "Service", Boxes, href`/services/${Name}`]),
+    ...nodes.value.map(({ ID }): Target => [nodeName(ID), "Node", Server, href`/nodes/${ID}`]),
+  ];
+}
+
+export function openPalette(): void {
+  openDialog(<Palette />);
+}
+
+function Palette() {
+  const [query, setQuery] = useState("");
+  const [chosen, setChosen] = useState(0);
+  const matches = matcher(query);
+  const found = targets()
+    .filter(([label, kind]) => matches(`${label} ${kind}`))
+    .slice(0, RESULTS_MAX);
+
+  function onKeyDown(event: KeyboardEvent) {
+    const step = { ArrowDown: 1, ArrowUp: found.length - 1 }[event.key];
+    const target = found[chosen];
+    if (step !== undefined && target) setChosen((chosen + step) % found.length);
+    else if (event.key === "Enter" && target) {
+      closeDialog();
+      navigate(target[3]);
+    } else return;
+    event.preventDefault();
+  }
+
+  return (
+    <Dialog title="Go to">
+      <div class="dialog-body">
+        <input
+          type="text"
+          aria-label="Name"
+          placeholder="A page, stack, service or node"
+          value={query}
+          onKeyDown={onKeyDown}
+          onInput={(event) => {
+            setQuery(event.currentTarget.value);
+            setChosen(0);
+          }}
+        />
+        <div class="palette-results">
+          {found.map(([label, kind, Icon, to], i) => (
+            <a
+              key={to}
+              class="nav-link"
+              href={to}
+              aria-current={i === chosen || undefined}
+              onClick={closeDialog}
+            >
+              <Icon />
+              <span class="truncate">{label}</span>
+              <small>{kind}</small>
+            </a>
+          ))}
+          {!found.length && <p class="muted">Nothing has this name.</p>}
+        </div>
+      </div>
+    </Dialog>
+  );
+}

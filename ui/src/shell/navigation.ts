@@ -1,0 +1,57 @@
+// The entries of the sidebar and of the search dialog.
+
+import {
+  Box,
+  Boxes,
+  Database,
+  FileCog,
+  KeyRound,
+  Layers,
+  LayoutDashboard,
+  type LucideIcon,
+  Network,
+  Server,
+} from "lucide-preact";
+import { entries as accessEntries } from "@/pages/access";
+import { entries as imageEntries } from "@/pages/images";
+import { denied } from "@/session/rights";
+
+export interface Entry {
+  label: string;
+  /** Without the prefix /ui. The entry is marked as current on this page and those below it. */
+  path: string;
+  icon: LucideIcon;
+  /** Returns a reason if the entry is to be hidden from this user. */
+  hidden?: () => string | undefined;
+}
+
+const GROUPS: [title: string, entries: readonly Entry[]][] = [
+  ["", [{ label: "Overview", path: "/", icon: LayoutDashboard }]],
+  [
+    "Workloads",
+    [
+      { label: "Stacks", path: "/stacks", icon: Layers },
+      { label: "Services", path: "/services", icon: Boxes },
+      { label: "Containers", path: "/containers", icon: Box },
+    ],
+  ],
+  [
+    "Resources",
+    [
+      { label: "Nodes", path: "/nodes", icon: Server, hidden: () => denied("node.list") },
+      { label: "Networks", path: "/networks", icon: Network },
+      { label: "Volumes", path: "/volumes", icon: Database },
+      { label: "Secrets", path: "/secrets", icon: KeyRound },
+      { label: "Configs", path: "/configs", icon: FileCog },
+    ],
+  ],
+  ["Images", imageEntries],
+  ["Access", accessEntries],
+];
+
+export function visibleGroups(): [title: string, entries: Entry[]][] {
+  return GROUPS.flatMap(([title, entries]) => {
+    const visible = entries.filter((entry) => !entry.hidden?.());
+    return visible.length ? [[title, visible]] : [];
+  });
+}
