@@ -72,6 +72,7 @@ from engine.routes import (
     taskapi,
     tasks,
     trust,
+    ui,
     volumes,
 )
 from engine.streams import Streams
@@ -121,6 +122,7 @@ _TABLES = (
     scans.ROUTES,
     trust.ROUTES,
     storage.ROUTES,
+    ui.ROUTES,
     openapi.ROUTES,
     METRICS_ROUTES,
 )

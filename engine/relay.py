@@ -36,6 +36,7 @@ from engine.requests import (
 )
 from engine.takeover import Answered, detached, keeping_early_input
 from engine.uploads import upload_of
+from engine.websocket import PROTOCOL, offers_protocol
 from proto.errors import NotFoundError, PreconditionError, UnavailableError
 from proto.ids import container_id_of
 from proto.levels import ACCESS_LEVEL
@@ -123,6 +124,8 @@ async def _converse(request: web.Request, task: Task) -> web.StreamResponse:
     body = await body_bytes(request)
     headers = {name: request.headers[name] for name in _SENT_HEADERS if name in request.headers}
     headers |= {"Host": "swarm", "Content-Length": str(len(body))}
+    if offers_protocol(request):
+        headers["Sec-WebSocket-Protocol"] = PROTOCOL  # A node must not get the CSRF token.
     call = request[CALL]
     headers |= call.voucher(backend_of(request).node_id)
     lines = [f"{request.method} {request.rel_url.raw_path_qs} HTTP/1.1"]

@@ -13,8 +13,17 @@ from aiohttp import WSMsgType, web
 from engine.takeover import Conversation
 from proto.errors import InvalidError
 
+PROTOCOL = "swarm"
+"""A browser that offers its CSRF token as a subprotocol needs another one that the server picks."""
+
 _READ_BYTES = 1 << 15
 _MESSAGE_BYTES_MAX = 1 << 20
+
+
+def offers_protocol(request: web.Request) -> bool:
+    """Tell whether a handshake offers `PROTOCOL`."""
+    offered = request.headers.get("Sec-WebSocket-Protocol", "").split(",")
+    return PROTOCOL in map(str.strip, offered)
 
 
 async def opened(
@@ -25,7 +34,8 @@ async def opened(
     Raises:
         InvalidError: the client has not asked for one.
     """
-    websocket = web.WebSocketResponse(max_msg_size=_MESSAGE_BYTES_MAX)
+    protocols = (PROTOCOL,) if offers_protocol(request) else ()
+    websocket = web.WebSocketResponse(max_msg_size=_MESSAGE_BYTES_MAX, protocols=protocols)
     if not websocket.can_prepare(request).ok:
         raise InvalidError(
             "this endpoint requires a WebSocket: send the WebSocket handshake headers"

@@ -106,6 +106,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("ScanReport", "Dismissal", "VulnDatabase", "TrustPolicy"),
             *("StorageSettings", "CacheSettings", "CachedImage", "Bucket"),
             "ClusterImage.generations",
+            *("WebSettings.setup_digest", "WebSettings.setup_expires_at"),
         ),
         worker_level_min=1,
     ),

@@ -13,6 +13,15 @@ LOCAL_PROVIDER = "local"
 CODE_REQUIRED = "a TOTP code is required"
 """The error for a right password without a code, at which a client asks for one."""
 
+UI_PATH = "/ui/"
+UI_SETUP_PATH = f"{UI_PATH}setup"
+UI_CALLBACK_PATH = f"{UI_PATH}oidc"
+UI_MISSING = (
+    "This installation has no web UI, because npm was missing when it was built. Install the "
+    "Debian package or a wheel, or install Node.js 18 or later with npm and then reinstall Swarm "
+    "(in a checkout: make setup)."
+)
+
 _CERTIFICATE = re.compile(
     r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/\s]+=?=?)\s*-----END CERTIFICATE-----"
 )

@@ -6,13 +6,14 @@ import time
 from typing import Any
 
 from cli.commands import common
-from cli.errors import CommandError
+from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.signin.listings import web_text
 from cli.signin.prompts import pem_in
 from cli.views import inspect
-from proto.signin import WEB_PORT_DEFAULT
+from proto.address import join_port
+from proto.signin import UI_MISSING, UI_PATH, UI_SETUP_PATH, WEB_PORT_DEFAULT
 
 APPLY_SECONDS_MAX = 30.0
 _PATH = "/web/v1"
@@ -48,11 +49,38 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
         return
     found = _settled(console)
     console.write(web_text(found))
+    _show_ui(console, found)
     if failed := [row["Name"] for row in found["Managers"] if row["State"] == "failed"]:
         raise CommandError(
             f"the HTTPS port is enabled, but not open on {', '.join(failed)}; it opens there as "
             "soon as the cause is fixed"
         )
+
+
+def _show_ui(console: Console, found: Any) -> None:
+    """Print the UI's address, and the link that creates the first administrator."""
+    opened = [row for row in found["Managers"] if row["State"] == "open"]
+    if lacking := [row["Name"] for row in opened if not row.get("HasUI")]:
+        console.warn(f"The web UI is missing on {', '.join(lacking)}. {UI_MISSING}")
+    url = next((row["URL"] for row in opened if row.get("HasUI")), None)
+    if url is None:
+        return
+    names = (*found["Hosts"], *(found["Certificate"] or {}).get("Hosts", ()))
+    if host := next((name for name in names if "*" not in name), ""):
+        url = f"https://{join_port(host, found['Port'])}"
+    console.line(f"Web UI:       {url}{UI_PATH}")
+    if found["HasAdministrator"]:
+        return
+    try:
+        link = console.engine.post(f"{_PATH}/setup")
+    except DaemonError as error:
+        console.warn(
+            f"There is no setup link: {error.message}\nCreate the first administrator with: swarm "
+            "user create --admin --password-stdin NAME"
+        )
+        return
+    console.line(f"Setup link:   {url}{UI_SETUP_PATH}#{link['Token']}")
+    console.line("The link creates the first administrator. It works once, within an hour.")
 
 
 def _disable(console: Console, _flags: Flags, _arguments: list[str]) -> None:

@@ -107,16 +107,21 @@ def service_to_json(
     if service.rebalance is not None:
         members["Rebalance"] = to_json(service.rebalance)
     if status is not None:
-        members["ServiceStatus"] = {
-            "RunningTasks": status.running_tasks,
-            "DesiredTasks": _desired_tasks(service, status),
-            "CompletedTasks": status.completed_tasks,
-        }
-        if status.retry_at:
-            # Not in Docker's API.
-            members["ServiceStatus"]["NextTryAt"] = rfc3339(status.retry_at)
+        members["ServiceStatus"] = service_status_to_json(service, status)
     if is_job(service.spec.mode):
         members["JobStatus"] = _job_status(service)
+    return members
+
+
+def service_status_to_json(service: Service, status: ServiceStatus) -> Json:
+    """Convert the counts of a service's tasks."""
+    members: Json = {
+        "RunningTasks": status.running_tasks,
+        "DesiredTasks": _desired_tasks(service, status),
+        "CompletedTasks": status.completed_tasks,
+    }
+    if status.retry_at:
+        members["NextTryAt"] = rfc3339(status.retry_at)  # Not in Docker's API.
     return members
 
 

@@ -30,11 +30,12 @@ class WireChoice(_Wire, frozen=True):
     type: str
 
 
-class WireSignInOptions(_Wire, frozen=True):
+class WireSignInOptions(_Wire, frozen=True, omit_defaults=True):
     """What a client needs before it signs in: the CA certificates in PEM, and the providers."""
 
     c_a: str
     providers: tuple[WireChoice, ...]
+    needs_setup: bool = False
 
 
 class WireSignIn(_Request, frozen=True):
@@ -57,10 +58,26 @@ class WireSession(_Wire, frozen=True):
     user_i_d: str
     expires_at: str
     verified_until: str | None = None
+    c_s_r_f_token: str | msgspec.UnsetType = msgspec.UNSET
+
+
+class WireSetup(_Request, frozen=True):
+    """The secret of a setup link, and the name and password of the first administrator."""
+
+    token: str = ""
+    username: str = ""
+    password: str = ""
+
+
+class WireSetupLink(_Wire, frozen=True):
+    """The secret of a new setup link."""
+
+    token: str
+    expires_at: str
 
 
 class WireAuthorization(_Request, frozen=True):
-    """The start of an OIDC sign-in. The redirect URI must be on the client's loopback address."""
+    """The start of an OIDC sign-in. The redirect URI is a loopback address or the web UI's."""
 
     provider: str = ""
     redirect_u_r_i: str = ""
@@ -166,6 +183,7 @@ class WireWebNode(_Wire, frozen=True):
     version: int
     port: int
     error: str
+    has_u_i: bool = False
 
 
 class WireWebManager(_Wire, frozen=True):
@@ -176,6 +194,7 @@ class WireWebManager(_Wire, frozen=True):
     u_r_l: str
     state: Literal["open", "closed", "pending", "failed", "unreachable"]
     error: str
+    has_u_i: bool = False
 
 
 class WireWebCertificate(_Wire, frozen=True):
@@ -195,3 +214,4 @@ class WireWeb(_Wire, frozen=True):
     fingerprint: str
     certificate: WireWebCertificate | None
     managers: tuple[WireWebManager, ...]
+    has_administrator: bool = False

@@ -149,16 +149,24 @@ def _contents(status: TaskStatus, spec: ServiceSpec) -> Json:
     return compact(members)
 
 
+def _error(status: TaskStatus) -> str:
+    # `service ps` shows only the error. Clients take that of an ended task for its cause.
+    note = "" if status.state.is_terminal else local_image_note(status.message)
+    return printable(status.err or note)
+
+
+def task_error(status: TaskStatus, spec: ServiceSpec) -> str:
+    """Return the member `Err` of a task's status; "" if it has none."""
+    return str(_contents(status, spec).get("Err") or _error(status))
+
+
 def status_to_json(status: TaskStatus) -> Json:
     """Convert the observed status of a task."""
     members: Json = {
         "Timestamp": rfc3339(status.timestamp),
         "State": state_word(status.state),
     }
-    # `service ps` shows only the error. Clients take that of an ended task for its cause.
-    note = "" if status.state.is_terminal else local_image_note(status.message)
-    error = printable(status.err or note)
-    members.update(compact({"Message": printable(status.message), "Err": error}))
+    members.update(compact({"Message": printable(status.message), "Err": _error(status)}))
     if status.container_id or status.state in _UNSUCCESSFUL:
         members["ContainerStatus"] = {
             "ContainerID": printable(status.container_id),

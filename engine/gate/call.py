@@ -22,6 +22,7 @@ class Call:
         via: the manager that has vouched for the caller; "" if the caller is connected here.
         request_id: the ID of its audit record, which is the same on all nodes that it passes.
         is_joining: whether the API port has admitted it as part of a node's joining or restart.
+        is_browser: whether the caller has the session of the web UI.
         is_restricted: whether the policy has to be asked about each object.
         allowed: what the policy has allowed a restricted caller, to be checked again later.
         is_filtered: whether the handler has taken the visibility filter.
@@ -39,6 +40,7 @@ class Call:
     via = ""
     request_id = ""
     is_joining = False
+    is_browser = False
     is_restricted = True
     allowed: tuple[Access, ...] = ()
     is_filtered = False

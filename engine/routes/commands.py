@@ -15,7 +15,7 @@ from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
 from engine.gate.call import principal_of
 from engine.gate.policy import Resource
-from engine.gate.route import JSON, Body, Place, Route
+from engine.gate.route import JSON, Body, Doc, Place, Route
 from engine.gate.targets import (
     in_path,
 )
@@ -32,7 +32,8 @@ from engine.requests import (
     to_the_end,
 )
 from engine.routes.containers import CONTAINER, check_entry, found_container, lookup_container
-from engine.takeover import Answered, taken_over
+from engine.takeover import Answered, Conversation, taken_over
+from engine.websocket import opened
 from proto.collections import ROOT
 from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError
 from proto.text import printable, whole_number
@@ -165,7 +166,7 @@ async def create(request: web.Request) -> web.StreamResponse:
 
 async def start(request: web.Request) -> web.StreamResponse:
     """Run a command, connected with the client unless that is to be detached."""
-    backend, record = backend_of(request), _own_command(request)
+    record = _own_command(request)
     asked = await asked_of(request, _StartRequest)
     if asked.console_size is not None:
         record.resize(*_checked_size(*asked.console_size))
@@ -178,21 +179,49 @@ async def start(request: web.Request) -> web.StreamResponse:
     with request.app[STREAMS].held(), contextlib.ExitStack() as until_begun:
         until_begun.callback(record.give_up)
         async with taken_over(request, RAW_TYPE if asked.tty else MULTIPLEXED_TYPE) as user:
-            try:
-                await record.begin(backend.begin_command)
-                until_begun.pop_all()
-                client = CommandUser(user, has_frames=not asked.tty, outputs=record.outputs)
-                running = _finishing(request, record, client)
-                try:
-                    await record.until_left(running)
-                except asyncio.CancelledError:
-                    running.cancel()
-                    raise
-            except SwarmError as error:
-                text = f"{error.message}\r\n".encode()
-                await user.begun()
-                user.output.write(text if asked.tty else frame("stderr", text))
+            await _converse(request, record, user, until_begun, has_frames=not asked.tty)
     return Answered()
+
+
+async def start_by_websocket(request: web.Request) -> web.StreamResponse:
+    """Run a command for a browser. Its terminal does not outlive the page."""
+    record = _own_command(request)
+    record.claim()
+    with request.app[STREAMS].held(), contextlib.ExitStack() as until_begun:
+        until_begun.callback(record.give_up)
+        websocket, talk = await opened(request)
+        _tell(request, "exec_start", record)
+        async with talk as user:
+            await _converse(request, record, user, until_begun, has_frames=False, hangs_up=True)
+    return websocket
+
+
+async def _converse(
+    request: web.Request,
+    record: CommandRecord,
+    user: Conversation,
+    until_begun: contextlib.ExitStack,
+    *,
+    has_frames: bool,
+    hangs_up: bool = False,
+) -> None:
+    """Begin a command, and connect it with a client; with `hangs_up` it ends when that leaves."""
+    try:
+        await record.begin(backend_of(request).begin_command)
+        until_begun.pop_all()
+        client = CommandUser(user, has_frames=has_frames, outputs=record.outputs)
+        running = _finishing(request, record, client)
+        try:
+            await record.until_left(running)
+        except asyncio.CancelledError:
+            running.cancel()
+            raise
+        if hangs_up:
+            running.cancel()
+    except SwarmError as error:
+        text = f"{error.message}\r\n".encode()
+        await user.begun()
+        user.output.write(frame("stderr", text) if has_frames else text)
 
 
 async def _begun(request: web.Request, record: CommandRecord) -> None:
@@ -288,6 +317,16 @@ ROUTES = (
         place=Place.TASK_NODE,
         body=JSON,
         audit_details=lambda _request, _body: {"step": "start"},
+    ),
+    Route(
+        "GET",
+        "/exec/v1/{id}/ws",
+        start_by_websocket,
+        "container.exec",
+        _COMMAND,
+        place=Place.TASK_NODE,
+        is_audited=True,
+        doc=Doc("Start a command, with its input and output in a WebSocket.", status=101),
     ),
     Route(
         "POST",

@@ -23,6 +23,7 @@ SIGN_IN_BYTES_MAX = 16 * 1024
 WEB_NODE_PATH = "/web/v1/node"
 _SETTINGS_BYTES_MAX = 256 * 1024
 _CHECK = {"check": "0 stores the settings without contacting the provider."}
+_COOKIE = {"cookie": "With 1, set a browser's cookie, and return CSRFToken instead of Token."}
 
 
 def _lazy(name: str) -> Any:
@@ -109,7 +110,24 @@ ROUTES = (
         audit_details=lambda _request, asked: {"provider": asked.provider},
         doc=Doc(
             "Sign in, and return a session token.",
+            query=_COOKIE,
             request=wire.WireSignIn,
+            response=wire.WireSession,
+            status=201,
+        ),
+    ),
+    _write(
+        "POST",
+        "/signin/v1/setup",
+        "sessions.set_up",
+        "session.setup",
+        created("session", lambda _request, _asked: ""),
+        audience=Audience.SIGN_IN,
+        retry=Kind.ONCE,
+        doc=Doc(
+            "Create the first administrator with the secret of a setup link, and sign in.",
+            query=_COOKIE,
+            request=wire.WireSetup,
             response=wire.WireSession,
             status=201,
         ),
@@ -279,6 +297,18 @@ ROUTES = (
         bytes_max=_SETTINGS_BYTES_MAX,
         audit_details=lambda _request, asked: {"port": str(asked.port)},
         doc=Doc("Open the HTTPS port, or change it.", request=wire.WireWebSpec, status=204),
+    ),
+    _write(
+        "POST",
+        "/web/v1/setup",
+        "settings.create_setup_link",
+        "web.enable",
+        _WEB,
+        doc=Doc(
+            "Return the secret of a one-time link that creates the first administrator.",
+            response=wire.WireSetupLink,
+            status=201,
+        ),
     ),
     _write(
         "DELETE",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -68,14 +68,14 @@ def task_facts(control: Control, filters: Filters) -> TaskFacts:
     )
 
 
-def _resource(control: Control, task: Task) -> Resource:
+def task_resource(control: Control, task: Task) -> Resource:
     """Describe a task for the policy, with the labels of its service."""
     return Resource("task", task.id, control.tasks.name(task), control.tasks.spec_of(task).labels)
 
 
 async def _lookup(request: web.Request, reference: str) -> Resource:
     control = backend_of(request).control()
-    return _resource(control, control.tasks.get(reference))
+    return task_resource(control, control.tasks.get(reference))
 
 
 TASK = in_path("task", "id", _lookup)
@@ -98,25 +98,29 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         candidates = control.tasks.all()
     visible = visibility_of(request).rows_in(
         candidates,
-        partial(_resource, control),
+        partial(task_resource, control),
         lambda task: ownership_of(control.tasks.spec_of(task).task).collection,
     )
     tasks = select_tasks(visible, filters, facts)
     if "_up-to-date" in filters:
         tasks = [_as_awaited(task, control.tasks.spec_of(task)) for task in tasks]
-    networks = control.networks.all()
-    collisions = TaskCollisions(control.nodes.all(), networks)
-    kept = _kept_ports(control)
+    networks, explained = control.networks.all(), task_explainer(control)
     # Now, since a version may be deleted while a long list is written.
     examples = {(task.service_id, task.spec_version): task for task in tasks}
     specs = {key: control.tasks.spec_of(task) for key, task in examples.items()}
 
     def to_json(part: Sequence[Task]) -> list[Any]:
-        shown = (kept.shown(collisions.shown(control.tasks.explained(task))) for task in part)
-        rows = ((task, specs[task.service_id, task.spec_version]) for task in shown)
+        rows = ((explained(task), specs[task.service_id, task.spec_version]) for task in part)
         return task_list_to_json(rows, networks)
 
     return await list_response(request, tasks, to_json)
+
+
+def task_explainer(control: Control) -> Callable[[Task], Task]:
+    """Return a function that adds the errors to a task which are not stored with it."""
+    collisions = TaskCollisions(control.nodes.all(), control.networks.all())
+    kept = _kept_ports(control)
+    return lambda task: kept.shown(collisions.shown(control.tasks.explained(task)))
 
 
 def _kept_ports(control: Control) -> KeptPorts:
@@ -145,8 +149,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     control = backend_of(request).control()
     task = control.tasks.get(request.match_info["id"])
     networks = control.networks.all()
-    shown = TaskCollisions(control.nodes.all(), networks).shown(control.tasks.explained(task))
-    shown = _kept_ports(control).shown(shown)
+    shown = task_explainer(control)(task)
     return json_response(task_to_json(shown, control.tasks.spec_of(task), networks))
 
 

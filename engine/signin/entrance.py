@@ -1,7 +1,7 @@
-"""Authenticates the callers of the HTTPS port, by a bearer token or a client certificate.
+"""Authenticates the callers of the HTTPS port: by a token, a browser's session or a certificate.
 
-There are no cookies. But a browser sends a client certificate with any site's request, so requests
-that another site has caused are rejected.
+A browser sends a client certificate with any site's request, so requests that another site has
+caused are rejected. Only the UI's files are exempt, since links and identity providers lead there.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ from engine.gate.call import CALL
 from engine.gate.entrances import source_of
 from engine.gate.principal import PRINCIPAL_HEADER, Principal
 from engine.gate.route import Audience, Place
-from engine.requests import BACKEND, CLOCK, RNG
-from manager.control.signin.tokens import is_token, token_for
+from engine.requests import BACKEND, CLOCK, RNG, flag, json_response
+from engine.signin import browser
+from engine.ui.files import PAGES
+from manager.control.signin.tokens import SESSION_SECONDS, is_token, token_for
 from pki.identity import CLIENT_ROLE, CLIENTS, CertificateIdentity
 from proto.errors import DeniedError, SwarmError, UnauthorizedError
 from proto.ids import NodeID
@@ -38,6 +40,7 @@ _LIMITED_FACTORS = (2.0, 8.0)
 _MANAGERS_HEADERS = (PRINCIPAL_HEADER, FORWARDED_BY, OBJECT_ID, REPEAT)
 _INVALID_TOKEN = "the token is not valid: it is wrong, has expired or was revoked"  # noqa: S105
 _SESSION = msgspec.json.Decoder(WireSession)
+_PAGE_HANDLERS = frozenset(route.handler for route in PAGES)
 _RESPONSE_HEADERS = {
     "Cache-Control": "no-store",
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
@@ -50,6 +53,8 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Set the request's principal, or reject it."""
     call = request[CALL]
     call.principal = Principal("anonymous", name="anonymous", source=source_of(request))
+    if call.route is not None and call.route.handler in _PAGE_HANDLERS:
+        return await _serve_stranger(request, handler)
     began = asyncio.get_running_loop().time()
     try:
         response = await _admitted(request, handler)
@@ -84,6 +89,12 @@ async def _admitted(request: web.Request, handler: Handler) -> web.StreamRespons
     if audience is not Audience.AUTHORIZED:
         raise web.HTTPNotFound  # Nodes use the API port.
     has_header = "Authorization" in request.headers
+    csrf_token = browser.csrf_token_in(
+        request.headers.get(browser.CSRF_HEADER),
+        request.headers.getall("Sec-WebSocket-Protocol", ()),
+    )
+    if csrf_token is not None and not has_header:
+        return await _serve_browser(request, handler, csrf_token)
     identity = None if has_header else shown_identity(request)
     if identity is None and route is not None and route.is_registry:
         from engine.registry import entrance  # noqa: PLC0415 -- only with the registry
@@ -121,15 +132,38 @@ async def _serve_stranger(request: web.Request, handler: Handler) -> web.StreamR
         call.principal = Principal(
             "user", session.user_i_d, session.user, source_of(request), f"token:{session.i_d}"
         )
+        if flag(request, "cookie"):
+            cookie, csrf_token = browser.split_token(session.token)
+            shown = msgspec.structs.replace(session, token="", c_s_r_f_token=csrf_token)
+            response = json_response(shown, HTTPStatus.CREATED)
+            response.headers["Set-Cookie"] = browser.set_cookie(
+                request.host, cookie, SESSION_SECONDS
+            )
+    return response
+
+
+async def _serve_browser(
+    request: web.Request, handler: Handler, csrf_token: str
+) -> web.StreamResponse:
+    call, cookie = request[CALL], request.cookies.get(browser.cookie_name(request.host), "")
+    call.is_browser = True
+    response = await _serve_text(request, handler, browser.joined_token(cookie, csrf_token))
+    is_sign_out = call.route is not None and call.route.action == "session.remove"
+    if is_sign_out and response.status == HTTPStatus.NO_CONTENT:
+        response.headers["Set-Cookie"] = browser.set_cookie(request.host, "", 0)
     return response
 
 
 async def _serve_token(request: web.Request, handler: Handler) -> web.StreamResponse:
-    backend, headers = request.app[BACKEND], request.headers.getall("Authorization")
+    headers = request.headers.getall("Authorization")
     scheme, _, text = headers[0].partition(" ")
-    text = text.strip()
     if len(headers) > 1 or scheme.lower() != "bearer":
         raise UnauthorizedError("send one header of the form `Authorization: Bearer TOKEN`")
+    return await _serve_text(request, handler, text.strip())
+
+
+async def _serve_text(request: web.Request, handler: Handler, text: str) -> web.StreamResponse:
+    backend = request.app[BACKEND]
     if is_token(text) and token_for(backend.control().view(), text) is None:
         await backend.read_barrier()  # Another manager may have just created it.
     return await _serve_holder(request, handler, lambda: token_for(backend.control().view(), text))

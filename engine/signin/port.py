@@ -9,12 +9,14 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
+from engine.gate.table import add_routes
 from engine.listening import listen_on
 from engine.peers import Peers
 from engine.servernames import ServerNames
 from engine.signin.entrance import add_web_headers, admit
 from engine.signin.throttle import network_of
 from engine.tls import PortOptions, TlsListener, serve_tls
+from engine.ui.files import PAGES
 from engine.webstate import WebState
 from pki.identity import Credentials
 from proto.address import ip_of, join_port
@@ -95,6 +97,7 @@ class WebPort:
         port = self._settings.port
         _check_containers(self._state, port)
         app = self._make_app()
+        add_routes(app, PAGES, has_versions=False)
         app.on_response_prepare.append(add_web_headers)
         options = PortOptions(
             admit=admit,

@@ -32,7 +32,7 @@ OPEN = _actions(
     team="list inspect",
     role="list inspect",
     grant="inspect",
-    session="prepare create",
+    session="prepare create setup",
     vulndb="inspect",
 )
 """Every authenticated caller has these. Their handlers show only what the caller may see."""

@@ -89,6 +89,7 @@ class WebSettings(Stored, frozen=True):
     Attributes:
         hosts: the names and addresses by which clients reach it, besides the managers' own.
         certificate_pem: the operator's certificate and its issuers; "" to use the cluster's CA.
+        setup_digest: the SHA-256 of the secret in the link that creates the first administrator.
     """
 
     id: str = WEB_SETTINGS_ID
@@ -99,6 +100,8 @@ class WebSettings(Stored, frozen=True):
     hosts: tuple[str, ...] = ()
     certificate_pem: str = ""
     key_pem: str = ""
+    setup_digest: str = ""
+    setup_expires_at: float = 0.0
 
     @override
     def __repr__(self) -> str:

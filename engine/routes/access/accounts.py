@@ -14,7 +14,7 @@ from engine.gate.rights import rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import whole
 from engine.lists import list_response
-from engine.requests import json_response
+from engine.requests import flag, json_response
 from engine.routes.access.common import (
     PREFIX,
     Resources,
@@ -73,13 +73,22 @@ class WireAccountChange(Wire, frozen=True):
         return f"WireAccountChange(name={self.name!r})"
 
 
-class WireCaller(Wire, frozen=True):
+class WirePermission(Wire, frozen=True):
+    """The caller's actions on a collection, and if they are inherited, on all below it."""
+
+    collection: str
+    is_inherited: bool
+    actions: list[str]
+
+
+class WireCaller(Wire, frozen=True, omit_defaults=True):
     """The caller. `ID` is empty for an administrator without an account."""
 
     i_d: str
     name: str
     is_admin: bool
     default_collection: str
+    permissions: list[WirePermission] | None = None
 
 
 class WireDefault(Wire, frozen=True):
@@ -190,12 +199,18 @@ def _resources(kind: str, path: str, *, is_service: bool) -> Resources:
 async def inspect_self(request: web.Request) -> web.StreamResponse:
     """Describe the caller."""
     rights = rights_of(request)
+    permissions = [
+        WirePermission(collection=path, is_inherited=is_inherited, actions=sorted(actions))
+        for is_inherited, granted in ((True, rights.inherited), (False, rights.exact))
+        for path, actions in sorted(granted.items())
+    ]
     return json_response(
         WireCaller(
             i_d=rights.account_id,
             name=rights.name,
             is_admin=rights.is_admin,
             default_collection=rights.default_collection,
+            permissions=permissions if flag(request, "permissions") else None,
         )
     )
 
@@ -226,7 +241,11 @@ ROUTES = (
     Route(
         *("GET", f"{PREFIX}/self", inspect_self, "user.inspect", whole("user")),
         consistency=Consistency.FRESH,
-        doc=Doc("Describe the caller.", response=WireCaller),
+        doc=Doc(
+            "Describe the caller.",
+            query={"permissions": "With 1, list their actions; an administrator has all."},
+            response=WireCaller,
+        ),
     ),
     Route(
         *("POST", f"{PREFIX}/self/update", set_default, "user.set-default", whole("user")),

@@ -16,13 +16,14 @@ from engine.gate.policy import Resource
 from engine.gate.principal import Principal
 from engine.requests import CLOCK, PEERS, RNG, attempt_of, backend_of, body_decoder, json_response
 from engine.signin.outbound import talking_to
-from engine.signin.passwords import PASSWORD_CHARACTERS_MAX
+from engine.signin.passwords import PASSWORD_CHARACTERS_MAX, hash_password
 from engine.signin.routes.proofs import USERNAME_CHARACTERS_MAX, attempt, code_attempt, proved
 from engine.timestamps import rfc3339
 from engine.webstate import WEB
 from manager.control.signin import logins
 from manager.control.signin.external import ExternalUser, sign_in_external
-from manager.control.signin.providers import find_provider, is_loopback_url
+from manager.control.signin.providers import find_provider, is_https_url, is_loopback_url
+from manager.control.signin.setup import check_setup, complete_setup, has_administrator
 from manager.control.signin.tokens import NewToken, remove_token
 from manager.control.signin.web import operator_anchor_pem
 from manager.store import Transaction, View
@@ -37,6 +38,7 @@ from proto.errors import (
 )
 from proto.ids import new_id
 from proto.objects import ApiToken, ClientCertificate, IdentityProvider, root_certificates_pem
+from proto.signin import UI_CALLBACK_PATH
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -67,7 +69,10 @@ async def options(request: web.Request) -> web.StreamResponse:
     )
     rows = sorted(view.providers, key=lambda row: row.name)
     choices = tuple(wire.WireChoice(row.name, row.kind) for row in rows)
-    return json_response(wire.WireSignInOptions(anchors, choices))
+    needs_setup = bool(view.web_settings and view.web_settings.setup_digest)
+    return json_response(
+        wire.WireSignInOptions(anchors, choices, needs_setup and not has_administrator(view))
+    )
 
 
 @contextlib.contextmanager
@@ -89,8 +94,13 @@ def _asking(request: web.Request, provider: IdentityProvider, penalty: float) ->
 
 
 def _check_flow(redirect: str, **texts: str) -> None:
-    if not is_loopback_url(redirect):
-        raise InvalidError("the redirect URI must be an http:// URL with a loopback address")
+    # The provider accepts only the hosts that are registered with it.
+    is_ui = is_https_url(redirect) and redirect.split("/", 3)[3:] == [UI_CALLBACK_PATH[1:]]
+    if not is_ui and not is_loopback_url(redirect):
+        raise InvalidError(
+            "the redirect URI must be an http:// URL with a loopback address, or an https:// URL "
+            f"with the path {UI_CALLBACK_PATH}"
+        )
     for name, text in texts.items():
         if not _RANDOM_TEXT.fullmatch(text):
             raise InvalidError(f"the {name} must have 43 to 128 URL-safe characters")
@@ -127,7 +137,25 @@ async def create(request: web.Request) -> web.StreamResponse:
             account = await proved(account, asked.password, penalty)
             with code_attempt(request, account, asked.code):
                 session = await control.commit(logins.sign_in, account, asked.code, new)
-    user, call = control.view().accounts.get(session.account_id), request[CALL]
+    return _signed_in(request, session, new)
+
+
+async def set_up(request: web.Request) -> web.StreamResponse:
+    """Create the first administrator for whoever has the setup link, and sign them in."""
+    asked, view = await body_decoder(wire.WireSetup)(request), _view_for_stranger(request)
+    rng, control = request.app[RNG], backend_of(request).control().signin
+    with attempt(request, ""):
+        check_setup(view, asked.token, request.app[CLOCK].wall())
+    new, password_hash = NewToken.drawn(new_id(rng), rng), await hash_password(asked.password)
+    session = await control.commit(
+        complete_setup, asked.token, asked.username, password_hash, new, account_id=new_id(rng)
+    )
+    return _signed_in(request, session, new)
+
+
+def _signed_in(request: web.Request, session: ApiToken, new: NewToken) -> web.Response:
+    view, call = backend_of(request).control().signin.view(), request[CALL]
+    user = view.accounts.get(session.account_id)
     if user is None:  # It was removed at this moment.
         raise UnauthorizedError(logins.WRONG_PASSWORD)
     call.principal = Principal("user", user.id, user.name, call.principal.source, f"token:{new.id}")

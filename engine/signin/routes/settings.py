@@ -12,13 +12,15 @@ from aiohttp import web
 from engine.convert import signin as wire
 from engine.gate.call import CALL
 from engine.leader import LeaderSession
-from engine.requests import CLOCK, PEERS, backend_of, body_decoder, json_response
+from engine.requests import CLOCK, PEERS, RNG, backend_of, body_decoder, json_response
 from engine.routes.signin import WEB_NODE_PATH
 from engine.signin.port import check_port_free
 from engine.timestamps import rfc3339
+from engine.ui.files import is_installed
 from engine.webstate import WEB
 from manager.allocator.ports import check_port_unused
 from manager.control.signin import web as stored
+from manager.control.signin.setup import has_administrator, offer_setup
 from pki.contexts import server_context
 from pki.identity import Credentials
 from proto.address import join_port, split_port
@@ -73,9 +75,16 @@ async def disable(request: web.Request) -> web.StreamResponse:
     return web.Response(status=204)
 
 
+async def create_setup_link(request: web.Request) -> web.StreamResponse:
+    """Return the secret of a link that creates the first administrator."""
+    secret = request.app[RNG].randbytes(32).hex()
+    expiry = await backend_of(request).control().signin.commit(offer_setup, secret)
+    return json_response(wire.WireSetupLink(secret, rfc3339(expiry)), 201)
+
+
 def _own_state(request: web.Request) -> wire.WireWebNode:
     state = request.app[WEB]
-    return wire.WireWebNode(state.version, state.port, state.error)
+    return wire.WireWebNode(state.version, state.port, state.error, is_installed())
 
 
 async def inspect_node(request: web.Request) -> web.StreamResponse:
@@ -111,6 +120,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
             fingerprint=fingerprint_of(anchor),
             certificate=certificate,
             managers=managers,
+            has_administrator=has_administrator(view),
         )
     )
 
@@ -144,7 +154,7 @@ def _described(
     if state is None:
         return wire.WireWebManager(*who, "unreachable", "")
     if state.version != settings.version:
-        return wire.WireWebManager(*who, "pending", "")
+        return wire.WireWebManager(*who, "pending", "", state.has_u_i)
     if state.error:
-        return wire.WireWebManager(*who, "failed", state.error)
-    return wire.WireWebManager(*who, "open" if state.port else "closed", "")
+        return wire.WireWebManager(*who, "failed", state.error, state.has_u_i)
+    return wire.WireWebManager(*who, "open" if state.port else "closed", "", state.has_u_i)

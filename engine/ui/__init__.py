@@ -1,0 +1,1 @@
+"""The web UI's files, and the parts of the API that were made for browsers."""
