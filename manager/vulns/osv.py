@@ -104,6 +104,8 @@ def parse_advisories(data: bytes) -> list[Advisory]:
         text = decoded_text(data)
     except ValueError as error:
         raise ValueError(f"is not text: {error}") from None
+    if not text.strip():
+        raise ValueError("is empty")
     is_list = text.lstrip().startswith("[")
     records = decode_json(text, list[_Record]) if is_list else [decode_json(text, _Record)]
     return [_advisory(record) for record in records]

@@ -52,10 +52,19 @@ INSERT INTO ratings SELECT name, severity, nullif(max(coalesce(score, -1)), -1)
 """
 
 
-def _is_advisory(member: zipfile.ZipInfo) -> bool:
-    """Leave out directories, other files, and the attributes that macOS adds to an archive."""
-    name = member.filename.replace("\\", "/").rpartition("/")[2]
-    return name.lower().endswith(".json") and not name.startswith("._")
+def _members(archive: zipfile.ZipFile, what: str) -> Iterator[zipfile.ZipInfo]:
+    """Yield the JSON files, without the attributes that macOS adds to an archive."""
+    for member in archive.infolist():
+        name = member.filename.replace("\\", "/").rpartition("/")[2].lower()
+        if name.startswith("._"):
+            continue
+        if name.endswith(".zip"):
+            raise InvalidError(
+                f"{what} contains the archive {printable(member.filename, 200)}: "
+                "unpack it, and give each archive its own --file or --url"
+            )
+        if name.endswith(".json"):
+            yield member
 
 
 def _documents(path: Path, what: str) -> Iterator[tuple[str, bytes]]:
@@ -75,7 +84,7 @@ def _documents(path: Path, what: str) -> Iterator[tuple[str, bytes]]:
         place = what
         try:
             with zipfile.ZipFile(file) as archive:
-                members = list(filter(_is_advisory, archive.infolist()))
+                members = list(_members(archive, what))
                 bytes_max = EXPANSION_BYTES_FREE + EXPANSION_MAX * size
                 if sum(member.file_size for member in members) > bytes_max:
                     raise InvalidError(

@@ -1,46 +1,58 @@
-"""Compares the scanner with syft and osv-scanner, which must be on PATH (conda-forge has both).
+"""Compares the scanner with syft and osv-scanner from conda-forge, which run without a network.
 
-They run without a network. The image is a real Debian 12 with Python, which mmdebstrap builds once
-into `dist`, and a layer with the packages of this Python environment.
+The image is a real Debian 12 with Python, which mmdebstrap builds once into `dist`, and a layer
+with the packages of this Python environment.
 """
 
+import asyncio
 import itertools
 import json
 import os
 import random
-import shutil
 import subprocess
 import sysconfig
+import tempfile
 import time
+from collections import Counter
 from pathlib import Path
 
+import msgspec
+
+from manager.vulns.inventory import ImageInventory, Layer
+from manager.vulns.subjects import Subject
+from node.scanning import inventoryfile, jobs
+from node.scanning.child import command_for, run_job
+from proto.scans import DatabaseStatus
 from tests import needs
 from tests.integration.registry.site import image_of
+from tests.machines.environments import conda_program
 from tests.packages import ROOT
 from tests.scansamples import CRITICAL, MEDIUM, advisory, affected, layer_of, osv_zip
 
-PROGRAMS = ("syft", "osv-scanner", "mmdebstrap")
 _DEBIAN = ROOT / "dist" / "scan-debian-12.tar"
 
 
-def missing_programs():
-    """Return those that are not installed."""
-    return [name for name in PROGRAMS if shutil.which(name) is None]
+def _bootstrap():
+    _DEBIAN.parent.mkdir(exist_ok=True)
+    partial = _DEBIAN.with_suffix(".partial.tar")
+    sites = ["apt-get", "indextargets", "--format", "$(SITE)", "Label: Debian"]
+    mirror = subprocess.check_output(sites, text=True).split()[:1]
+    packages = "--include=python3,python3-requests,python3-pip,curl,git,openssh-client"
+    options = ["-q", "--variant=minbase", packages, "bookworm", partial, *mirror]
+    isolated = ["unshare", "--mount", "--pid", "--kill-child", "--mount-proc"]
+    command = [*isolated, needs.program("mmdebstrap"), *options]
+    subprocess.run(command, stdin=subprocess.DEVNULL, check=True)
+    partial.rename(_DEBIAN)
 
 
-def debian_image(*more_layers):
+def debian_image():
     """Return the image."""
     if not _DEBIAN.exists():
-        _DEBIAN.parent.mkdir(exist_ok=True)
-        partial = _DEBIAN.with_suffix(".partial.tar")
-        packages = "--include=python3,python3-requests,python3-pip,curl,git,openssh-client"
-        command = [needs.program("mmdebstrap"), "-q", "--variant=minbase", packages, "bookworm"]
-        subprocess.run([*command, partial], check=True)
-        partial.rename(_DEBIAN)
+        _bootstrap()
     target = "usr/local/lib/python3.11/site-packages"
     source = ["-C", sysconfig.get_path("purelib"), "--exclude=__pycache__", "."]
     python = subprocess.check_output(["tar", "-c", f"--transform=s,^\\.,{target},", *source])
-    return image_of(_DEBIAN.read_bytes(), python, *more_layers)
+    return image_of(_DEBIAN.read_bytes(), python)
 
 
 def save(image, path):
@@ -65,7 +77,8 @@ def measured(command, scratch, **variables):
 
 def syft(archive, scratch):
     """Return the type, name and version of the packages that syft finds, and its costs."""
-    command = [needs.program("syft"), "scan", "-q", f"docker-archive:{archive}", "-o", "json"]
+    program = conda_program("syft", "1.44.0")
+    command = [program, "scan", "-q", f"docker-archive:{archive}", "-o", "json"]
     output, *costs = measured(command, scratch, SYFT_CHECK_FOR_APP_UPDATE="false")
     kinds = {"python": "pypi", "go-module": "golang", "java-archive": "maven"}
     artifacts = json.loads(output)["artifacts"]
@@ -88,7 +101,7 @@ def osv_scanner(archive, archives, scratch):
         (directory := scratch / "osv-scanner" / ecosystem).mkdir(parents=True, exist_ok=True)
         (directory / "all.zip").write_bytes(data)
     options = ["--offline", "--all-vulns", "--format", "json", "--archive", archive]
-    command = [needs.program("osv-scanner"), "scan", "image", *options]
+    command = [conda_program("osv-scanner", "2.2.2"), "scan", "image", *options]
     output, _, _ = measured(command, scratch, OSV_SCANNER_LOCAL_DB_CACHE_DIRECTORY=str(scratch))
     return {
         (found["id"], *_named(row["package"]))
@@ -146,3 +159,78 @@ def write_layers(image, directory):
     for path, data in zip(paths.values(), image.blobs[1:], strict=True):
         Path(path).write_bytes(data)
     return paths
+
+
+def new_directory(root):
+    """Return an empty directory."""
+    return Path(tempfile.mkdtemp(dir=root))
+
+
+def run(job, root):
+    """Do a job in a child process; return its result and the path of its output."""
+    scratch = new_directory(root)
+    return json.loads(asyncio.run(run_job(job, scratch)).read_bytes()), str(scratch / jobs.OUTPUT)
+
+
+def imported(archives, root):
+    """Return the description and the path of a database."""
+    paths = [new_directory(root) / "all.zip" for _ in archives]
+    for path, data in zip(paths, archives, strict=True):
+        path.write_bytes(data)
+    return run(jobs.ImportAdvisories(tuple((path.name, str(path)) for path in paths)), root)
+
+
+def inventory_job(paths, known=()):
+    """Return the job for an image; a layer without a path is in one of the files `known`."""
+    image = ImageInventory("", "linux/amd64", tuple(map(Layer, paths)))
+    return jobs.TakeInventory((image,), {k: v for k, v in paths.items() if v}, known)
+
+
+def _findings(archives, inventory, root):
+    """Return the number of advisories, and our findings as `osv_scanner` returns its own."""
+    described, database = imported(archives.values(), root)
+    job = jobs.ReportImage(database, DatabaseStatus(), Subject(image=""), inventory)
+    (platform,) = run(job, root)[0]["Platforms"]
+    return described["advisories"], {
+        (name, *comparable(row["Type"], row["Package"], row["Version"])[1:])
+        for row in platform["Findings"]
+        for name in row["Advisories"]
+    }
+
+
+def compare(root, advisories):
+    """Scan the image with all three programs; return the differences and the costs."""
+    image, saved = debian_image(), root / "image.tar"
+    save(image, saved)
+    job, scratch = inventory_job(write_layers(image, root)), new_directory(root)
+    (scratch / jobs.JOB).write_bytes(msgspec.msgpack.encode(job))
+    command = ["sh", "-c", '"$@" && echo done', "sh", *command_for(scratch, jobs.SCAN_LIMITS)]
+    _, seconds, mib = measured(command, scratch)
+    theirs, their_seconds, their_mib = syft(saved, new_directory(root))
+    inventory = str(scratch / jobs.OUTPUT)
+    packages = [p for row in inventoryfile.read_images(inventory)[0].layers for p in row.packages()]
+    # syft leaves out a program that a package has installed.
+    listed = [p for p in packages if p.kind != "binary" or not p.is_owned]
+    ours = {comparable(p.kind, p.name, p.version) for p in listed}
+
+    archives = advisories_about(packages, advisories)
+    count, found = _findings(archives, inventory, root)
+    # osv-scanner names a Debian package with the version of its source.
+    sources = {(p.name, p.version): p.source_version for p in packages if p.kind == "deb"}
+    found = {(row[0], row[1], sources.get(row[1:], row[2])) for row in found}
+    expected = osv_scanner(saved, archives, new_directory(root))
+    return {
+        "image_mb": sum(map(len, image.blobs)) // 10**6,
+        "packages": dict(Counter(kind for kind, _, _ in sorted(ours))),
+        "packages_only_ours": sorted(ours - theirs),
+        "packages_only_syft": sorted(theirs - ours),
+        "seconds": round(seconds, 2),
+        "syft_seconds": round(their_seconds, 2),
+        "mib": round(mib),
+        "syft_mib": round(their_mib),
+        "advisories": count,
+        "advisories_found": len({name for name, _, _ in found}),
+        "findings": len(found),
+        "findings_only_ours": sorted(found - expected),
+        "findings_only_osv_scanner": sorted(expected - found),
+    }

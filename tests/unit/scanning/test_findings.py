@@ -352,6 +352,11 @@ def test_other_forms_of_archives(bench, data):
         (osv_zip(FLASK)[:50] + b"xx" + osv_zip(FLASK)[52:], "GHSA-1.json in 1.zip cannot be read"),
         (zip_of({"a.json": "{"}), "a.json in 1.zip is not JSON"),
         (zip_of({"a.json": '{"name": "x"}'}), "missing required field `id`"),
+        (zip_of({"a.json": ""}), "a.json in 1.zip is empty"),
+        (
+            zip_of({"a.json": json.dumps(FLASK), "npm/all.zip": osv_zip(FLASK)}),
+            "1.zip contains the archive npm/all.zip",
+        ),
         (zip_of({"a.yaml": "id: x"}), "1.zip has no JSON files"),
         (zip_of({"a.json": " " * (3 << 20)}), "1.zip expands to more than"),
     ],
