@@ -4,8 +4,10 @@ Prints one JSON line; ONLY selects among its parts. The first needs micromamba a
 mmdebstrap, and its first run downloads what `tests/peers/scanners.py` names.
 
 - `peers`: the inventory of a Debian image with Python packages, by the scanner's child process and
-  by syft, and its findings for ADVISORIES generated advisories beside osv-scanner's. The
-  differences should be empty. The ratios are ours to syft's: at most 1 for time, 0.5 for memory.
+  by syft, and its findings for ADVISORIES generated advisories beside osv-scanner's. The lists
+  `packages_only_*` and `findings_only_*` should be empty. `differences_by_*` count the findings
+  that differ on purpose (docs/scanning.md), and `others_only_syft` are neither Debian's nor Python
+  packages. The ratios are ours to syft's: at most 1 for time, and 0.5 for memory.
 - `update`: `list_s` is the time from a new database to the decoded list of the affected services
   among IMAGES different images, without a daemon: the choice of the services from the cluster's
   state, and the child process. Each image has one of 50 Debian layers of 400 packages, and 60
@@ -139,7 +141,7 @@ def update(root):
     scanned = [(row, files[int(row.service.removeprefix("service"))]) for row in subjects]
     report, _ = run(jobs.ListFindings(database, DatabaseStatus(), scanned, []), root)
     times = {"import_s": round(updated - start, 2), "list_s": round(time.monotonic() - updated, 2)}
-    return {"advisories": described["advisories"]} | times | counts(report)
+    return {"advisories": described.advisories} | times | counts(report)
 
 
 def cluster(root):

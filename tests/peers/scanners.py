@@ -13,7 +13,6 @@ import subprocess
 import sysconfig
 import tempfile
 import time
-from collections import Counter
 from pathlib import Path
 
 import msgspec
@@ -22,6 +21,7 @@ from manager.vulns.inventory import ImageInventory, Layer
 from manager.vulns.subjects import Subject
 from node.scanning import inventoryfile, jobs
 from node.scanning.child import command_for, run_job
+from proto.objects import VulnDatabase
 from proto.scans import DatabaseStatus
 from tests import needs
 from tests.integration.registry.site import image_of
@@ -29,6 +29,7 @@ from tests.machines.environments import conda_program
 from tests.packages import ROOT
 from tests.scansamples import CRITICAL, MEDIUM, advisory, affected, layer_of, osv_zip
 
+_KINDS = ("deb", "pypi")
 _DEBIAN = ROOT / "dist" / "scan-debian-12.tar"
 
 
@@ -130,7 +131,7 @@ def neighbours(version):
 def advisories_about(packages, count):
     """Return archives by ecosystem, whose bounds lie near the versions of some packages."""
     rng, records = random.Random(1), {"Debian": [], "PyPI": []}
-    usable = [row for row in packages if row.kind in {"deb", "pypi"}]
+    usable = [row for row in packages if row.kind in _KINDS]
     for number, row in zip(range(count), itertools.cycle(usable)):
         if row.kind == "deb":
             ecosystem = rng.choice(["Debian:12"] * 5 + ["Debian:13"])
@@ -177,7 +178,9 @@ def imported(archives, root):
     paths = [new_directory(root) / "all.zip" for _ in archives]
     for path, data in zip(paths, archives, strict=True):
         path.write_bytes(data)
-    return run(jobs.ImportAdvisories(tuple((path.name, str(path)) for path in paths)), root)
+    job = jobs.ImportAdvisories(tuple((path.name, str(path)) for path in paths))
+    described, database = run(job, root)
+    return msgspec.convert(described, VulnDatabase), database
 
 
 def inventory_job(paths, known=()):
@@ -191,7 +194,7 @@ def _findings(archives, inventory, root):
     described, database = imported(archives.values(), root)
     job = jobs.ReportImage(database, DatabaseStatus(), Subject(image=""), inventory)
     (platform,) = run(job, root)[0]["Platforms"]
-    return described["advisories"], {
+    return described.advisories, {
         (name, *comparable(row["Type"], row["Package"], row["Version"])[1:])
         for row in platform["Findings"]
         for name in row["Advisories"]
@@ -209,28 +212,37 @@ def compare(root, advisories):
     theirs, their_seconds, their_mib = syft(saved, new_directory(root))
     inventory = str(scratch / jobs.OUTPUT)
     packages = [p for row in inventoryfile.read_images(inventory)[0].layers for p in row.packages()]
-    # syft leaves out a program that a package has installed.
-    listed = [p for p in packages if p.kind != "binary" or not p.is_owned]
-    ours = {comparable(p.kind, p.name, p.version) for p in listed}
-
+    ours = {comparable(p.kind, p.name, p.version) for p in packages}
     archives = advisories_about(packages, advisories)
     count, found = _findings(archives, inventory, root)
-    # osv-scanner names a Debian package with the version of its source.
-    sources = {(p.name, p.version): p.source_version for p in packages if p.kind == "deb"}
-    found = {(row[0], row[1], sources.get(row[1:], row[2])) for row in found}
     expected = osv_scanner(saved, archives, new_directory(root))
+    # The programs differ on purpose about these two kinds of packages; see docs/scanning.md.
+    rebuilt = {
+        (p.name, p.version) for p in packages if p.kind == "deb" and p.version != p.source_version
+    }
+    from_apt = {
+        comparable(p.kind, p.name, p.version)[1:]
+        for p in packages
+        if p.kind == "pypi" and p.is_owned
+    }
+    only_ours, only_theirs = found - expected, expected - found
     return {
         "image_mb": sum(map(len, image.blobs)) // 10**6,
-        "packages": dict(Counter(kind for kind, _, _ in sorted(ours))),
-        "packages_only_ours": sorted(ours - theirs),
-        "packages_only_syft": sorted(theirs - ours),
+        "packages": {kind: sum(row[0] == kind for row in ours) for kind in _KINDS},
+        "packages_only_ours": sorted(row for row in ours - theirs if row[0] in _KINDS),
+        "packages_only_syft": sorted(row for row in theirs - ours if row[0] in _KINDS),
+        "others_only_syft": sorted(row[1] for row in theirs - ours if row[0] not in _KINDS),
         "seconds": round(seconds, 2),
         "syft_seconds": round(their_seconds, 2),
         "mib": round(mib),
         "syft_mib": round(their_mib),
         "advisories": count,
-        "advisories_found": len({name for name, _, _ in found}),
-        "findings": len(found),
-        "findings_only_ours": sorted(found - expected),
-        "findings_only_osv_scanner": sorted(expected - found),
+        "advisories_in_common": len({name for name, _, _ in found & expected}),
+        "findings_in_common": len(found & expected),
+        "differences_by_source_version": sum(row[1:] in rebuilt for row in found ^ expected),
+        "differences_by_python_from_apt": sum(row[1:] in from_apt for row in only_theirs),
+        "findings_only_ours": sorted(row for row in only_ours if row[1:] not in rebuilt),
+        "findings_only_osv_scanner": sorted(
+            row for row in only_theirs if row[1:] not in rebuilt | from_apt
+        ),
     }

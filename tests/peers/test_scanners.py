@@ -35,8 +35,11 @@ def test_the_inventory_equals_that_of_syft(compared):
 
 @needing("micromamba", "mmdebstrap", "time")
 def test_findings_equal_those_of_osv_scanner(compared):
-    """The bounds of the advisories differ from the installed versions by epochs and tildes."""
-    assert 1000 <= compared["advisories_found"] <= compared["advisories"] - 1000
+    """The advisories name source packages, and their bounds have epochs and tildes.
+
+    `scanners.compare` counts the two intended differences separately.
+    """
+    assert 1000 <= compared["advisories_in_common"] <= compared["advisories"] - 1000
     assert (compared["findings_only_ours"], compared["findings_only_osv_scanner"]) == ([], [])
 
 

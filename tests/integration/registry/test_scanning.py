@@ -164,10 +164,11 @@ def test_indexes_share_layers_and_export_sboms(site):
     assert any("ops/multi:1" in row["Images"] for row in unscanned)
     assert ids(scan(site, "ops/multi:1")) == [["CVE-2024-0001"], ["CVE-2024-0001", "CVE-2024-0002"]]
     assert ids(scan(site, f"ops/multi@{amd.digest}", "m2")) == [["CVE-2024-0001"]]
-    logged = [
-        line for line in site.cluster.host("m2").log.read_text().splitlines() if amd.digest in line
-    ]
-    assert any(re.search(r"layers_read\W+0", line) for line in logged)
+    log = site.cluster.host("m2").log
+    logged = eventually(
+        lambda: re.search(f"(?m)^(?=.*image_scanned).*{amd.digest}.*", log.read_text())
+    )
+    assert re.search(r"layers_read\W+0", logged[0])
     assert "choose one of" in site.cluster.refused("m1", "POST", "/scans/v1/sbom?name=ops/multi:1")
     sbom = json.loads(
         site.swarm("image", "sbom", "--platform", "linux/arm64", "ops/multi:1").stdout
@@ -232,6 +233,7 @@ def test_bad_input_and_a_full_disk_leave_nothing_behind(site):
     site.alice("DELETE", "/v2/ops/shop/manifests/bomb")
     host = site.cluster.host(name)
     scans = str(host.state / "scans")
+    eventually(lambda: not list((host.state / "scans").iterdir()))  # The mount would hide the rest.
     host.exec("mount", "-t", "tmpfs", "-o", "size=32k", "tmpfs", scans)
     try:
         archive.write_bytes(osv_zip(CURL))
