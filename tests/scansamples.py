@@ -40,6 +40,13 @@ def osv_zip(*advisories):
     return zip_of({f"{record['id']}.json": json.dumps(record) for record in advisories})
 
 
+def load_advisories(cluster):
+    """Give a lab's cluster a database with one advisory."""
+    path = cluster.lab.data / "osv.zip"
+    path.write_bytes(osv_zip(advisory("CVE-2024-1", affected("Debian:12", "busybox"))))
+    cluster.swarm("m1", "vulndb", "update", "--file", str(path))
+
+
 def layer_of(files):
     """Return a tar. A value is a file's content, or a type of link and its target."""
     buffer = io.BytesIO()

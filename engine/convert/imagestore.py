@@ -71,6 +71,9 @@ def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireSto
             continue
         # The last name may be that of any of its collections.
         is_last_shown = all(are_shown)
+        if image.is_pushed and all(tag.id != image.name for tag in visible):
+            # It may be that of a repository that no longer has the image.
+            is_last_shown = shows(_named(image, image.name, ROOT))
         services, rollbacks = _users(view, image, shows)
         found.append(
             WireStoredImage(

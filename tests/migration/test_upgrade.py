@@ -21,7 +21,7 @@ from proto.levels import FEATURE_LEVEL, IMAGE_STORE_LEVEL
 from tests.bundles import Bundle
 from tests.packages import PACKAGES, ROOT
 
-FORMER_COMMIT = "65199a4a"
+FORMER_COMMIT = "b2598808"
 UNGATED_COMMIT = "7c2bdb07"
 LEVELS = {UNGATED_COMMIT: 3, FORMER_COMMIT: FEATURE_LEVEL - 1}
 PRESENT = ROOT

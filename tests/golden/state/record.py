@@ -9,8 +9,9 @@ import tempfile
 from pathlib import Path
 
 from lab.image import make_rootfs_tar
-from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL, RESTORE_LEVEL, STACK_LEVEL
+from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL, REGISTRY_LEVEL, RESTORE_LEVEL, STACK_LEVEL
 from tests.integration.cluster.conftest import Cluster
+from tests.scansamples import load_advisories
 
 HERE = Path(__file__).parent
 STACK = """
@@ -31,6 +32,17 @@ ACCESS = (
     "access update --schedule-on-managers",
     "service update -d --collection /Shared/shop nightly",
     "web enable",
+)
+REGISTRY = (
+    "repo create ops/shop --collection /Shared/shop --scan-on-push",
+    "repo webhook allow http://localhost:1/",
+    "repo webhook add ops/shop http://localhost:1/",
+    "image tag bb:1 ops/shop:1",
+    "image publish --collection /Shared/shop ops/shop:1",
+    "image scan ops/shop:1",
+    "vuln dismiss CVE-2024-1 --reason unused --expiry 30d",
+    "trust require --max-severity high --warn-only --collection /Shared/shop",
+    "registry cache enable registry.example.com",
 )
 
 
@@ -54,6 +66,10 @@ def record(cluster, level):
         cluster.swarm("m1", "stack", "deploy", "-c", "-", "shop", data=STACK)
     for line in ACCESS if level >= ACCESS_LEVEL else ():
         cluster.swarm("m1", *line.split(), data="open sesame")
+    if level >= REGISTRY_LEVEL:
+        load_advisories(cluster)
+        for line in REGISTRY:
+            cluster.swarm("m1", *line.split())
     if level >= RESTORE_LEVEL:
         backup = HERE / f"level-{level}.backup"
         cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")

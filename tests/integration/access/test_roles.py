@@ -5,6 +5,7 @@ that word in their names. m1 leads and is foreign, m2 is asked, and w1 is own an
 """
 
 import contextlib
+import hashlib
 import http.client
 import json
 import re
@@ -23,6 +24,7 @@ from proto.names import NAMESPACE_LABEL
 from tests.bundles import Bundle
 from tests.integration.access.teams import IMAGE, cluster_with_teams, grant
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.scansamples import load_advisories
 
 pytestmark = pytest.mark.integration
 
@@ -64,8 +66,16 @@ ON_OBJECTS = [
     if route.resource.scope in {Scope.EXISTING, Scope.NEW}
     and not route.action.endswith(".validate")
 ]
-EMPTY_INDEX = {"schemaVersion": 2, "manifests": []}
-PARAMETERS = {"revision": "1", "reference": "1", "digest": f"sha256:{'0' * 64}", "webhook": "1"}
+BLOB = f"sha256:{hashlib.sha256(b'{}').hexdigest()}"
+PARAMETERS = {"revision": "1", "reference": "1", "digest": BLOB, "webhook": "1"}
+ARTIFACT = {
+    "schemaVersion": 2,
+    "mediaType": "application/vnd.oci.image.manifest.v1+json",
+    "artifactType": "application/vnd.example.note",
+    "config": {"mediaType": "application/vnd.oci.empty.v1+json", "digest": BLOB, "size": 2},
+    "layers": [],
+}
+WEBHOOK = "http://localhost:1/"
 DENIAL = re.compile(r"lacks the permission ([a-z.-]+)")
 
 
@@ -75,6 +85,11 @@ def order(route):
     return route.method == "DELETE", is_ending, route.resource.kind in {"service", "container"}
 
 
+def dismissal_of(name):
+    """Return the body that dismisses a vulnerability."""
+    return {"Vulnerability": name, "Reason": "x", "ExpiresAt": rfc3339(time.time() + 3600)}
+
+
 class World:
     """The cluster, and an object of each kind in both collections."""
 
@@ -82,6 +97,8 @@ class World:
         self.cluster, self.rootfs = cluster, rootfs
         self.follower = cluster.host("m2")
         cluster.swarm("m1", "access", "update", "--schedule-on-managers")
+        load_advisories(cluster)
+        cluster.swarm("m1", "repo", "webhook", "allow", WEBHOOK)
         self.post("/access/v1/orgs", {"Name": "foreign-org"})
         self.post("/access/v1/teams", {"Name": "foreign-org/team"})
         self.post("/access/v1/service-accounts", {"Name": "foreign-account"})
@@ -144,7 +161,10 @@ class World:
         self.cluster.swarm("m2", "image", "publish", "--collection", path, f"{word}-image:1")
         with contextlib.suppress(EngineRefusedError):  # Its name is taken.
             self.post(f"/registry/v1/repositories{at}", {"Name": f"{word}-repo"})
-        self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", EMPTY_INDEX)
+        self.post(f"/v2/{word}-repo/blobs/uploads/?digest={BLOB}", {})
+        self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", ARTIFACT)
+        self.post(f"/scans/v1/scan?name={word}-image:1")
+        self.post(f"/scans/v1/dismissals{at}", dismissal_of(f"{word}-vuln"))
         self.cluster.docker("m2", "rm", "-f", f"{word}-container")
         idle = {"Image": IMAGE, "Cmd": ["sleep", "10000"]}
         self.post(f"/containers/create{at}&name={word}-container", idle, "m2")
@@ -203,11 +223,7 @@ class World:
         if route.action == "repo.create":
             return {"Name": f"{self.asking}/new", "Collection": f"/Shared/{word}"}
         if route.action == "vuln.dismiss":
-            return {
-                "Vulnerability": "CVE-1-1",
-                "Reason": "x",
-                "ExpiresAt": rfc3339(time.time() + 600),
-            }
+            return dismissal_of("CVE-1-1")
         if route.action == "stack.deploy":
             spec |= {"Name": f"{word}-more", "Labels": {NAMESPACE_LABEL: f"{word}-stack"}}
             return {"Services": [{"Spec": spec}]}
@@ -226,6 +242,7 @@ class World:
             "Path": f"/Shared/{word}/new",
             "Subject": "bystander",
             "Collection": f"/Shared/{word}",
+            "URL": WEBHOOK,
         }
 
     def state(self, word):
@@ -251,7 +268,11 @@ class World:
             for name, row in self.cluster.nodes("m1").items()
         ]
         texts = (
-            json.dumps({**row, "Holders": 0, "Copies": 0} if isinstance(row, dict) else row)
+            json.dumps(
+                row | dict.fromkeys(("Holders", "Copies", "LastName"))
+                if isinstance(row, dict)
+                else row
+            )
             for row in rows
         )
         return sorted(
@@ -268,6 +289,11 @@ def world(tmp_path_factory):
         yield World(cluster, folder / "rootfs.tar")
 
 
+def is_empty(status, text):
+    """Tell whether a response is an empty list. The referrers API may not return a 404."""
+    return status == 200 and text.endswith(("[]", '"manifests":[]}'))
+
+
 def wrong_on_foreign(world, bundle):
     """Yield each route that treats a foreign object otherwise than one that does not exist."""
     for route in ROUTES:
@@ -279,9 +305,7 @@ def wrong_on_foreign(world, bundle):
             foreign, absent = (world.ask(bundle, route, word) for word in ("foreign", "absent"))
             if route.action == "stack.deploy" and foreign[0] == 409:
                 continue  # Its name is taken.
-            # The referrers API may not return a 404.
-            is_empty = foreign[0] == 200 and foreign[1].endswith(("[]", '"manifests":[]}'))
-            if foreign != absent or (foreign[0] not in {403, 404} and not is_empty):
+            if foreign != absent or (foreign[0] not in {403, 404} and not is_empty(*foreign)):
                 yield route.method, route.path, foreign, absent
 
 
@@ -296,7 +320,7 @@ def wrong_on_own(world, bundle, role):
             # Docker's status for a stale version is 500.
             is_right = (status not in {403, 500} or "out of sequence" in text) and not is_hidden
         elif role == "scheduler" and route.resource.kind != "node":
-            is_right = status in {403, 404, 409} or (status, text) == (200, "[]")
+            is_right = status in {403, 404, 409} or is_empty(status, text)
         else:
             is_right = status == 403 and (route.method == "HEAD" or DENIAL.search(text))
         if not is_right:

@@ -13,6 +13,7 @@ from engine.app import ROUTES
 from engine.gate.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
 from engine.gate.route import Audience, Place
 from engine.gate.targets import Scope
+from tests.scansamples import load_advisories
 
 RESTRICTED = Path(__file__).with_name("restricted")
 AUTHORIZED = [route for route in ROUTES if route.audience is Audience.AUTHORIZED]
@@ -172,6 +173,7 @@ def test_having_an_action_is_not_enough_without_the_object(world):
 
 def test_lists_streams_and_reports_show_only_visible_objects(world):
     """An administrator's response names the hidden objects wherever it names the public ones."""
+    load_advisories(world.cluster)
     listing = [route for route in AUTHORIZED if route.resource.scope is Scope.LISTED]
     query = f"all=1&since=1&until={int(time.time())}&verbose=1"
     extra = {"/doctor/v1/placement": "&node=w1", "/doctor/v1/simulation": "&kill=w1"}

@@ -1,6 +1,5 @@
 """Pushes while managers lose power and garbage is collected; `make pushes` runs 1,000."""
 
-import contextlib
 import http.client
 import itertools
 import os
@@ -11,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.cluster.conftest import _eventually as eventually
 from tests.integration.registry.site import digest_of, image_of, registry_site, tar_of
 
 pytestmark = pytest.mark.integration
@@ -31,14 +29,20 @@ def image_number(number):
 
 def persistently(site, rng, request, statuses):
     """Repeat a request at random managers, as a client behind a load balancer would."""
-
-    def has_succeeded():
-        # The host of a manager without power has no network to connect from.
-        with contextlib.suppress(OSError, http.client.HTTPException, TypeError):
-            return request(site.alice.at(rng.choice(MANAGERS))).status in statuses
-        return False
-
-    eventually(has_succeeded, within=120)
+    deadline, failures = time.monotonic() + 120, {}
+    while time.monotonic() < deadline:
+        manager = rng.choice(MANAGERS)
+        try:
+            answer = request(site.alice.at(manager))
+        except (OSError, http.client.HTTPException, TypeError) as error:
+            # The host of a manager without power has no network to connect from.
+            failures[manager] = error
+        else:
+            if answer.status in statuses:
+                return
+            failures[manager] = answer.status, answer.body
+        time.sleep(0.1)
+    pytest.fail(f"no manager has accepted the request: {failures}")
 
 
 def push_as_docker_does(client, image, tag):
@@ -62,6 +66,15 @@ def lose_power(site, victim):
     site.cluster.lab.start(victim)
 
 
+def await_pushes(done, pushers):
+    """Wait for half of the pushes between two faults; raise the error of a pusher that failed."""
+    for _ in range(PUSHES_PER_FAULT // 2):
+        while not done.acquire(timeout=1):
+            for pusher in pushers:
+                if pusher.done():
+                    pusher.result()
+
+
 def test_no_acknowledged_image_is_lost():
     """Two of three images are deleted again, so blobs are removed while others name them."""
     numbers, kept, done = itertools.count(1), {}, threading.Semaphore(0)
@@ -83,9 +96,9 @@ def test_no_acknowledged_image_is_lost():
         site.swarm("repo", "create", NAME)
         pushers = [pool.submit(push_all, site, SEED * 100 + i) for i in range(PUSHERS)]
         for fault in range(PUSHES // PUSHES_PER_FAULT):
-            assert all(done.acquire(timeout=150) for _ in range(PUSHES_PER_FAULT // 2))
+            await_pushes(done, pushers)
             lose_power(site, MANAGERS[fault % 3])
-            assert all(done.acquire(timeout=150) for _ in range(PUSHES_PER_FAULT // 2))
+            await_pushes(done, pushers)
         for pusher in pushers:
             pusher.result()
         assert len(kept) >= PUSHES // 10
