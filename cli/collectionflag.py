@@ -19,7 +19,8 @@ def with_collection(spec: Spec) -> Spec:
 
     def run(console: Console, flags: Flags, arguments: list[str]) -> None:
         if COLLECTION.name in flags:
-            console.engine.common_query = {COLLECTION_PARAMETER: flags.text(COLLECTION.name)}
+            chosen = {COLLECTION_PARAMETER: flags.text(COLLECTION.name)}
+            console.engine.common_query = {**console.engine.common_query, **chosen}
         spec.run(console, flags, arguments)
 
     return spec._replace(run=run, flags=(*spec.flags, COLLECTION))

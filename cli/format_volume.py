@@ -25,13 +25,19 @@ VIEW = Listing(
     raw=(("name", "Name"), ("driver", "Driver")),
     raw_quiet="name",
 )
+EVERYWHERE = VIEW._replace(
+    headers={**VIEW.headers, "Node": "NODE"}, columns=("Node", *VIEW.columns)
+)
 
 
-def volume_rows(volumes: Iterable[Mapping[str, Any]]) -> list[Row]:
-    """Return the rows of `volume ls`, sorted by name."""
+def volume_rows(
+    volumes: Iterable[Mapping[str, Any]], nodes: Mapping[str, str] | None = None
+) -> list[Row]:
+    """Return the rows of `volume ls`, sorted by name; `nodes` has names for a list of all nodes."""
     return [
         {
             **{field: volume[field] for field in ("Name", "Driver", "Scope", "Mountpoint")},
+            **({} if nodes is None else {"Node": nodes.get(volume["NodeID"], volume["NodeID"])}),
             # Docker's client has these fields, too, and nothing to show in them.
             **dict.fromkeys(("Links", "Size", "Availability", "Group", "Status"), "N/A"),
             "Labels": ",".join(f"{k}={v}" for k, v in sorted((volume["Labels"] or {}).items())),

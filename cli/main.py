@@ -44,6 +44,7 @@ _EXPLAIN = "commands.explain"
 _VOLUME = "commands.volume"
 _FILE = "commands.file"
 _STACK = "commands.stack"
+_CONTAINER = "commands.container"
 _REVISIONS = "commands.stack_revisions"
 
 TABLES: dict[str, dict[str, Entry]] = {
@@ -76,6 +77,7 @@ TABLES: dict[str, dict[str, Entry]] = {
         "secret": Entry("", "secret", "Manage Swarm secrets"),
         "config": Entry("", "config", "Manage Swarm configs"),
         "image": Entry("", "image", "Manage images"),
+        "container": Entry("", "container", "Manage the standalone containers of any node"),
         "volume": Entry("", "volume", "Manage volumes"),
         "completion": Entry(
             "commands.completion", "COMPLETION", "Print the completion script for a shell"
@@ -218,6 +220,19 @@ TABLES: dict[str, dict[str, Entry]] = {
         "rm": Entry(_PROVIDER, "REMOVE", "Remove one or more identity providers"),
         "remove": Entry(_PROVIDER, "REMOVE", "Remove one or more identity providers", hidden=True),
         "update": Entry(_PROVIDER, "UPDATE", "Update an identity provider"),
+    },
+    "container": {
+        "create": Entry(_CONTAINER, "CREATE", "Create a container"),
+        "inspect": Entry(_CONTAINER, "INSPECT", "Display detailed information on containers"),
+        "logs": Entry(_CONTAINER, "LOGS", "Fetch the logs of a container"),
+        "ls": Entry(_CONTAINER, "LIST", "List containers"),
+        "list": Entry(_CONTAINER, "LIST", "List containers", hidden=True),
+        "restart": Entry(_CONTAINER, "RESTART", "Restart one or more containers"),
+        "rm": Entry(_CONTAINER, "REMOVE", "Remove one or more containers"),
+        "remove": Entry(_CONTAINER, "REMOVE", "Remove one or more containers", hidden=True),
+        "run": Entry(_CONTAINER, "RUN", "Create a container and start it in the background"),
+        "start": Entry(_CONTAINER, "START", "Start one or more containers"),
+        "stop": Entry(_CONTAINER, "STOP", "Stop one or more containers"),
     },
     "volume": {
         "create": Entry(_VOLUME, "CREATE", "Create a volume"),

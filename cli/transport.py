@@ -96,6 +96,8 @@ class Engine:
         self.host = self.endpoint.host
         # Parameters that each request has besides its own.
         self.common_query: Query = {}
+        # The IDs of the nodes that the last list of all nodes lacks, separated by commas.
+        self.unreachable_nodes = ""
         self._warn = warn
         self._connection: Connection | None = None
         version = os.environ.get("SWARM_API_VERSION") or os.environ.get("DOCKER_API_VERSION")
@@ -148,6 +150,7 @@ class Engine:
         try:
             response = self._send(method, path, query, data, sent)
             text = response.read()
+            self.unreachable_nodes = response.header("swarm-unreachable-nodes")
             self._note_staleness(response)
             if response.is_last:
                 self.close()

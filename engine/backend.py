@@ -43,6 +43,7 @@ from proto.objects import (
     Task,
 )
 from worker.build.supervisor import BuildSupervisor
+from worker.images.api import Image
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
 from worker.runtime.api import (
@@ -295,6 +296,9 @@ class ImageStoreAccess(Protocol):
 
     async def fetch(self, name: str) -> ImageID | None:
         """Bring an image of the store to this manager; None if it has none of this name."""
+
+    async def fetch_pinned(self, text: str) -> Image:
+        """Bring the image with the digest of a reference to this node; see `granted`."""
 
     async def copy_from(self, node_id: NodeID, image_id: str) -> None:
         """Bring an image that another node has built to this manager, without the store."""

@@ -17,6 +17,7 @@ from engine.attempts import LOST_SECONDS_MAX, no_leader
 from engine.backend import Backend
 from engine.forward import PAUSE_SECONDS_MAX
 from engine.gate.call import CALL
+from engine.gate.route import NODE_PARAMETER
 from engine.peers import Peers
 from engine.released import module_getattr
 from proto.errors import LockedError, UnavailableError
@@ -39,7 +40,9 @@ def route_of(request: web.Request) -> str:
 def may_be_stale(request: web.Request) -> bool:
     """Tell whether a request is served without a quorum."""
     route = request[CALL].route
-    return route is not None and not route.consistency.needs_quorum
+    if route is None or (route.reaches_nodes and NODE_PARAMETER in request.query):
+        return False  # Another node would trust this manager's word about the caller.
+    return not route.consistency.needs_quorum
 
 
 async def confirm_quorum(

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import json
 import socket
+from collections.abc import Mapping
 from http import HTTPStatus
 
 import structlog
@@ -37,6 +38,7 @@ from engine.requests import (
 from engine.takeover import Answered, detached, keeping_early_input
 from engine.uploads import upload_of
 from engine.websocket import PROTOCOL, offers_protocol
+from nodeport.relay.api import NodeConnection
 from proto.errors import NotFoundError, PreconditionError, UnavailableError
 from proto.ids import container_id_of
 from proto.levels import ACCESS_LEVEL
@@ -44,7 +46,7 @@ from proto.objects import Task, ownership_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-__all__ = ["ANSWER_BYTES_MAX", "put", "sent_to_node", "task_elsewhere"]
+__all__ = ["ANSWER_BYTES_MAX", "put", "relayed_to", "sent_to_node", "task_elsewhere"]
 
 _SENT_HEADERS = (
     "Accept", "Connection", "Content-Type", "Upgrade", "Sec-WebSocket-Key", "Sec-WebSocket-Version",
@@ -62,9 +64,26 @@ async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResp
         await check_objects(request, route, call.resource)
     if call.principal.kind == "user":
         _check_level(request, task)
-    if route.body.is_streamed:
-        return await _upload(request, task)
-    return await _converse(request, task)
+    return await relayed_to(request, await backend_of(request).connect_node(task))
+
+
+async def relayed_to(
+    request: web.Request, connection: NodeConnection, more: Mapping[str, str] = {}
+) -> web.StreamResponse:
+    """Let a node answer a request, which gets the caller's voucher and `more` headers."""
+    call, path = request[CALL], request.rel_url.raw_path_qs
+    vouching = {**call.voucher(backend_of(request).node_id), **more}
+    if declared(request).body.is_streamed:
+        # The node may answer before it has everything, for example as its disk is full.
+        return await put(connection, path, upload_of(request), vouching)
+    body = await body_bytes(request)
+    headers = {name: request.headers[name] for name in _SENT_HEADERS if name in request.headers}
+    if call.is_browser and "Sec-WebSocket-Key" not in headers:
+        from engine.reach.exchange import exchanged, passed_back  # noqa: PLC0415 -- only then
+
+        async with exchanged(connection, request.method, path, headers | vouching, body) as answer:
+            return await passed_back(request, answer)
+    return await _converse(request, connection, headers | vouching, body)
 
 
 def _check_level(request: web.Request, task: Task) -> None:
@@ -119,19 +138,17 @@ async def _task_of(request: web.Request) -> Task | None:
     return found if is_elsewhere else None
 
 
-async def _converse(request: web.Request, task: Task) -> web.StreamResponse:
+async def _converse(
+    request: web.Request, connection: NodeConnection, headers: dict[str, str], body: bytes
+) -> web.StreamResponse:
     """Send a request to a node, and connect the client with it."""
-    body = await body_bytes(request)
-    headers = {name: request.headers[name] for name in _SENT_HEADERS if name in request.headers}
+    call = request[CALL]
     headers |= {"Host": "swarm", "Content-Length": str(len(body))}
     if offers_protocol(request):
         headers["Sec-WebSocket-Protocol"] = PROTOCOL  # A node must not get the CSRF token.
-    call = request[CALL]
-    headers |= call.voucher(backend_of(request).node_id)
     lines = [f"{request.method} {request.rel_url.raw_path_qs} HTTP/1.1"]
     lines += [f"{name}: {value}" for name, value in headers.items()]
     head = keeping_early_input("\r\n".join([*lines, "", ""]).encode())
-    connection = await backend_of(request).connect_node(task)
 
     def note_status(answer: bytes) -> None:
         call.status, trail = status_in(answer), request.app[AUDIT]
@@ -159,14 +176,3 @@ async def _refuse(client: socket.socket, error: UnavailableError) -> None:
     head += f"Connection: close\r\nContent-Length: {len(body)}\r\n\r\n"
     with contextlib.suppress(ConnectionError):
         await asyncio.get_running_loop().sock_sendall(client, head.encode() + body)
-
-
-async def _upload(request: web.Request, task: Task) -> web.StreamResponse:
-    """Send a request whose body may have any size, and return the node's answer.
-
-    The node may answer before it has everything, for example as its disk is full.
-    """
-    backend = backend_of(request)
-    connection = await backend.connect_node(task)
-    headers = request[CALL].voucher(backend.node_id)
-    return await put(connection, request.rel_url.raw_path_qs, upload_of(request), headers)

@@ -3,7 +3,8 @@
 A manager relays their connections. They get the same answers as on the node's own socket, but only
 on the routes that run on a task's node, and only for containers of tasks. The manager writes the
 first request of a connection and vouches for its caller. Whatever follows comes from the client, so
-a connection serves no second request.
+a connection serves no second request. With a mandate (`engine.reach`), that request may also be for
+the node's volumes and standalone containers.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_protocol import RequestHandler
 
 from engine.build.handover import RELAY_PATH
-from engine.gate.call import CALL
+from engine.gate.call import CALL, MANDATE_HEADER
 from engine.gate.entrances import ENTRANCE
 from engine.gate.principal import PRINCIPAL_HEADER, Principal
 from engine.gate.route import Audience, Place
@@ -31,6 +32,7 @@ from engine.serverlog import SERVER_LOGGER
 from proto.errors import DeniedError, NotFoundError
 
 SHUTDOWN_SECONDS_MAX = 1.0
+_HEADER_BYTES_MAX = 2 * 1024 * 1024  # A mandate has the caller's grants.
 
 
 def is_relayed(request: web.Request) -> bool:
@@ -82,6 +84,7 @@ class RelayListener:
             logger=SERVER_LOGGER,
             handler_cancellation=True,
             auto_decompress=False,  # As in the Engine: whoever takes archives unpacks them.
+            max_field_size=_HEADER_BYTES_MAX,
             shutdown_timeout=SHUTDOWN_SECONDS_MAX,
         )
         await runner.setup()
@@ -99,13 +102,12 @@ class RelayListener:
             call.principal = Principal("node", name="manager")
             if PRINCIPAL_HEADER in request.headers:
                 call.accept_voucher(request.headers[PRINCIPAL_HEADER])
-            is_for_nodes = call.route is not None and call.route.audience is Audience.NODES
-            is_build = call.route is not None and call.route.path == RELAY_PATH
-            if not (is_for_nodes or is_build or is_relayed(request)):
-                raise DeniedError("other nodes may only access task containers on this port")
-            name = request.match_info.get("name")
-            if name is not None and not found_container(backend_of(request), name).task_id:
-                raise NotFoundError("container", name, f"No such container: {name}")
+            if MANDATE_HEADER in request.headers:
+                from engine.reach.receiving import accept_mandate  # noqa: PLC0415 -- only then
+
+                accept_mandate(request, request.headers[MANDATE_HEADER])
+            else:
+                _check_for_task(request)
             task = asyncio.current_task()
             assert task is not None
             self._answering[request.protocol] = task
@@ -120,6 +122,17 @@ class RelayListener:
         """End all requests."""
         if self._runner is not None:
             await self._runner.cleanup()
+
+
+def _check_for_task(request: web.Request) -> None:
+    route = request[CALL].route
+    is_for_nodes = route is not None and route.audience is Audience.NODES
+    is_build = route is not None and route.path == RELAY_PATH
+    if not (is_for_nodes or is_build or is_relayed(request)):
+        raise DeniedError("other nodes may only access task containers on this port")
+    name = request.match_info.get("name")
+    if name is not None and not found_container(backend_of(request), name).task_id:
+        raise NotFoundError("container", name, f"No such container: {name}")
 
 
 async def _close_afterwards(_request: web.Request, response: web.StreamResponse) -> None:

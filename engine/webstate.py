@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from engine.registry.sessions import Uploads
     from engine.signin.oidc import OidcClient
     from engine.signin.throttle import Throttle
+    from engine.ui.compose import Conversions
 
 
 class WebState:
@@ -71,6 +72,13 @@ class WebState:
         from engine.registry.sessions import Uploads  # noqa: PLC0415 -- loaded at first use
 
         return Uploads()
+
+    @cached_property
+    def conversions(self) -> Conversions:
+        """The compose files that wait to be read."""
+        from engine.ui.compose import Conversions  # noqa: PLC0415 -- loaded at first use
+
+        return Conversions()
 
 
 WEB: web.AppKey[WebState] = web.AppKey("web", WebState)

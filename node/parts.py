@@ -89,6 +89,7 @@ class Parts:
         self._machine = machine
         self._images = images
         self._runtime = runtime
+        self._mesh_ports = network.mesh_ports
         self._clock = clock
         self._rng = rng
         self._cluster_images: ClusterImages | None = None
@@ -255,7 +256,9 @@ class Parts:
         if standalone is not None and any(c.is_up and c.collection != ROOT for c in containers):
             from node.portwatch import PortWatch  # noqa: PLC0415 -- only with collections
 
-            self._port_watch = self._port_watch or PortWatch(standalone, self.view)
+            self._port_watch = self._port_watch or PortWatch(
+                standalone, self.view, self._mesh_ports
+            )
             self._port_watch.start()
 
     async def _keep_images(self, manager: Manager) -> None:

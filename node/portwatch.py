@@ -7,7 +7,7 @@ Containers of the root collection keep their ports, as programs of the node do.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import structlog
 
@@ -15,6 +15,7 @@ from engine.local.limits import foreign_ports
 from manager.store import View
 from proto.collections import ROOT
 from proto.errors import SwarmError
+from proto.networks import MeshPort
 from worker.standalone.containers import StandaloneContainers
 from worker.summary import ContainerSummary
 
@@ -28,8 +29,14 @@ GRACE_SECONDS = 2.0
 class PortWatch:
     """Compares the ports while such containers run."""
 
-    def __init__(self, containers: StandaloneContainers, view: Callable[[], View | None]) -> None:
+    def __init__(
+        self,
+        containers: StandaloneContainers,
+        view: Callable[[], View | None],
+        mesh_ports: Callable[[], Iterable[MeshPort]] = tuple,
+    ) -> None:
         """Watch nothing yet; `view` returns the cluster's state while this node is a manager."""
+        self._mesh_ports = mesh_ports
         self._containers = containers
         self._view = view
         self._watching: asyncio.Task[None] | None = None
@@ -45,12 +52,23 @@ class PortWatch:
             self._watching.cancel()
             await asyncio.wait([self._watching])
 
+    def _taken(self, container: ContainerSummary) -> list[tuple[str, int]]:
+        """A worker knows the ports of the routing mesh, but not their collections."""
+        ports = {(str(port.protocol), port.published_port) for port in container.ports}
+        if (view := self._view()) is not None:
+            return foreign_ports(view, container.collection, ports)
+        return sorted(
+            ports.intersection(
+                (port.protocol, port.published_port + offset)
+                for port in self._mesh_ports()
+                for offset in range(port.count)
+            )
+        )
+
     async def _watch(self) -> None:
         while found := [c for c in self._containers.summaries() if _is_watched(c)]:
             for container in found:
-                view = self._view()
-                ports = {(str(port.protocol), port.published_port) for port in container.ports}
-                if view is None or not (taken := foreign_ports(view, container.collection, ports)):
+                if not (taken := self._taken(container)):
                     continue
                 log.warning(
                     "container_stopped_for_service", container_id=container.id, port=taken[0]

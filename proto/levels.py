@@ -63,6 +63,9 @@ ACCESS_LEVEL = 7
 REGISTRY_LEVEL = 8
 """From this level on a cluster has a registry, and nodes can run the images pushed to it."""
 
+REACH_LEVEL = 8
+"""From this level on a node serves its volumes and containers to the clients of managers."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Any, Protocol, TypeVar
@@ -33,7 +33,7 @@ from proto.examination import (
     OverlayExamination,
 )
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork
+from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayNetwork
 from proto.waiting import Changes
 from resolver.api import Asker, Resolver
 from worker.networktypes import NOBODY, NameSettings, NetworkFigures
@@ -84,6 +84,9 @@ class ContainerNetworks(Protocol):
 
     def here(self) -> Sequence[OverlayNetwork]:
         """Return the cluster's networks that have a container on this node."""
+
+    def mesh_ports(self) -> Iterable[MeshPort]:
+        """Return the ports that services publish on all nodes."""
 
     def bridged(self) -> Sequence[Attachment]:
         """Return the places of containers on the node's bridge."""
@@ -232,6 +235,10 @@ class Networking(ContainerNetworks):
         if self._overlays is None or not self._is_started:
             return ()
         return tuple(self._overlays.state.networks.values())
+
+    @override
+    def mesh_ports(self) -> Iterable[MeshPort]:
+        return () if self._overlays is None else self._overlays.state.ports.values()
 
     @override
     def bridged(self) -> Sequence[Attachment]:

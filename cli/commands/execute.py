@@ -15,8 +15,9 @@ from cli.commands.targets import container_of
 from cli.errors import CommandError
 from cli.flags import Flag, Flags
 from cli.logstream import FrameReader
+from cli.nodeflag import NODE, with_node
 from cli.program import Console, Spec
-from cli.transport import CHUNK_BYTES, DuplexStream, Engine
+from cli.transport import CHUNK_BYTES, DuplexStream, Engine, quoted
 from proto.errors import SwarmError
 
 
@@ -43,13 +44,13 @@ def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
     }
     if has_terminal:
         asked["ConsoleSize"] = terminal.size()
-    container = container_of(console, reference)
+    container = quoted(reference) if NODE.name in flags else container_of(console, reference)
     path = f"/exec/{console.engine.post(f'/containers/{container}/exec', asked)['Id']}"
     start = {"Detach": is_detached, "Tty": has_terminal}
     if is_detached:
         console.engine.post(f"{path}/start", start)
         return
-    resize = partial(_resize, Engine(console.engine.endpoint), path)
+    resize = partial(_resize, console.again().engine, path)
     with (
         console.engine.duplex(f"{path}/start", start) as stream,
         terminal.passed_on(resize) if has_terminal else contextlib.nullcontext(),
@@ -115,26 +116,28 @@ def _finish(ended: Any, *, has_terminal: bool) -> None:
         raise CommandError("", ended["ExitCode"])
 
 
-EXEC = Spec(
-    _execute,
-    (
-        Flag("detach", "", "Detached mode: run command in the background", "d"),
-        Flag("detach-keys", "string", "Override the key sequence for detaching a container"),
-        Flag("env", "list", "Set environment variables", "e", values.environment, many=True),
-        Flag("env-file", "list", "Read in a file of environment variables", many=True),
-        Flag(
-            "interactive",
-            "",
-            "Keep STDIN open (default: true with a TTY, or if STDIN is not a terminal)",
-            "i",
+EXEC = with_node(
+    Spec(
+        _execute,
+        (
+            Flag("detach", "", "Detached mode: run command in the background", "d"),
+            Flag("detach-keys", "string", "Override the key sequence for detaching a container"),
+            Flag("env", "list", "Set environment variables", "e", values.environment, many=True),
+            Flag("env-file", "list", "Read in a file of environment variables", many=True),
+            Flag(
+                "interactive",
+                "",
+                "Keep STDIN open (default: true with a TTY, or if STDIN is not a terminal)",
+                "i",
+            ),
+            Flag("privileged", "", "Give extended privileges to the command"),
+            Flag("tty", "", "Allocate a pseudo-TTY (default: true when run from a terminal)", "t"),
+            Flag("user", "string", 'Username or UID (format: "<name|uid>[:<group|gid>]")', "u"),
+            Flag("workdir", "string", "Working directory inside the container", "w"),
         ),
-        Flag("privileged", "", "Give extended privileges to the command"),
-        Flag("tty", "", "Allocate a pseudo-TTY (default: true when run from a terminal)", "t"),
-        Flag("user", "string", 'Username or UID (format: "<name|uid>[:<group|gid>]")', "u"),
-        Flag("workdir", "string", "Working directory inside the container", "w"),
-    ),
-    "[OPTIONS] SERVICE[.SLOT]|TASK|CONTAINER COMMAND [ARG...]",
-    least=2,
-    most=None,
-    interspersed=False,
+        "[OPTIONS] SERVICE[.SLOT]|TASK|CONTAINER COMMAND [ARG...]",
+        least=2,
+        most=None,
+        interspersed=False,
+    )
 )

@@ -184,6 +184,16 @@ def _pull(console: Console, flags: Flags, arguments: list[str]) -> None:
     console.line(reference.full())
 
 
+def pull_missing(console: Console, image: str) -> None:
+    """Pull the image of a new container, without output."""
+    reference = parse_reference(image).tagged()
+    query = {"fromImage": reference.familiar_name, "tag": reference.digest or reference.tag}
+    stream = console.engine.stream(
+        "POST", "/images/create", query, headers=_auth(console, reference)
+    )
+    show_progress(console, stream, quiet=True)
+
+
 def _push(console: Console, flags: Flags, arguments: list[str]) -> None:
     reference = _named(console, flags, arguments[0])
     _check_trust(flags)

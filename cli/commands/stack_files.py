@@ -19,8 +19,8 @@ from cli.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
 from proto.hostaccess import ALLOWABLE
-from proto.text import system_reason
 from stack.conversion import Conversion, Wanted
+from stack.deployment import contents_of
 from stack.dotenv import OptionalDotenv, read_dotenv
 from stack.loading import DOT_ENV, LoadSettings, Manifest, load
 from stack.names import undefined_names
@@ -193,30 +193,7 @@ def file_contents(
     Raises:
         CommandError: with a line for each file that cannot be read; or they exceed `bytes_max`.
     """
-    found: dict[str, bytes] = {}
-    problems, size = [], 0
-    for wanted, item in files.values():
-        if wanted.body is None or "driver" in item:
-            continue
-        label = f"{section.removesuffix('s')} {wanted.name}"
-        if "content" in item:
-            data = item["content"].encode()
-        elif "environment" in item:
-            data = variables[item["environment"]].encode(errors="surrogateescape")
-        else:
-            try:
-                data = read_content(item["file"])
-            except OSError as error:
-                problems.append(f"{label}: open {item['file']}: {system_reason(error)}")
-                continue
-        size += len(data)
-        if size > bytes_max:
-            raise CommandError(
-                f"the stack's {section} have more than {bytes_max} bytes: create large ones "
-                "separately and declare them as external"
-            )
-        if found.setdefault(wanted.name, data) != data:
-            problems.append(f"{label} is defined more than once, with different contents")
-    if problems:
-        raise CommandError("\n".join(problems))
-    return found
+    try:
+        return contents_of(section, files, variables, read_content, bytes_max)
+    except InvalidError as error:
+        raise CommandError(error.message) from None

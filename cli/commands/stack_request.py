@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-import base64
-import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from cli.commands.service_create import NO_DIGEST_WARNING, RegistryAnswers, pin, registry_headers
-from cli.commands.stack_files import LoadedStack, file_contents
+from cli.commands.stack_files import LoadedStack
 from cli.commands.stack_objects import stack_filter
+from cli.contentfile import read_content
 from cli.errors import CommandError
 from cli.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
-from proto.stacks import DEPLOYMENT_BYTES_MAX, IMAGE_LABEL
+from proto.stacks import IMAGE_LABEL
 from proto.storenames import store_name
-from stack.conversion import NODE_NETWORKS, Body, Conversion
+from stack.conversion import Body, Conversion
+from stack.deployment import SECTIONS as SECTIONS  # noqa: PLC0414 -- exported
+from stack.deployment import check_size, objects_of
 
-SECTIONS = ("secrets", "configs")
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
 KEPT_VERSION_WARNING = """\
 image {image} could not be accessed on a registry to look for
@@ -56,44 +56,16 @@ def deployment_request(
         SwarmError: a file cannot be read or converted, or the stack is too large.
     """
     try:
-        networks = conversion.networks()
-        specs = conversion.services({section: {} for section in SECTIONS})
+        body, specs = objects_of(conversion, loaded.variables, read_content)
     except InvalidError as error:
-        raise CommandError("\n".join(conversion.faults()) or error.message) from None
-    body: Body = {
-        "Networks": _distinct(network.body for network in networks if network.body),
-        "ExternalNetworks": [
-            network.name
-            for network in networks
-            if network.body is None and network.name not in NODE_NETWORKS
-        ],
-        "Secrets": _files("secrets", loaded, conversion),
-        "Configs": _files("configs", loaded, conversion),
-        "ComposeFiles": loaded.texts,
-        "Prune": flags.is_on("prune"),
-    }
+        raise CommandError(error.message) from None
+    body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune")}
     body["Services"], unresolved = _services(console, flags, stack, specs, build())
-    size = len(json.dumps(body))
-    if size > DEPLOYMENT_BYTES_MAX:
-        raise CommandError(
-            f"stack {stack} has {size} bytes with its secrets and configs, the limit is "
-            f"{DEPLOYMENT_BYTES_MAX}: create large ones separately and declare them as external"
-        )
+    try:
+        check_size(stack, body)
+    except InvalidError as error:
+        raise CommandError(error.message) from None
     return body, unresolved
-
-
-def _distinct(specs: Iterable[Body]) -> list[Body]:
-    """Drop repetitions, as when two keys of a file name one object."""
-    return list({json.dumps(spec, sort_keys=True): spec for spec in specs}.values())
-
-
-def _files(section: str, loaded: LoadedStack, conversion: Conversion) -> list[Body]:
-    files = conversion.files(section)
-    contents = file_contents(section, files, loaded.variables, DEPLOYMENT_BYTES_MAX)
-    return [
-        spec | {"Data": base64.b64encode(contents.get(spec["Name"], b"")).decode()}
-        for spec in _distinct(wanted.body for wanted, _ in files.values() if wanted.body)
-    ]
 
 
 def _services(

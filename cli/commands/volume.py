@@ -1,4 +1,4 @@
-"""The commands of `swarm volume`. They concern the volumes of the node that is asked."""
+"""The commands of `swarm volume`. They concern the volumes of one node."""
 
 from __future__ import annotations
 
@@ -6,21 +6,23 @@ from cli.collectionflag import COLLECTION, with_collection
 from cli.commands import common
 from cli.flags import Flag, Flags, grouped
 from cli.keyvalues import as_mapping, label
+from cli.nodeflag import ALL_NODES, listed, with_node
 from cli.program import Console, Spec
 from cli.transport import filters, quoted
 from proto.errors import InvalidError
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    from cli.format_volume import VIEW, volume_rows  # noqa: PLC0415 -- only here
+    from cli.format_volume import EVERYWHERE, VIEW, volume_rows  # noqa: PLC0415 -- only here
     from cli.views import render  # noqa: PLC0415 -- only here
 
-    found = console.engine.get("/volumes", {"filters": common.filters_of(flags)})["Volumes"]
-    rows = volume_rows(found or ())
+    found = listed(console, "/volumes", {"filters": common.filters_of(flags)})["Volumes"]
+    is_everywhere = flags.is_on(ALL_NODES.name)
+    rows = volume_rows(found or (), common.node_names(console) if is_everywhere else None)
     form = flags.text("format")
     if flags.is_on("quiet") and form in {"", "table"}:
         form = "{{.Name}}"  # a volume has no other ID
-    console.write(render(VIEW, rows, form))
+    console.write(render(EVERYWHERE if is_everywhere else VIEW, rows, form))
 
 
 def _inspect(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -87,42 +89,55 @@ def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
     console.line(f"Total reclaimed space: {human_size(answer.get('SpaceReclaimed', 0))}")
 
 
-LIST = Spec(
-    _list,
-    (common.FILTER, common.FORMAT, Flag("quiet", "", "Only display volume names", "q")),
-    "[OPTIONS]",
-)
-INSPECT = Spec(
-    _inspect, (common.INSPECT_FORMAT,), "[OPTIONS] VOLUME [VOLUME...]", least=1, most=None
-)
-CREATE = with_collection(
+LIST = with_node(
     Spec(
-        _create,
+        _list,
         (
-            Flag("driver", "string", 'Specify volume driver name (default "local")', "d"),
-            Flag("label", "list", "Set metadata for a volume", "", label, many=True),
-            Flag("opt", "map", "Set driver specific options", "o", many=True),
+            common.FILTER,
+            common.FORMAT,
+            Flag("quiet", "", "Only display volume names", "q"),
+            ALL_NODES,
         ),
-        "[OPTIONS] [VOLUME]",
-        most=1,
+        "[OPTIONS]",
     )
 )
-UPDATE = with_collection(
-    Spec(_update, (), "--collection PATH VOLUME [VOLUME...]", least=1, most=None)
+INSPECT = with_node(
+    Spec(_inspect, (common.INSPECT_FORMAT,), "[OPTIONS] VOLUME [VOLUME...]", least=1, most=None)
 )
-REMOVE = Spec(
-    _remove,
-    (Flag("force", "", "Do not error if the volume does not exist", "f"),),
-    "[OPTIONS] VOLUME [VOLUME...]",
-    least=1,
-    most=None,
+CREATE = with_node(
+    with_collection(
+        Spec(
+            _create,
+            (
+                Flag("driver", "string", 'Specify volume driver name (default "local")', "d"),
+                Flag("label", "list", "Set metadata for a volume", "", label, many=True),
+                Flag("opt", "map", "Set driver specific options", "o", many=True),
+            ),
+            "[OPTIONS] [VOLUME]",
+            most=1,
+        )
+    )
 )
-PRUNE = Spec(
-    _prune,
-    (
-        Flag("all", "", "Remove all unused volumes, not just anonymous ones", "a"),
-        common.FILTER._replace(short=""),
-        Flag("force", "", "Do not prompt for confirmation", "f"),
-    ),
-    "[OPTIONS]",
+UPDATE = with_node(
+    with_collection(Spec(_update, (), "--collection PATH VOLUME [VOLUME...]", least=1, most=None))
+)
+REMOVE = with_node(
+    Spec(
+        _remove,
+        (Flag("force", "", "Do not error if the volume does not exist", "f"),),
+        "[OPTIONS] VOLUME [VOLUME...]",
+        least=1,
+        most=None,
+    )
+)
+PRUNE = with_node(
+    Spec(
+        _prune,
+        (
+            Flag("all", "", "Remove all unused volumes, not just anonymous ones", "a"),
+            common.FILTER._replace(short=""),
+            Flag("force", "", "Do not prompt for confirmation", "f"),
+        ),
+        "[OPTIONS]",
+    )
 )

@@ -79,7 +79,8 @@ class Trail:
                 # A node without the state to compare with records less; the handler has the error.
                 with contextlib.suppress(SwarmError):
                     details.update(route.audit_details(request, body))
-            call.details = {name: _text(value) for name, value in details.items() if value}
+            shown = {name: _text(value) for name, value in details.items() if value}
+            call.details = {**call.details, **shown}
         call.request_id = call.request_id or self._new_id()
         now = call.started_at = self._clock.wall()
         # The manager that has forwarded a request to this leader has recorded its start.

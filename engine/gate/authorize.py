@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from engine.gate.call import CALL, POLICY, Call
+from engine.gate.call import CALL, Call, policy_of
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.policy import PUBLIC, Access, Policy, Resource
 from engine.gate.route import Route
@@ -20,7 +20,7 @@ _REFERENCE_CHARACTERS_MAX = 256
 
 def check_action(request: web.Request, call: Call, route: Route) -> None:
     """Deny a caller that has the route's action nowhere. This reads neither body nor objects."""
-    policy = request.app[POLICY]
+    policy = policy_of(request)
     call.is_restricted = not call.is_joining and not policy.is_unrestricted(call.principal)
     if call.is_restricted and not policy.grants(call.principal, route.action):
         where = "any collection" if route.action in GRANTABLE else "the cluster"
@@ -49,7 +49,7 @@ async def check_objects(request: web.Request, route: Route, found: Resource | No
         NotFoundError: an object does not exist, or the caller may not see it.
         DeniedError: the caller may see an object, but not do this with it.
     """
-    call, policy = request[CALL], request.app[POLICY]
+    call, policy = request[CALL], policy_of(request)
     body = await decoded_body(request, route)
     # A report needs its action on what it is about; other objects only narrow it, like filters.
     is_report = call.principal.kind == "user" and route.resource.scope is Scope.LISTED
@@ -108,7 +108,7 @@ async def find_visible(
         resource = given or await target.lookup(request, reference)
     except NotFoundError:
         raise missing from None
-    policy = request.app[POLICY]
+    policy = policy_of(request)
     knows = policy.knows if isinstance(policy, ClusterPolicy) else policy.shows
     if not knows(call.principal, resource):
         call.denial = "the caller may not see this object"

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
 from engine.gate.policy import Access, Policy, Resource
 from engine.gate.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
 from engine.gate.route import Route
+
+if TYPE_CHECKING:
+    from engine.reach.mandate import Mandate
+
+MANDATE_HEADER = "Swarm-Mandate"
+"""Carries a `Mandate`. It counts only in the request that a manager writes for the relay."""
 
 _NOBODY = Principal("anonymous", name="anonymous")
 
@@ -23,6 +30,7 @@ class Call:
         request_id: the ID of its audit record, which is the same on all nodes that it passes.
         is_joining: whether the API port has admitted it as part of a node's joining or restart.
         is_browser: whether the caller has the session of the web UI.
+        mandate: what a manager has sent along for this node's objects; `policy` decides by it.
         is_restricted: whether the policy has to be asked about each object.
         allowed: what the policy has allowed a restricted caller, to be checked again later.
         is_filtered: whether the handler has taken the visibility filter.
@@ -41,6 +49,8 @@ class Call:
     request_id = ""
     is_joining = False
     is_browser = False
+    mandate: Mandate | None = None
+    policy: Policy | None = None
     is_restricted = True
     allowed: tuple[Access, ...] = ()
     is_filtered = False
@@ -70,6 +80,12 @@ class Call:
 
 CALL: web.RequestKey[Call] = web.RequestKey("call", Call)
 POLICY: web.AppKey[Policy] = web.AppKey("policy")
+
+
+def policy_of(request: web.Request) -> Policy:
+    """Return the policy that decides about a request."""
+    call = request.get(CALL)
+    return (call and call.policy) or request.app[POLICY]
 
 
 def principal_of(request: web.Request) -> Principal:

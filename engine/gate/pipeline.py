@@ -9,16 +9,16 @@ from http import HTTPStatus
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from engine.audit.trail import AUDIT, Trail
+from engine.audit.trail import AUDIT, TEXT_CHARACTERS_MAX, Trail
 from engine.forward import sent_to_leader
 from engine.gate.authorize import check_action, check_objects
 from engine.gate.call import CALL, POLICY, Call
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.entrances import ENTRANCE, Entrance
-from engine.gate.policy import AllowKnownCallers, Policy
+from engine.gate.policy import AllowKnownCallers, Policy, Resource
 from engine.gate.revocation import OPEN_REQUESTS, OpenRequests
 from engine.gate.rights import act_for_caller
-from engine.gate.route import REGISTRY_ROOT, Place, Route
+from engine.gate.route import NODE_PARAMETER, REGISTRY_ROOT, Place, Route
 from engine.gate.table import DECLARED, add_routes
 from engine.gate.targets import Scope
 from engine.middleware import check_address, errors_as_json, linearized
@@ -32,6 +32,7 @@ from engine.requests import (
     read_large_body,
 )
 from proto.errors import DeniedError, InvariantViolationError
+from proto.text import printable
 
 _UNFILTERED = "the handler of a list has not used the visibility filter"
 
@@ -134,19 +135,34 @@ async def _routed(
 ) -> web.StreamResponse:
     if request.body_exists and not route.body.is_streamed:
         await _read_body(request, route)
-    if route.place is Place.TASK_NODE:
+    names_node = route.reaches_nodes and NODE_PARAMETER in request.query and not call.mandate
+    if names_node:
+        _note_remote_object(request, call, route)
+    elif route.place is Place.TASK_NODE:
         await task_elsewhere(request)  # The audit log needs to know the container.
     trail = request.app[AUDIT]
     if trail is not None and trail.records(route):
         await trail.begin(request, call, route)
     here = partial(_run_restricted, route, handler) if call.is_restricted else handler
-    if route.place is Place.TASK_NODE:
+    if names_node:
+        from engine.reach.sending import sent_to_named_node  # noqa: PLC0415 -- only then
+
+        here = partial(sent_to_named_node, handler=here)
+    elif route.place is Place.TASK_NODE:
         here = partial(sent_to_node, handler=here)
     if route.consistency.is_linearized:
         here = partial(linearized, handler=here)
     if route.place is Place.LEADER:
         return await sent_to_leader(request, here)
     return await here(request)
+
+
+def _note_remote_object(request: web.Request, call: Call, route: Route) -> None:
+    """Keep the audit log from naming an object of this node that has the same name."""
+    call.details = {NODE_PARAMETER: printable(request.query[NODE_PARAMETER], TEXT_CHARACTERS_MAX)}
+    if route.resource.scope is Scope.EXISTING:
+        name = ",".join(route.resource.references(request, None))
+        call.resource = Resource(route.resource.kind, name=name)
 
 
 async def _read_body(request: web.Request, route: Route) -> None:

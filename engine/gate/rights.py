@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 from aiohttp import web
 
 from engine.backend import Backend
-from engine.gate.call import CALL, POLICY
+from engine.gate.call import CALL, POLICY, policy_of
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.requests import ACTING, BACKEND
 from manager.access.actions import SCHEDULE
@@ -17,7 +17,7 @@ from manager.access.caller import Caller
 from manager.access.places import asked_collection, checked_collection, is_access_used
 from manager.access.rights import ADMINISTRATOR, Rights, denial
 from manager.store import View
-from proto.collections import COLLECTION_PARAMETER
+from proto.collections import COLLECTION_PARAMETER, ROOT
 
 if TYPE_CHECKING:
     from manager.control import Control
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 def rights_of(request: web.Request) -> Rights:
     """Return what the caller may do now; an administrator's rights if it has no account."""
-    policy = request.app[POLICY]
+    policy = policy_of(request)
     if isinstance(policy, ClusterPolicy):
         return policy.rights(request[CALL].principal)
     return ADMINISTRATOR
@@ -44,6 +44,9 @@ def collection_for(request: web.Request, action: str, labels: Mapping[str, str] 
     Raises:
         SwarmError: one of the errors of `checked_collection`.
     """
+    if (mandate := request[CALL].mandate) is not None:
+        rights_of(request).require(action, mandate.collection or ROOT)
+        return mandate.collection or ROOT
     view = state_of(request)
     asked = asked_collection(view, request.query.get(COLLECTION_PARAMETER, ""), labels)
     return checked_collection(view, rights_of(request), asked, action)
@@ -53,6 +56,10 @@ def require_this_node(request: web.Request) -> None:
     """Deny a caller that may not place workloads on this node."""
     rights = rights_of(request)
     if rights.is_admin:
+        return
+    if (mandate := request[CALL].mandate) is not None:
+        if not mandate.may_schedule:
+            raise denial(rights.name, SCHEDULE, "this node")
         return
     view = state_of(request)
     node = None if view is None else view.nodes.get(request.app[BACKEND].node_id)

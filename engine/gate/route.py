@@ -22,6 +22,8 @@ _FIXED_PARAMETER = re.compile(r"\{\w+:(\w+)\}")
 BUFFERED_BYTES_MAX = 32 * 1024 * 1024
 """The largest body that a route may have read into memory."""
 REGISTRY_ROOT = "/v2/"
+NODE_PARAMETER = "node"
+ALL_NODES = "*"
 _READS = frozenset({"GET", "HEAD"})
 
 
@@ -117,6 +119,7 @@ class Route(msgspec.Struct, frozen=True):
         outlives_revocation: whether a client gets the response although its certificate is revoked
             meanwhile, as by this request.
         aliases: other spellings of the path that Docker serves too.
+        reaches_nodes: whether a manager sends it to the node that `NODE_PARAMETER` names.
     """
 
     method: str
@@ -138,6 +141,7 @@ class Route(msgspec.Struct, frozen=True):
     outlives_revocation: bool = False
     doc: Doc | None = None
     aliases: tuple[str, ...] = ()
+    reaches_nodes: bool = False
 
     def __post_init__(self) -> None:
         """Reject a declaration that is incomplete or contradicts itself."""
@@ -153,6 +157,8 @@ class Route(msgspec.Struct, frozen=True):
             "a larger body must be streamed": self.body.is_streamed
             or (limit is not None and limit <= BUFFERED_BYTES_MAX),
             "an upload is not forwarded to the leader": not self.body.is_streamed
+            or self.place is not Place.LEADER,
+            "only a node's own objects are reached on others": not self.reaches_nodes
             or self.place is not Place.LEADER,
             "a route of our own has a doc": "/v1" not in self.path or self.doc is not None,
         }
@@ -188,3 +194,8 @@ class Route(msgspec.Struct, frozen=True):
         """Return whether a request for the leader may be sent again."""
         assert self.retry is not None
         return Kind.ONCE if self.is_once is not None and self.is_once(query) else self.retry
+
+
+def on_any_node(*routes: Route) -> tuple[Route, ...]:
+    """Declare that routes reach other nodes; see `engine/reach/README.md` for what that takes."""
+    return tuple(msgspec.structs.replace(route, reaches_nodes=True) for route in routes)

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from aiohttp import web
 
-from engine.gate.call import CALL, POLICY
+from engine.gate.call import CALL, policy_of
 from engine.gate.policy import Policy, Resource
 from engine.gate.principal import Principal
 
@@ -68,4 +68,4 @@ def visibility_of(request: web.Request) -> Visibility:
     """Return the filter for a request. The gate sends no list whose handler has not taken it."""
     call = request[CALL]
     call.is_filtered = True
-    return Visibility(request.app[POLICY], call.principal, is_complete=not call.is_restricted)
+    return Visibility(policy_of(request), call.principal, is_complete=not call.is_restricted)

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 import msgspec
 from aiohttp import web
 
+from engine.gate.call import CALL
 from engine.gate.rights import require_this_node, rights_of
 from engine.local.hostaccess import ENDPOINTS, reach_of, spec_violations
 from engine.local.lookup import known_container, known_own_network
@@ -144,20 +145,31 @@ def usable_network(request: web.Request, name: str) -> Network:
         NotFoundError: it does not exist for the user; `host` and `none` are modes, not networks.
         DeniedError: the user may only see it.
     """
-    backend, network = backend_of(request), known_own_network(request, name)
+    network = known_own_network(request, name)
     # A short name may be that of a cluster's network, and the beginning of an ID by chance.
     if network is None or (name != network.spec.name and len(name) < _SHORT_ID_LENGTH):
         missing = NotFoundError("network", name, f"network {name} not found")
         if not name or name in PREDEFINED_NETWORKS:
             raise missing
         try:
-            network = backend.control().networks.get(name)
+            network = _cluster_network(request, name)
         except NotFoundError:
             raise missing from None
     if network.id != BRIDGE_ID:
         what = f"network {quoted(network.spec.name)}"
         rights_of(request).require("network.connect", network.collection, what)
     return network
+
+
+def _cluster_network(request: web.Request, name: str) -> Network:
+    mandate = request[CALL].mandate
+    if mandate is None:
+        return backend_of(request).control().networks.get(name)
+    known = mandate.networks.get(name)
+    if known is None:
+        raise NotFoundError("network", name)
+    spec = NetworkSpec(name=known.name)
+    return Network(id=NetworkID(known.id), spec=spec, collection=known.collection)
 
 
 def _reference_to(request: web.Request, network: Network) -> str:

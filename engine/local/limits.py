@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from engine.backend import Backend
 from manager.access.places import collection_of_service
-from manager.access.quotas import Usage, check_containers, usage_of_tasks
+from manager.access.quotas import Allowance, Usage, allowances_of, check_allowances, usage_of_tasks
 from manager.store import View
 from manager.store.tables import MANY_PORTS
 from proto.collections import ROOT, is_within
@@ -33,8 +33,11 @@ def check_quota(
     collection: str,
     spec: StandaloneSpec,
     container_id: str = "",
+    allowances: Iterable[Allowance] | None = None,
 ) -> None:
     """Reject a new container, or the new settings of the one with an ID.
+
+    Without `allowances`, the quotas are those in this manager's state.
 
     Raises:
         DeniedError: a quota would be exceeded.
@@ -47,8 +50,9 @@ def check_quota(
         for c in containers
         if c.id != container_id and c.spec
     )
-    view = backend.control().view()
-    check_containers(view, collection, usage_of_container(spec), former=former, others=others)
+    if allowances is None:
+        allowances = allowances_of(backend.control().view(), collection)
+    check_allowances(allowances, collection, usage_of_container(spec), former, others)
 
 
 def foreign_ports(view: View, collection: str, ports: Collection[Port]) -> list[Port]:
@@ -76,6 +80,18 @@ def check_ports(view: View, collection: str, spec: StandaloneSpec) -> None:
     Raises:
         ConflictError: it says only that the port is taken.
     """
+    _refuse(foreign_ports(view, collection, _wanted_ports(spec)))
+
+
+def check_listed_ports(
+    published: Iterable[tuple[str, int, str]], collection: str, spec: StandaloneSpec
+) -> None:
+    """Do what `check_ports` does, given the protocol, number and collection of services' ports."""
+    foreign = {(kind, number) for kind, number, at in published if not is_within(at, collection)}
+    _refuse(sorted(foreign & _wanted_ports(spec)))
+
+
+def _wanted_ports(spec: StandaloneSpec) -> set[Port]:
     wanted: set[Port] = set()
     reached: dict[str, int] = {}
     # Each number is added once, however many ranges overlap.
@@ -83,5 +99,9 @@ def check_ports(view: View, collection: str, spec: StandaloneSpec) -> None:
         first = max(port.numbers.start, reached.get(port.protocol, 0))
         wanted.update((port.protocol, number) for number in range(first, port.numbers.stop))
         reached[port.protocol] = max(first, port.numbers.stop)
-    for protocol, number in foreign_ports(view, collection, wanted):
+    return wanted
+
+
+def _refuse(taken: Iterable[Port]) -> None:
+    for protocol, number in taken:
         raise ConflictError(f"port {number}/{protocol} is already allocated: publish another port")

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from aiohttp import web
 
-from engine.gate.call import CALL, POLICY
+from engine.gate.call import CALL, policy_of
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.policy import PUBLIC, Resource
 from engine.gate.rights import collection_for, state_of
@@ -24,7 +24,7 @@ PUBLIC_NETWORK_IDS = frozenset({BRIDGE_ID, *PREDEFINED_NETWORKS})
 
 def knows(request: web.Request, resource: Resource) -> bool:
     """Tell whether an object exists for the caller that names it."""
-    call, policy = request[CALL], request.app[POLICY]
+    call, policy = request[CALL], policy_of(request)
     if not call.is_restricted:
         return True
     test = policy.knows if isinstance(policy, ClusterPolicy) else policy.shows

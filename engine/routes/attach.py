@@ -10,7 +10,7 @@ from engine.consoles import ConsoleStreams, while_connected
 from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
 from engine.gate.policy import Resource
-from engine.gate.route import Place, Route
+from engine.gate.route import Place, Route, on_any_node
 from engine.requests import STREAMS, backend_of, body_bytes, flag
 from engine.routes.containers import CONTAINER, check_entry, found_container
 from engine.takeover import Answered, Conversation, taken_over
@@ -106,7 +106,7 @@ async def _check_input(request: web.Request, container: Resource, _body: object)
 _ATTACHED = msgspec.structs.replace(CONTAINER, check=_check_input)
 
 
-ROUTES = (
+ROUTES = on_any_node(
     Route(
         "POST",
         "/containers/{name:.+}/attach",

@@ -15,7 +15,7 @@ from engine.detachkeys import parse_keys
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
 from engine.gate.call import principal_of
 from engine.gate.policy import Resource
-from engine.gate.route import JSON, Body, Doc, Place, Route
+from engine.gate.route import JSON, Body, Doc, Place, Route, on_any_node
 from engine.gate.targets import (
     in_path,
 )
@@ -297,7 +297,7 @@ def _checked_size(rows: int, columns: int) -> tuple[int, int]:
 _COMMAND = in_path("container", "id", _container_of, pins=False)
 
 
-ROUTES = (
+ROUTES = on_any_node(
     Route(
         "POST",
         "/containers/{name:.+}/exec",

@@ -28,7 +28,7 @@ from engine.convert.container_summary import (
 from engine.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
-from engine.gate.route import Consistency, Place, Route
+from engine.gate.route import Consistency, Place, Route, on_any_node
 from engine.gate.targets import (
     in_path,
     listed,
@@ -265,7 +265,7 @@ ENTERED = msgspec.structs.replace(CONTAINER, check=check_entry)
 """A container that a request starts or changes, or to whose processes or mounts it gives access."""
 
 
-ROUTES = (
+ROUTES = on_any_node(
     Route(
         "GET",
         "/containers/json",

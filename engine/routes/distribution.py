@@ -50,16 +50,21 @@ _MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Ask the registry for an image's digest and platforms."""
-    reference = parse_tagged(request.match_info["name"])
+    return json_response(await described_image(request, request.match_info["name"]))
+
+
+async def described_image(request: web.Request, name: str) -> Json:
+    """Return an image's digest and platforms, as far as the caller may reach its registry."""
+    reference = parse_tagged(name)
     access = reading_access(request, USE)
-    if (stored := await _in_store(request, access)) is not None:
-        return json_response(stored)
+    if (stored := await _in_store(request, name, access)) is not None:
+        return stored
     from worker.images import sources  # noqa: PLC0415 -- loaded on first use
 
     _refuse_local(request, reference, access)
     auth, limits = registry_auth(request), sources.quick_limits(CONNECT_SECONDS_MAX)
     if (cached := await _in_cache(request, reference, access)) is not None:
-        return json_response(cached)
+        return cached
     try:
         async with (
             asyncio.timeout(REGISTRY_SECONDS_MAX),
@@ -67,7 +72,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
                 reference, auth, limits, has_host_access=access.has_host_access
             ) as repository,
         ):
-            return json_response(await _described(repository, reference))
+            return await _described(repository, reference)
     except TimeoutError:
         raise UnavailableError(
             f"the registry {reference.domain} did not respond within {REGISTRY_SECONDS_MAX:.0f} s"
@@ -107,13 +112,13 @@ async def _in_cache(request: web.Request, reference: Reference, access: ImageAcc
         return None
 
 
-async def _in_store(request: web.Request, access: ImageAccess) -> Json | None:
+async def _in_store(request: web.Request, name: str, access: ImageAccess) -> Json | None:
     """Describe the image if the cluster's store has it.
 
     `LocalImageDiffers` is not in Docker's API. It says that this node has another image under that
     name, which the user may believe to be deploying.
     """
-    backend, name = backend_of(request), request.match_info["name"]
+    backend = backend_of(request)
     if not backend.is_manager or split_name(backend.control().cluster.state(), name) is None:
         return None
     await request.app[FRESHNESS].is_fresh(backend)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 from aiohttp import web
 
+from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import collection_for, rights_of, state_of
 from engine.requests import backend_of
@@ -47,6 +48,9 @@ def access_in(
 ) -> ImageAccess:
     """Return the caller's rights on behalf of a collection, by default on this node."""
     rights = rights_of(request)
+    if (mandate := request[CALL].mandate) is not None:
+        has_host_access = mandate.may_schedule and rights.allows(HOST_ACCESS, collection)
+        return replace(image_access(rights, collection, action), has_host_access=has_host_access)
     node = None if rights.is_admin else node or _this_node(request)
     return image_access(rights, collection, action, node)
 

@@ -29,8 +29,9 @@ from engine.filters import (
 )
 from engine.frames import json_line, stream_line
 from engine.gate.authorize import check_filter
-from engine.gate.call import declared, note_failure
+from engine.gate.call import CALL, declared, note_failure
 from engine.gate.policy import Resource
+from engine.gate.rights import require_this_node
 from engine.gate.route import UPLOAD, Consistency, Route
 from engine.gate.targets import (
     DAEMON,
@@ -320,6 +321,8 @@ async def _prepended(first: bytes, rest: AsyncGenerator[bytes]) -> AsyncGenerato
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Pull an image (`fromImage`), or make one from a root file system (`fromSrc`)."""
+    if request[CALL].mandate is not None:
+        require_this_node(request)  # An image takes up the node's disk.
     if request.query.get("fromImage"):
         return await _pull(request)
     if request.query.get("fromSrc"):
@@ -535,7 +538,13 @@ ROUTES = (
         is_audited=True,
     ),
     Route(
-        "POST", "/images/create", create, "image.create", created("image", _new_name), body=UPLOAD
+        "POST",
+        "/images/create",
+        create,
+        "image.create",
+        created("image", _new_name),
+        body=UPLOAD,
+        reaches_nodes=True,
     ),
     Route("POST", "/images/load", load, "image.load", whole("image"), body=UPLOAD),
     Route("POST", "/images/prune", prune, "image.prune", whole("image")),

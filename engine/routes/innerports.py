@@ -12,7 +12,7 @@ from aiohttp import web
 
 from engine.consoles import while_connected
 from engine.frames import RAW_TYPE
-from engine.gate.route import Doc, Place, Route
+from engine.gate.route import Doc, Place, Route, on_any_node
 from engine.requests import PACE, STREAMS, backend_of, body_bytes
 from engine.routes.containers import ENTERED, found_container
 from engine.takeover import Answered, taken_over
@@ -57,7 +57,7 @@ async def _copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter, pace: 
     sink.write_eof()
 
 
-ROUTES = (
+ROUTES = on_any_node(
     Route(
         "POST",
         "/containers/{name:.+}/connect",

@@ -14,7 +14,7 @@ from engine.convert.stats import stats_to_json
 from engine.convert.wire import decoded
 from engine.directsocket import direct_answer
 from engine.gate.policy import Resource
-from engine.gate.route import JSON, Body, Place, Route
+from engine.gate.route import JSON, Body, Place, Route, on_any_node
 from engine.gate.targets import (
     in_query,
 )
@@ -225,17 +225,8 @@ async def commit(request: web.Request) -> web.StreamResponse:
     return json_response({"Id": image.id}, 201)
 
 
-ROUTES = (
+_OF_CONTAINERS = on_any_node(
     Route("GET", "/containers/{name:.+}/changes", changes, "container.diff", CONTAINER),
-    Route(
-        "POST",
-        "/commit",
-        commit,
-        "container.commit",
-        in_query("container", "container", lookup_container),
-        body=JSON,
-        audited_query=("repo", "tag"),
-    ),
     Route(
         "GET",
         "/containers/{name:.+}/top",
@@ -287,5 +278,17 @@ ROUTES = (
         "container.export",
         CONTAINER,
         is_audited=True,
+    ),
+)
+ROUTES = (
+    *_OF_CONTAINERS,
+    Route(
+        "POST",
+        "/commit",
+        commit,
+        "container.commit",
+        in_query("container", "container", lookup_container),
+        body=JSON,
+        audited_query=("repo", "tag"),
     ),
 )

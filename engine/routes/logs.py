@@ -16,18 +16,19 @@ from aiohttp import web
 
 from engine.backend import Backend
 from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, details_of, frame, log_line
-from engine.gate.route import Consistency, Place, Route
+from engine.gate.route import Consistency, Doc, Place, Route
 from engine.requests import STREAMS, backend_of, flag
 from engine.routes.containers import CONTAINER, found_container
 from engine.routes.services import SERVICE
+from engine.routes.stacks import STACK
 from engine.routes.tasks import TASK
 from engine.timestamps import parse_moment
 from manager.store.watch import Created, Deleted, Resync
-from proto.errors import InvalidError, NotImplementedYetError, SwarmError
+from proto.errors import InvalidError, NotFoundError, NotImplementedYetError, SwarmError
 from proto.ids import ServiceID, TaskID
 from proto.logs import LogOptions, LogRecord
 from proto.objects import Service, Task
-from proto.text import whole_number
+from proto.text import printable, whole_number
 from proto.waiting import closing, merge
 from worker.runtime.api import NO_LOG
 
@@ -62,16 +63,29 @@ def options_of(request: web.Request) -> LogOptions:
 
 async def of_service(request: web.Request) -> web.StreamResponse:
     """Stream the output of a service's tasks."""
-    backend = backend_of(request)
-    control = backend.control()
-    service = control.services.get(request.match_info["id"])
-    options = options_of(request)
-    ids = [task.id for task in control.tasks.of(service.id)]
-    lines: Lines = backend.task_logs(sorted(ids), options)
-    if options.follow:
-        later = msgspec.structs.replace(options, tail=-1)
-        lines = merge([lines], _later_tasks(backend, service.id, ids, later))
+    service = backend_of(request).control().services.get(request.match_info["id"])
+    lines = _of_services(request, {service.id})
     return await _send(request, lines, has_terminal=service.spec.task.container.tty)
+
+
+async def of_stack(request: web.Request) -> web.StreamResponse:
+    """Stream the output of the services that a stack has now, over one connection."""
+    name, view = request.match_info["name"], backend_of(request).control().view()
+    service_ids = {row.id for row in view.services.find("stack", name) if view.shows(row)}
+    if not service_ids:
+        raise NotFoundError("stack", name, f"No such stack: {printable(name, 256)}")
+    return await _send(request, _of_services(request, service_ids), has_terminal=False)
+
+
+def _of_services(request: web.Request, service_ids: set[ServiceID]) -> Lines:
+    backend, options = backend_of(request), options_of(request)
+    tasks = backend.control().tasks
+    ids = [task.id for service_id in service_ids for task in tasks.of(service_id)]
+    lines: Lines = backend.task_logs(sorted(ids), options)
+    if not options.follow:
+        return lines
+    later = msgspec.structs.replace(options, tail=-1)
+    return merge([lines], _later_tasks(backend, service_ids, ids, later))
 
 
 async def of_task(request: web.Request) -> web.StreamResponse:
@@ -103,14 +117,14 @@ async def of_container(request: web.Request) -> web.StreamResponse:
 
 
 async def _later_tasks(
-    backend: Backend, service_id: ServiceID, known: Sequence[TaskID], options: LogOptions
+    backend: Backend, service_ids: set[ServiceID], known: Sequence[TaskID], options: LogOptions
 ) -> AsyncGenerator[Lines]:
-    """Yield the output of each task that the service gets from now on, until it is removed."""
+    """Yield the output of each task that services get from now on, until they are removed."""
     seen = set(known)
     async with backend.watch(Task, Service) as watch:
         # These tasks were created after the caller had listed the tasks, and before the watch
         # began.
-        tasks = [task for task in watch.view.tasks if task.service_id == service_id]
+        tasks = [task for task in watch.view.tasks if task.service_id in service_ids]
         while True:
             for task in tasks:
                 if task.id not in seen:
@@ -123,12 +137,14 @@ async def _later_tasks(
             tasks = []
             for event in events:
                 match event:
-                    case Created(new=Task() as task) if task.service_id == service_id:
+                    case Created(new=Task() as task) if task.service_id in service_ids:
                         tasks.append(task)
-                    case Deleted(old=Service() as service) if service.id == service_id:
-                        return
+                    case Deleted(old=Service() as service) if service.id in service_ids:
+                        service_ids = service_ids - {service.id}
+                        if not service_ids:
+                            return
                     case Resync(view=view):
-                        tasks += [t for t in view.tasks if t.service_id == service_id]
+                        tasks += [t for t in view.tasks if t.service_id in service_ids]
                     case _:
                         pass
 
@@ -200,6 +216,19 @@ ROUTES = (
     ),
     Route(
         "GET",
+        "/stacks/v1/{name}/logs",
+        of_stack,
+        "service.logs",
+        STACK,
+        consistency=Consistency.STRICT,
+        is_audited=True,
+        doc=Doc(
+            "Stream the logs of a stack's services; it takes the parameters of a service's logs.",
+            response=MULTIPLEXED_TYPE,
+        ),
+    ),
+    Route(
+        "GET",
         "/tasks/{id}/logs",
         of_task,
         "task.logs",
@@ -214,6 +243,7 @@ ROUTES = (
         "container.logs",
         CONTAINER,
         place=Place.TASK_NODE,
+        reaches_nodes=True,
         is_audited=True,
     ),
 )

@@ -29,7 +29,7 @@ from engine.filters import (
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import require_this_node, rights_of
-from engine.gate.route import Body, Place, Route
+from engine.gate.route import Body, Place, Route, on_any_node
 from engine.gate.targets import (
     created,
     whole,
@@ -111,7 +111,15 @@ async def create(request: web.Request) -> web.StreamResponse:
     check_fields(_FIELDS, spec)
     spec, admission = _admitted(request, spec)
     collection, platform = admission.ownership.collection, request.query.get("platform", "")
-    image = image_for_container(request, spec.image, collection, platform)
+    if (mandate := request[CALL].mandate) is None:
+        image = image_for_container(request, spec.image, collection, platform)
+    else:
+        from engine.reach.receiving import mandated_image  # noqa: PLC0415 -- only then
+
+        found_image = await mandated_image(request, mandate, spec.image, collection)
+        if isinstance(found_image, web.Response):
+            return found_image
+        image, warnings = found_image, [*warnings, *mandate.warnings]
     admission = msgspec.structs.replace(admission, image=image)
     if has_policies(request):
         from engine.trust.containers import check_container  # noqa: PLC0415 -- only with policies
@@ -148,20 +156,27 @@ def _admitted(request: web.Request, spec: StandaloneSpec) -> tuple[StandaloneSpe
 def _quota_check(
     request: web.Request, collection: str, container_id: str = ""
 ) -> Callable[[StandaloneSpec], None]:
-    if not has_access_control(request):
+    mandate = request[CALL].mandate
+    if mandate is None and not has_access_control(request):
         return lambda _spec: None
     from engine.local.limits import check_quota  # noqa: PLC0415 -- only with collections
 
-    return partial(check_quota, backend_of(request), collection, container_id=container_id)
+    check = partial(check_quota, backend_of(request), collection, container_id=container_id)
+    return check if mandate is None else partial(check, allowances=mandate.allowances)
 
 
 def _check_start(request: web.Request, container: ContainerSummary) -> None:
     """Reject a start on a node that the caller may not use, or with a port of others' services."""
     require_this_node(request)
-    if container.collection != ROOT and container.spec is not None and has_access_control(request):
-        from engine.local.limits import check_ports  # noqa: PLC0415 -- only with collections
+    if container.collection == ROOT or container.spec is None:
+        return
+    from engine.local import limits  # noqa: PLC0415 -- only with collections
 
-        check_ports(backend_of(request).control().view(), container.collection, container.spec)
+    if (mandate := request[CALL].mandate) is not None:
+        limits.check_listed_ports(mandate.ports, container.collection, container.spec)
+    elif has_access_control(request):
+        view = backend_of(request).control().view()
+        limits.check_ports(view, container.collection, container.spec)
 
 
 def _with_joined_ids(request: web.Request, spec: StandaloneSpec) -> StandaloneSpec:
@@ -412,7 +427,7 @@ async def _lookup_removed(request: web.Request, name: str) -> Resource:
     return await lookup_container(request, owner)
 
 
-ROUTES = (
+ROUTES = on_any_node(
     Route(
         "POST",
         "/containers/create",

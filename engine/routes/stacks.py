@@ -54,7 +54,7 @@ async def _lookup(_request: web.Request, name: str) -> Resource:
 
 
 STACK = in_path("stack", "name", _lookup, pins=False, is_exact=True)
-_ANY_STACK = msgspec.structs.replace(STACK, may_be_absent=True)
+ANY_STACK = msgspec.structs.replace(STACK, may_be_absent=True)
 
 
 def _name(request: web.Request) -> str:
@@ -167,7 +167,7 @@ ROUTES = (
         "/stacks/v1/{name}/deploy",
         deploy,
         "stack.deploy",
-        _ANY_STACK,
+        ANY_STACK,
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_deployment_in, DEPLOYMENT_BYTES_MAX),
@@ -201,7 +201,7 @@ ROUTES = (
         "/stacks/v1/{name}/revisions",
         history,
         "stack.inspect",
-        _ANY_STACK,
+        ANY_STACK,
         consistency=Consistency.FRESH,
         doc=Doc("List the revisions of a stack, the newest first.", response=list[WireRevision]),
     ),

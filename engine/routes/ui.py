@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from engine.convert.compose import COMPOSE_BYTES_MAX, WireCompose, WireConverted
+from engine.convert.usage import WireSample, WireUsage
 from engine.frames import JSON_LINES_TYPE
-from engine.gate.route import Consistency, Doc, Route
+from engine.gate.route import Body, Consistency, Doc, Route
 from engine.gate.targets import listed
 from engine.routes.lazy import lazy
+from engine.routes.stacks import ANY_STACK
 
 ROUTES = (
     Route(
@@ -15,6 +18,40 @@ ROUTES = (
             "Stream short rows of all nodes, services and tasks, and then their changes.",
             query={"until": "The time at which the stream ends; by default it stays open."},
             response=JSON_LINES_TYPE,
+        ),
+    ),
+    Route(
+        *("POST", "/stacks/v1/{name}/convert", lazy("engine.ui.compose", "convert")),
+        *("stack.deploy", ANY_STACK),
+        body=Body(bytes_max=COMPOSE_BYTES_MAX),
+        is_audited=False,
+        doc=Doc(
+            "Convert a compose file to a deployment, or list its errors; it changes nothing.",
+            request=WireCompose,
+            response=WireConverted,
+        ),
+    ),
+    Route(
+        *("GET", "/usage/v1", lazy("engine.ui.usage", "of_cluster")),
+        *("container.stats", listed("container")),
+        doc=Doc(
+            "Return the CPU time and memory of running tasks on all nodes.",
+            query={
+                "stack": "Only the tasks of this stack.",
+                "service": "Without `stack`: only those of this service.",
+                "node": "Only those on this node.",
+            },
+            response=WireUsage,
+        ),
+    ),
+    Route(
+        *("GET", "/usage/v1/node", lazy("engine.ui.usage", "of_node")),
+        *("container.stats", listed("container")),
+        reaches_nodes=True,
+        doc=Doc(
+            "Return the CPU time and memory of this node's tasks.",
+            query={"services": "Only those of the services with these IDs, separated by commas."},
+            response=list[WireSample],
         ),
     ),
 )

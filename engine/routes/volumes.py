@@ -30,7 +30,7 @@ from engine.filters import (
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import require_this_node, rights_of, state_of
-from engine.gate.route import Body, Consistency, Doc, Route
+from engine.gate.route import Body, Consistency, Doc, Route, on_any_node
 from engine.gate.targets import (
     created,
     in_path,
@@ -51,7 +51,7 @@ from engine.requests import (
     once_per_request,
 )
 from manager.access.places import asked_collection
-from proto.collections import COLLECTION_PARAMETER, ROOT
+from proto.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
 from proto.errors import (
     InUseError,
     InvalidError,
@@ -179,7 +179,7 @@ def _existing_check(
     rights = rights_of(request)
     is_named = asked_collection(
         state_of(request), request.query.get(COLLECTION_PARAMETER, ""), labels
-    )
+    ) or (request[CALL].mandate and labels.get(COLLECTION_LABEL))
 
     def check(volume: Volume) -> None:
         is_usable = not is_named and rights.allows("volume.create", volume.collection)
@@ -290,7 +290,7 @@ def _delete(volumes: VolumeStore, removed: Iterable[Path]) -> int:
 _VOLUME = in_path("volume", "name", _lookup, is_exact=True)
 
 
-ROUTES = (
+ROUTES = on_any_node(
     Route(
         "GET", "/volumes", list_all, "volume.list", listed("volume"), consistency=Consistency.LOCAL
     ),

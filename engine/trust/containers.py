@@ -8,6 +8,8 @@ signatures are read then, too, and kept in memory for a registry that refuses th
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Protocol
 from weakref import WeakKeyDictionary
 
 import structlog
@@ -25,7 +27,7 @@ from manager.store.repositories import is_own_registry
 from manager.trust.policies import policies_for
 from manager.trust.queries import Answer, Query, SignatureQuery, Signers, unreadable
 from manager.trust.review import Review, is_signed_in_store
-from manager.vulns.sources import LocalImage, RemoteImage, StoredImage
+from manager.vulns.sources import LocalImage, RemoteImage, Source, StoredImage
 from proto.errors import SwarmError, reason_of
 from proto.references import Reference, parse_reference, registry_of
 from worker.images.api import Image
@@ -42,6 +44,18 @@ _NO_ORIGIN = (
 _pulled: WeakKeyDictionary[Backend, dict[str, Found]] = WeakKeyDictionary()
 
 
+class Identified(Protocol):
+    """What identifies an image."""
+
+    @property
+    def id(self) -> str:
+        """The digest of its configuration."""
+
+    @property
+    def repo_digests(self) -> Sequence[str]:
+        """The manifests by which it was pulled or pushed."""
+
+
 async def check_container(
     request: web.Request, name: str, image: Image, collection: str
 ) -> list[str]:
@@ -50,8 +64,30 @@ async def check_container(
     Raises:
         DeniedError: a policy does not admit it.
     """
-    view, inspector = request.app[BACKEND].control().view, inspector_of(request)
     source = LocalImage(image.id, access_in(request, collection))
+    return await _reviewed(request, name, image, collection, source)
+
+
+async def check_remote(
+    request: web.Request, name: str, image: Identified, collection: str
+) -> list[str]:
+    """Do the same for an image on another node, which is scanned where it came from."""
+    view = request.app[BACKEND].control().view()
+    stored = min((row.id for row in view.images.find("image_id", image.id)), default="")
+    origins = _origins(view, name, image)
+    source: Source = StoredImage(stored)
+    if not stored and origins:
+        auth = registry_auth(request) if registry_of(origins[0]) == registry_of(name) else None
+        source = RemoteImage(origins[0], auth, has_host_access=True)  # The inspector confines it.
+    elif not stored:
+        source = LocalImage(image.id, access_in(request, collection))  # This manager may have it.
+    return await _reviewed(request, name, image, collection, source)
+
+
+async def _reviewed(
+    request: web.Request, name: str, image: Identified, collection: str, source: Source
+) -> list[str]:
+    view, inspector = request.app[BACKEND].control().view, inspector_of(request)
 
     async def answer(query: Query) -> Answer:
         if not isinstance(query, SignatureQuery):
@@ -69,7 +105,7 @@ async def check_container(
     return (await with_review(request, check, answer))[1]
 
 
-def _origins(view: View, name: str, image: Image) -> list[str]:
+def _origins(view: View, name: str, image: Identified) -> list[str]:
     """Return `repository@digest` for the manifests of an image, first those of its `name`."""
     origins: list[str] = []
     for row in sorted(view.images.find("image_id", image.id), key=lambda row: row.id):

@@ -41,6 +41,14 @@ class Usage(NamedTuple):
     without_memory_limit: int = 0
 
 
+class Allowance(NamedTuple):
+    """The quota of a collection, and what its services use of it."""
+
+    path: str
+    quota: Quota
+    used: Usage
+
+
 def usage_of_tasks(count: int, nano_cpus: int, memory_bytes: int, ports: int) -> Usage:
     """Return the usage of some equal tasks or containers; a limit of 0 means none."""
     return Usage(
@@ -147,11 +155,29 @@ def check_containers(
     Raises:
         DeniedError: the message names the quota.
     """
-    quotas = list(quotas_over(view, collection))
-    local = list(others) if quotas else []
-    for path, quota in quotas:
+    check_allowances(allowances_of(view, collection), collection, usage, former, others)
+
+
+def allowances_of(view: View, collection: str = "") -> tuple[Allowance, ...]:
+    """Return the quotas that apply to a collection; without one, all quotas."""
+    every = ((row.id, row.quota) for row in view.collections if row.quota != Quota())
+    quotas = quotas_over(view, collection) if collection else every
+    return tuple(Allowance(path, quota, usage_in(view, path)) for path, quota in quotas)
+
+
+def check_allowances(
+    allowances: Iterable[Allowance],
+    collection: str,
+    usage: Usage,
+    former: Usage,
+    others: Iterable[tuple[str, Usage]],
+) -> None:
+    """Do what `check_containers` does, on a node that has no cluster state."""
+    applying = [row for row in allowances if is_within(collection, row.path)]
+    local = list(others) if applying else []
+    for path, quota, of_services in applying:
         within = (used for place, used in local if is_within(place, path))
-        _check(path, quota, total([usage_in(view, path), usage, *within]), former, usage)
+        _check(path, quota, total([of_services, usage, *within]), former, usage)
 
 
 def _check(path: str, quota: Quota, used: Usage, old: Usage, new: Usage) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import Literal
 
 import msgspec
@@ -29,7 +29,7 @@ from proto.examination import (
 )
 from proto.ids import ContainerID, NodeID
 from proto.logs import LogOptions, LogRecord
-from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork
+from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayNetwork
 from worker.networktypes import NOBODY, NameSettings, NetworkFigures
 from worker.runtime.api import (
     ContainerConfig,
@@ -325,6 +325,10 @@ class SimNetwork:
     def here(self) -> Sequence[OverlayNetwork]:
         """Return the networks that the managers have reported."""
         return tuple(self.networks.networks.values())
+
+    def mesh_ports(self) -> Iterable[MeshPort]:
+        """Return the ports that the managers have reported."""
+        return self.networks.ports.values()
 
     def bridged(self) -> Sequence[Attachment]:
         """Return the places of containers on the node's bridge."""

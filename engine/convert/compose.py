@@ -1,0 +1,45 @@
+"""The JSON of the route that converts a compose file to a deployment. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+from typing_extensions import override
+
+from engine.convert.stack import WireDeployment
+
+COMPOSE_BYTES_MAX = 2 * 1024 * 1024
+"""The size of a request, with all of its files."""
+
+
+class WireCompose(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """A compose file, with all that it may refer to: variables, and files by their paths."""
+
+    compose: str = ""
+    variables: dict[str, str] = {}
+    files: dict[str, str] = {}
+    profiles: list[str] = []
+    prune: bool = False
+    resolve_images: bool = False
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the secrets."""
+        return "WireCompose(hidden)"
+
+
+class WireProblem(msgspec.Struct, frozen=True, rename="pascal"):
+    """An error or warning. Lines and columns count from 1; 0 means that there is none."""
+
+    file: str
+    line: int
+    column: int
+    message: str
+
+
+class WireConverted(msgspec.Struct, frozen=True, rename="pascal"):
+    """A deployment, unless there are problems. `Lines` has keys such as `service shop_web`."""
+
+    problems: list[WireProblem] = []
+    warnings: list[WireProblem] = []
+    lines: dict[str, int] = {}
+    deployment: WireDeployment | None = None

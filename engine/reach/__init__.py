@@ -1,0 +1,1 @@
+"""Requests for the volumes and containers of other nodes."""

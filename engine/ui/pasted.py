@@ -1,0 +1,144 @@
+"""Converts a compose file that a client has sent. Pure.
+
+It has the files and variables of the request and no others: `include`, `extends`, `env_file` and
+the files of secrets are looked up in a dictionary.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import posixpath
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import partial
+
+import msgspec
+
+from engine.convert.compose import WireCompose, WireConverted, WireProblem
+from engine.convert.stack import WireDeployment
+from proto.errors import InvalidError
+from stack.buildkey import is_built
+from stack.conversion import Conversion
+from stack.deployment import check_size, objects_of
+from stack.document import Path, Position, read_document
+from stack.dotenv import OptionalDotenv
+from stack.loading import DOT_ENV, LoadSettings, Manifest, load
+from stack.names import undefined_names
+from stack.report import LoadError, Report
+from stack.variables import Variables
+from stack.warnings import warnings_of
+
+MAIN_FILE = "compose.yaml"
+
+# Relative paths are resolved against this. It is deep, so that `..` does not lead out of it.
+_ROOT = "/<pasted>"
+_DIRECTORY = _ROOT * 32
+_POSITION = re.compile(r"(?P<file>[^:\n]+):(?P<line>[0-9]{1,9})(?::(?P<column>[0-9]{1,9}))?: ")
+_SUBJECT = re.compile(r"(?P<noun>service|network|secret|config) (?P<name>[^ :]+)")
+_NOT_SENT = "only files that are sent along can be used; the server's own are never read"
+
+
+class _Files:
+    """The files of a request."""
+
+    def __init__(self, asked: WireCompose) -> None:
+        self._texts = {
+            posixpath.normpath(posixpath.join(_DIRECTORY, name)): text.removeprefix("\ufeff")
+            for name, text in {**asked.files, MAIN_FILE: asked.compose}.items()
+        }
+
+    def text(self, path: str) -> str:
+        text = self._texts.get(posixpath.normpath(path))
+        if text is None:
+            raise FileNotFoundError(errno.ENOENT, _NOT_SENT)
+        return text
+
+    def content(self, path: str) -> bytes:
+        return self.text(path).encode()
+
+
+def converted(stack: str, asked: WireCompose, allowed: Collection[str]) -> WireConverted:
+    """Return the deployment or the problems; `allowed` is what services may have of their nodes."""
+    files, warnings, texts = _Files(asked), list[str](), dict[str, str]()
+    text, dotenv = files.text(f"{_DIRECTORY}/{MAIN_FILE}"), f"{_DIRECTORY}/{DOT_ENV}"
+    from_file = OptionalDotenv(
+        partial(files.text, dotenv), asked.variables, dotenv, warnings.append
+    )
+    settings = LoadSettings(
+        directory=_DIRECTORY,
+        home=f"{_DIRECTORY}/~",
+        variables=Variables(asked.variables, from_file),
+        read=files.text,
+        profiles=frozenset(asked.profiles),
+        note_compose_file=texts.__setitem__,
+        warn=warnings.append,
+    )
+    problems: list[str] = []
+    deployment = None
+    try:
+        manifest = load([(MAIN_FILE, text)], settings)
+    except LoadError as error:
+        manifest, problems = error.manifest, error.message.split("\n")
+        for name, service in manifest["services"].items():
+            problems += (f"service {name}: {why}" for why in undefined_names(manifest, service))
+    problems += _needs_of_a_client(manifest)
+    if not problems:
+        warnings += warnings_of(manifest, allowed)
+        conversion = Conversion(stack, manifest, allowed)
+        try:
+            body, specs = objects_of(conversion, settings.variables, files.content)
+            body["Services"] = [{"Spec": spec, "KeepImage": True} for spec in specs.values()]
+            check_size(stack, body := body | {"ComposeFiles": texts, "Prune": asked.prune})
+            problems += conversion.faults()
+            deployment = None if problems else msgspec.convert(body, WireDeployment)
+        except InvalidError as error:
+            problems += error.message.split("\n")
+    places = _places(stack, manifest, text)
+    lines = {subject: position.line for subject, position in places.items()}
+    return WireConverted(_located(problems, places), _located(warnings, places), lines, deployment)
+
+
+def _needs_of_a_client(manifest: Manifest) -> Iterator[str]:
+    """Yield what works only with the directory of a compose file."""
+    for name, service in manifest["services"].items():
+        if is_built(service):
+            yield (
+                f"service {name}: a pasted file has no build context: build the image with "
+                "swarm build, and name it under image"
+            )
+        for volume in service.get("volumes", ()):
+            if volume.get("type") == "bind" and volume.get("source", "").startswith(_ROOT):
+                yield (
+                    f"service {name}: the source of the bind mount {volume.get('target')} is "
+                    "relative, but a pasted file has no directory: use an absolute path on the node"
+                )
+
+
+def _places(stack: str, manifest: Manifest, text: str) -> dict[str, Position]:
+    """Return where each object is defined, by its key and by its name in the cluster."""
+    positions: Mapping[Path, Position] = {}
+    with contextlib.suppress(InvalidError):  # It has been reported.
+        positions = read_document(text, MAIN_FILE, Report()).positions
+    places: dict[str, Position] = {}
+    for noun in ("service", "network", "secret", "config"):
+        for key, item in manifest.get(f"{noun}s", {}).items():
+            if (position := positions.get((f"{noun}s", key))) is not None:
+                names = (key, item.get("name") or f"{stack}_{key}")
+                places |= {f"{noun} {name}": position for name in names}
+    return places
+
+
+def _located(messages: Iterable[str], places: Mapping[str, Position]) -> list[WireProblem]:
+    found = []
+    for written in dict.fromkeys(messages):
+        message = written.strip().replace(f"{_DIRECTORY}/", "").replace(f"{_ROOT}/", "")
+        message, subject = message.replace(_ROOT, ""), _SUBJECT.match(message)
+        if subject and subject[0] in places:
+            found.append(WireProblem(*places[subject[0]], message))
+        elif at := _POSITION.match(message):
+            line, column = int(at["line"]), int(at["column"] or 0)
+            found.append(WireProblem(at["file"], line, column, message[at.end() :]))
+        else:
+            found.append(WireProblem(MAIN_FILE, 0, 0, message.removeprefix(f"{MAIN_FILE}: ")))
+    return found
