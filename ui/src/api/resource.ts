@@ -3,7 +3,7 @@
 import { useEffect, useMemo, useReducer } from "preact/hooks";
 import { messageOf } from "@/lib/format";
 import { changeCount } from "@/live/changes";
-import { ApiError, get, type Query, withQuery } from "./client";
+import { ApiError, type Query, request, withQuery } from "./client";
 
 const CACHED_MAX = 50;
 const REFRESH_MS_MIN = 250;
@@ -13,6 +13,8 @@ export interface Resource<T> {
   /** The last response. It stays while a newer one is on its way or the manager is unreachable. */
   data?: T;
   error?: string;
+  /** The nodes that are missing from a list that was requested with `node=*`. */
+  unreachable: string[];
   reload(): void;
 }
 
@@ -24,6 +26,8 @@ interface Options {
   version?: string | number;
   /** For data that changes without an event. */
   everyMs?: number;
+  /** False for data that is wrong when it is old. */
+  isCached?: boolean;
 }
 
 // The back button shows a page at once from here, and so can restore its scroll position.
@@ -33,6 +37,7 @@ const cache = new Map<string, unknown>();
 class Loader {
   data: unknown;
   error: string | undefined;
+  unreachable: string[] = [];
   private readonly stopped = new AbortController();
   private timer: number | undefined;
   private isBusy = false;
@@ -41,9 +46,10 @@ class Loader {
   constructor(
     private readonly url: string | undefined,
     private readonly everyMs: number | undefined,
+    isCached: boolean,
     private readonly changed: () => void,
   ) {
-    this.data = url && cache.get(url);
+    this.data = url && isCached ? cache.get(url) : undefined;
   }
 
   refresh = async (): Promise<void> => {
@@ -70,7 +76,9 @@ class Loader {
   /** Returns the time until the next request, if there is to be one. */
   private async load(url: string): Promise<number | undefined> {
     try {
-      this.data = await get(url, { signal: this.stopped.signal });
+      const response = await request("GET", url, { signal: this.stopped.signal });
+      this.data = await response.json();
+      this.unreachable = response.headers.get("Swarm-Unreachable-Nodes")?.match(/\w+/g) ?? [];
       this.error = undefined;
       cache.delete(url);
       cache.set(url, this.data);
@@ -88,12 +96,16 @@ class Loader {
 
 /** Reads `path`, or nothing if that is undefined. Any action of the user also reloads it. */
 export function useResource<T>(path: string | undefined, options: Options = {}): Resource<T> {
-  const { query, on = [], version, everyMs } = options;
+  const { query, on = [], version, everyMs, isCached = true } = options;
   const url = path && withQuery(path, query);
   const [, render] = useReducer<number, void>((count) => count + 1, 0);
-  const loader = useMemo(() => new Loader(url, everyMs, render), [url, everyMs]);
+  const loader = useMemo(
+    () => new Loader(url, everyMs, isCached, render),
+    [url, everyMs, isCached],
+  );
   const cause = `${changeCount(on)} ${version}`;
   useEffect(() => loader.stop, [loader]);
   useEffect(() => void (cause && loader.refresh()), [loader, cause]);
-  return { data: loader.data as T | undefined, error: loader.error, reload: loader.refresh };
+  const { data, error, unreachable } = loader;
+  return { data: data as T | undefined, error, unreachable, reload: loader.refresh };
 }

@@ -1,4 +1,5 @@
 import { signal } from "@preact/signals";
+import { capitalize, messageOf } from "@/lib/format";
 import type { Tone } from "./Badge";
 import { Notice } from "./Notice";
 
@@ -16,6 +17,13 @@ export function toast(text: string, tone: Tone = "good"): void {
     () => (toasts.value = toasts.value.filter((other) => other.id !== id)),
     tone === "good" ? SHOWN_MS.short : SHOWN_MS.long,
   );
+}
+
+/** Wraps the handler of a button that sends requests before it has a dialog to show errors in. */
+export function reportFailure<A extends unknown[]>(handler: (...args: A) => Promise<void>) {
+  return (...args: A): void => {
+    handler(...args).catch((error) => toast(capitalize(messageOf(error)), "bad"));
+  };
 }
 
 export function Toasts() {

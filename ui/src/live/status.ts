@@ -2,6 +2,8 @@
 
 import type { ClusterNode, Port, ServiceRow, TaskRow } from "@/api/types";
 import type { Status } from "@/components/Badge";
+import { capitalize } from "@/lib/format";
+import { groupBy, sortBy } from "@/lib/lists";
 
 const FAILED = new Set(["failed", "rejected", "orphaned"]);
 const ENDED = new Set([...FAILED, "complete", "shutdown", "remove"]);
@@ -22,12 +24,24 @@ export const isRunning = (task: TaskRow) => task.State === "running" && isWanted
 export const isJob = (service: ServiceRow) => service.Mode.endsWith("-job");
 
 export function taskStatus(task: TaskRow): Status {
-  const label = task.State.charAt(0).toUpperCase() + task.State.slice(1);
+  const label = capitalize(task.State);
   if (hasFailed(task)) return { tone: "bad", label };
   if (!isActive(task)) return { tone: "plain", label };
   if (!isWanted(task)) return { tone: "plain", label: "Stopping" };
   if (task.State === "running") return { tone: "good", label };
   return { tone: task.Err ? "warn" : "busy", label };
+}
+
+/** The tasks that are active, and for each slot that has no running task the last one that ended. */
+export function currentTasks(tasks: readonly TaskRow[]): TaskRow[] {
+  const slots = groupBy(tasks, (task) => `${task.ServiceID} ${task.Slot ?? task.NodeID}`);
+  return [...slots.values()].flatMap((slot) => {
+    const ended = slot.some(isRunning)
+      ? []
+      : slot.filter((task) => !isActive(task) && task.State !== "shutdown");
+    const last = sortBy(ended, (task) => Date.parse(task.Timestamp)).slice(-1);
+    return [...slot.filter(isActive), ...last];
+  });
 }
 
 /** The error that explains why a service lacks tasks, if one does. */

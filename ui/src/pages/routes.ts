@@ -1,5 +1,51 @@
 import type { Route } from "@/router/Routes";
 import { routes as accessRoutes } from "./access";
+import { ContainerPage } from "./containers/ContainerPage";
+import { Containers } from "./containers/Containers";
+import { filePage } from "./files/FilePage";
+import { fileList } from "./files/Files";
 import { routes as imageRoutes } from "./images";
+import { NetworkPage } from "./networks/NetworkPage";
+import { Networks } from "./networks/Networks";
+import { NodePage } from "./nodes/NodePage";
+import { Nodes } from "./nodes/Nodes";
+import { Overview } from "./overview/Overview";
+import { ServicePage } from "./services/ServicePage";
+import { Services } from "./services/Services";
+import { Deploy } from "./stacks/Deploy";
+import { StackPage } from "./stacks/StackPage";
+import { Stacks } from "./stacks/Stacks";
+import { TaskPage } from "./tasks/TaskPage";
+import { VolumePage } from "./volumes/VolumePage";
+import { Volumes } from "./volumes/Volumes";
 
-export const routes: readonly Route[] = [...imageRoutes, ...accessRoutes];
+const withTabs = (path: string, page: Route["page"]): Route[] => [
+  { path, page },
+  { path: `${path}/:tab`, page },
+];
+
+export const routes: readonly Route[] = [
+  { path: "/", page: Overview },
+  { path: "/stacks", page: Stacks },
+  // No stack has this name, since names begin with a letter or digit.
+  { path: "/stacks/-/new", page: Deploy },
+  { path: "/stacks/:name/edit", page: Deploy },
+  ...withTabs("/stacks/:name", StackPage),
+  { path: "/services", page: Services },
+  ...withTabs("/services/:name", ServicePage),
+  ...withTabs("/tasks/:id", TaskPage),
+  { path: "/containers", page: Containers },
+  ...withTabs("/containers/:node/:id", ContainerPage),
+  { path: "/nodes", page: Nodes },
+  ...withTabs("/nodes/:id", NodePage),
+  { path: "/networks", page: Networks },
+  ...withTabs("/networks/:id", NetworkPage),
+  { path: "/volumes", page: Volumes },
+  ...withTabs("/volumes/:node/:name", VolumePage),
+  { path: "/secrets", page: fileList("secret") },
+  ...withTabs("/secrets/:id", filePage("secret")),
+  { path: "/configs", page: fileList("config") },
+  ...withTabs("/configs/:id", filePage("config")),
+  ...imageRoutes,
+  ...accessRoutes,
+];

@@ -1,8 +1,7 @@
 import { CircleUser, LogOut, Menu, Moon, Search, Sun } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import { Button } from "@/components/Button";
-import { toast } from "@/components/Toasts";
-import { messageOf } from "@/lib/format";
+import { reportFailure } from "@/components/Toasts";
 import { pathname } from "@/router/location";
 import { account, signOut } from "@/session/session";
 import { visibleGroups } from "./navigation";
@@ -61,12 +60,7 @@ export function Sidebar() {
             label={isDark ? "Use the light theme" : "Use the dark theme"}
             onClick={toggleTheme}
           />
-          <Button
-            kind="quiet"
-            icon={LogOut}
-            label="Sign out"
-            onClick={() => signOut().catch((error) => toast(messageOf(error), "bad"))}
-          />
+          <Button kind="quiet" icon={LogOut} label="Sign out" onClick={reportFailure(signOut)} />
         </div>
       </div>
     </header>

@@ -1,0 +1,41 @@
+// The request that creates a container, from the values of a form. Pure.
+
+import { lines } from "@/lib/pairs";
+
+export type ContainerForm = Record<
+  "image" | "command" | "ports" | "volumes" | "env" | "restart",
+  string
+>;
+
+const PORT = /^(\d+):(\d+)(\/(?:tcp|udp|sctp))?$/;
+
+export const words = (text: string) => text.split(/[\s,]+/).filter(Boolean);
+
+/** A command is run by the container's shell, so that quotes and pipes mean what they usually do. */
+export const commandOf = (text: string) => (text.trim() ? ["sh", "-c", text] : undefined);
+
+export function containerSpec(form: ContainerForm) {
+  const bindings: Record<string, { HostPort: string }[]> = {};
+  for (const port of words(form.ports)) {
+    const [, published, target, protocol = "/tcp"] = PORT.exec(port) ?? [];
+    if (!published)
+      throw new Error(`Invalid port ${port}: use a form such as 8080:80 or 53:53/udp.`);
+    bindings[target + protocol] = [...(bindings[target + protocol] ?? []), { HostPort: published }];
+  }
+  return {
+    Image: form.image.trim(),
+    Cmd: commandOf(form.command),
+    Env: lines(form.env),
+    ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
+    HostConfig: {
+      PortBindings: bindings,
+      Binds: words(form.volumes),
+      RestartPolicy: { Name: form.restart || "no" },
+    },
+  };
+}
+
+/** Without a tag, the API would pull all tags of a repository. */
+export function withTag(image: string): string {
+  return /[:@][^/]*$/.test(image) ? image : `${image}:latest`;
+}

@@ -1,0 +1,45 @@
+import { useResource } from "@/api/resource";
+import { Labels } from "@/components/Badge";
+import { Card, Facts } from "@/components/Card";
+import { Time } from "@/components/Time";
+import { href, path } from "@/router/match";
+import type { PageProps } from "@/router/Routes";
+import { RemoveButton, UsedBy } from "../common";
+import { ObjectPage } from "../ObjectPage";
+import { scopeOf } from "./Networks";
+import { cannotRemove, type Network, remove, subnetsOf, traitsOf, usesNetwork } from "./network";
+
+export function NetworkPage({ params: { id = "", tab } }: PageProps) {
+  return (
+    <ObjectPage
+      of={useResource<Network>(path`/networks/${id}`, { on: ["network"] })}
+      list={["Networks", "/ui/networks"]}
+      base={href`/networks/${id}`}
+      tab={tab}
+      title={(network) => network.Name}
+      actions={(network) => (
+        <RemoveButton denied={cannotRemove(network)} onClick={() => remove(network)} />
+      )}
+    >
+      {(network) => (
+        <div class="columns">
+          <Card title="Network">
+            <Facts
+              of={{
+                Driver: network.Driver,
+                Scope: scopeOf(network),
+                Subnet: subnetsOf(network),
+                Options: traitsOf(network),
+                Collection: network.Collection ?? "/",
+                Labels: <Labels of={network.Labels} />,
+                Created: <Time at={network.Created} />,
+                ID: <code>{network.Id}</code>,
+              }}
+            />
+          </Card>
+          <UsedBy uses={usesNetwork(network)} />
+        </div>
+      )}
+    </ObjectPage>
+  );
+}

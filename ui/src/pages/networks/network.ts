@@ -1,0 +1,112 @@
+import { del, post } from "@/api/client";
+import type { Labels, ServiceSpec } from "@/api/types";
+import { openAction } from "@/components/action";
+import type { FieldSpec } from "@/components/Field";
+import { reportFailure } from "@/components/Toasts";
+import { cli, flag } from "@/lib/command";
+import { lines, parsePairs } from "@/lib/pairs";
+import { path } from "@/router/match";
+import { denied } from "@/session/rights";
+import { LABELS_FIELD, leaveTo, servicesUsing } from "../common";
+
+export interface Network {
+  Id: string;
+  Name: string;
+  Created: string;
+  Driver: string;
+  Scope: string;
+  Attachable?: boolean;
+  Internal?: boolean;
+  Ingress?: boolean;
+  IPAM?: { Config?: { Subnet?: string }[] | null };
+  Options?: Labels | null;
+  Labels?: Labels | null;
+  Collection?: string;
+}
+
+const BUILT_IN = ["bridge", "host", "none", "docker_gwbridge"];
+
+export const subnetsOf = (network: Network) =>
+  (network.IPAM?.Config ?? []).map(({ Subnet }) => Subnet).join(", ");
+
+export function traitsOf({ Ingress, Attachable, Internal, Options }: Network): string {
+  const traits = {
+    ingress: Ingress,
+    attachable: Attachable,
+    internal: Internal,
+    encrypted: Options && "encrypted" in Options,
+  };
+  return Object.entries(traits)
+    .flatMap(([name, isSet]) => (isSet ? name : []))
+    .join(", ");
+}
+
+export const usesNetwork =
+  ({ Id }: Network) =>
+  (spec: ServiceSpec) =>
+    spec.TaskTemplate.Networks?.some(({ Target }) => Target === Id);
+
+export function cannotRemove(network: Network): string | undefined {
+  return BUILT_IN.includes(network.Name)
+    ? "This network is built in."
+    : denied("network.remove", network);
+}
+
+export function create(collection: FieldSpec): void {
+  openAction({
+    title: "Create an overlay network",
+    verb: "Create",
+    fields: {
+      name: { label: "Name", required: true },
+      subnet: { label: "Subnet", placeholder: "Chosen automatically" },
+      attachable: { label: "Standalone containers may join it", kind: "checkbox" },
+      encrypted: { label: "Encrypt its traffic", kind: "checkbox" },
+      internal: { label: "No access to the outside", kind: "checkbox" },
+      labels: LABELS_FIELD,
+      collection,
+    },
+    command: (values) =>
+      cli(
+        "network create",
+        flag("subnet", values.subnet),
+        values.attachable !== "" && "--attachable",
+        values.encrypted !== "" && ["--opt", "encrypted"],
+        values.internal !== "" && "--internal",
+        flag("label", lines(values.labels)),
+        flag("collection", values.collection),
+        values.name || "NAME",
+      ),
+    run: async (values) => {
+      const spec = {
+        Name: values.name,
+        Driver: "overlay",
+        Attachable: Boolean(values.attachable),
+        Internal: Boolean(values.internal),
+        Options: values.encrypted ? { encrypted: "" } : {},
+        IPAM: values.subnet ? { Config: [{ Subnet: values.subnet }] } : undefined,
+        Labels: parsePairs(values.labels),
+      };
+      await post("/networks/create", spec, { query: { collection: values.collection } });
+      return `Created ${values.name}.`;
+    },
+  });
+}
+
+export const remove = reportFailure(async (network: Network) => {
+  const users = await servicesUsing(usesNetwork(network));
+  openAction({
+    title: `Remove ${network.Name}`,
+    verb: "Remove",
+    danger: true,
+    description: network.Ingress
+      ? "Without the ingress network, no service can publish a port through the routing mesh."
+      : "A network cannot be removed while a service or container uses it.",
+    affects: [`Network ${network.Name}`, ...users],
+    command: () => cli("network rm", network.Name),
+    run: async () => {
+      await del(path`/networks/${network.Id}`);
+      leaveTo("/networks");
+      return `Removed ${network.Name}.`;
+    },
+  });
+});

@@ -1,0 +1,106 @@
+import { Activity, Boxes, type LucideIcon, Server, ShieldCheck } from "lucide-preact";
+import type { Status } from "@/components/Badge";
+import { plural } from "@/lib/format";
+import { sum } from "@/lib/lists";
+import { isJob, needsAttention, quorumOf, serviceStatus } from "@/live/status";
+import { link, nodes, services, tasksOf } from "@/live/store";
+
+interface TileProps {
+  title: string;
+  icon: LucideIcon;
+  href: string;
+  value: number;
+  of?: number;
+  status: Status;
+}
+
+function Tile({ title, icon: Icon, href, value, of, status }: TileProps) {
+  return (
+    <a class="card tile" href={href}>
+      <span class="tile-title">
+        {title}
+        <Icon />
+      </span>
+      <span class="tile-value">
+        {value.toLocaleString("en")}
+        {of !== undefined && <span> / {of.toLocaleString("en")}</span>}
+      </span>
+      <span class={`tile-status dotted ${status.tone}`}>{status.label}</span>
+    </a>
+  );
+}
+
+function quorumStatus(spare: number): Status {
+  if (link.value === "lost") return { tone: "plain", label: "Unknown" };
+  if (link.value === "no-quorum" || spare < 0) return { tone: "bad", label: "No quorum" };
+  if (!spare) return { tone: "warn", label: "Quorum, none to spare" };
+  return { tone: "good", label: `Quorum, ${spare} to spare` };
+}
+
+function nodesStatus(): Status {
+  const down = nodes.value.filter((node) => node.Status.State !== "ready").length;
+  const closed = nodes.value.filter((node) => node.Spec.Availability !== "active").length;
+  if (down) return { tone: "bad", label: `${down} down` };
+  if (closed) return { tone: "warn", label: `${closed} drained or paused` };
+  return { tone: "good", label: "All ready" };
+}
+
+function servicesStatus(): Status {
+  const statuses = services.value.map((service) => serviceStatus(service, tasksOf(service)));
+  const troubled = statuses.filter(needsAttention).length;
+  const busy = statuses.filter(({ tone }) => tone === "busy").length;
+  if (troubled) return { tone: "bad", label: `${plural(troubled, "needs", "need")} attention` };
+  if (busy) return { tone: "busy", label: `${busy} changing` };
+  return statuses.length
+    ? { tone: "good", label: "All healthy" }
+    : { tone: "plain", label: "None yet" };
+}
+
+export function Summary() {
+  const quorum = quorumOf(nodes.value);
+  const lasting = services.value.filter((service) => !isJob(service));
+  const desired = sum(lasting, (service) => service.Desired);
+  const missing = sum(lasting, ({ Desired = 0, Running = 0 }) => Math.max(0, Desired - Running));
+  const tasks: Status = missing
+    ? { tone: "warn", label: `${missing.toLocaleString("en")} not running` }
+    : { tone: desired ? "good" : "plain", label: desired ? "All running" : "None yet" };
+  return (
+    <div class="tiles">
+      {quorum.total > 0 && (
+        <Tile
+          title="Managers"
+          icon={ShieldCheck}
+          href="/ui/nodes?role=manager"
+          value={quorum.reachable}
+          of={quorum.total}
+          status={quorumStatus(quorum.spare)}
+        />
+      )}
+      {nodes.value.length > 0 && (
+        <Tile
+          title="Nodes"
+          icon={Server}
+          href="/ui/nodes"
+          value={nodes.value.filter((node) => node.Status.State === "ready").length}
+          of={nodes.value.length}
+          status={nodesStatus()}
+        />
+      )}
+      <Tile
+        title="Services"
+        icon={Boxes}
+        href="/ui/services"
+        value={services.value.length}
+        status={servicesStatus()}
+      />
+      <Tile
+        title="Tasks"
+        icon={Activity}
+        href="/ui/services"
+        value={desired - missing}
+        of={desired}
+        status={tasks}
+      />
+    </div>
+  );
+}

@@ -1,0 +1,128 @@
+import { Pencil, Play, RotateCw, Scaling, Square, Undo2 } from "lucide-preact";
+import { useResource } from "@/api/resource";
+import type { Service, ServiceRow } from "@/api/types";
+import { StatusBadge } from "@/components/Badge";
+import { Button } from "@/components/Button";
+import { Json } from "@/components/Code";
+import { Loaded } from "@/components/Notice";
+import { type Link, Page } from "@/components/Page";
+import { cli } from "@/lib/command";
+import { shortImage } from "@/lib/format";
+import { isJob, serviceStatus } from "@/live/status";
+import { services, servicesById, tasksOf } from "@/live/store";
+import { href, path } from "@/router/match";
+import type { PageProps } from "@/router/Routes";
+import { denied } from "@/session/rights";
+import { Missing, RemoveButton } from "../common";
+import { Logs } from "../logs/Logs";
+import { TaskTable } from "../tasks/TaskTable";
+import { TaskTerminal } from "../terminal/TaskTerminal";
+import { Usage } from "../usage/Usage";
+import { cannotScale, edit, remove, restart, rollBack, scale, start, stop } from "./actions";
+import { Problem, UpdateProgress } from "./Notices";
+import { Revisions } from "./Revisions";
+import { Settings } from "./Settings";
+
+const LIST: Link = ["Services", "/ui/services"];
+
+export function ServicePage({ params: { name = "", tab } }: PageProps) {
+  const row = services.value.find(({ Name, ID }) => Name === name || ID === name);
+  const details = useResource<Service>(row && path`/services/${row.ID}`, { version: row?.Version });
+  if (!row) return <Missing noun="service" name={name} list={LIST} isKnown={servicesById.value} />;
+  const base = href`/services/${name}`;
+  const tasks = tasksOf(row);
+  const facts = [shortImage(row.Image), row.Mode];
+  if (!isJob(row)) facts.push(`${row.Running ?? 0} of ${row.Desired ?? 0} running`);
+  return (
+    <Page
+      title={row.Name}
+      crumbs={
+        row.Stack
+          ? [
+              ["Stacks", "/ui/stacks"],
+              [row.Stack, href`/stacks/${row.Stack}`],
+            ]
+          : [LIST]
+      }
+      badge={<StatusBadge status={serviceStatus(row, tasks)} />}
+      subtitle={facts.join(" · ")}
+      actions={<Actions row={row} service={details.data} />}
+      tabs={[
+        ["Tasks", base],
+        ["Logs", `${base}/logs`],
+        ["Terminal", `${base}/terminal`],
+        ["Revisions", `${base}/revisions`],
+        ["Settings", `${base}/settings`],
+        ["Inspect", `${base}/inspect`],
+      ]}
+    >
+      <UpdateProgress service={row} />
+      {!tab && (
+        <>
+          <Problem service={row} />
+          <Usage scope={{ service: row.ID }} denied={denied("container.stats", row)} />
+          <TaskTable tasks={tasks} />
+        </>
+      )}
+      {tab === "logs" && (
+        <Logs
+          path={path`/services/${row.ID}/logs`}
+          name={row.Name}
+          command={cli("service logs --follow", row.Name)}
+        />
+      )}
+      {tab === "terminal" && <TaskTerminal service={row} tasks={tasks} />}
+      {tab === "revisions" && <Revisions service={row} />}
+      {tab === "settings" && (
+        <Loaded of={details}>{(service) => <Settings row={row} service={service} />}</Loaded>
+      )}
+      {tab === "inspect" && <Loaded of={details}>{(data) => <Json value={data} />}</Loaded>}
+    </Page>
+  );
+}
+
+function Actions({ row, service }: { row: ServiceRow; service: Service | undefined }) {
+  const reason = denied("service.update", row);
+  // These dialogs start from the spec, which must be the current one.
+  const current = service && service.Version.Index >= row.Version ? service : undefined;
+  const previous = current?.PreviousSpec;
+  const isStopped = row.Stopped && !row.Desired;
+  return (
+    <>
+      {row.Mode === "replicated" && (
+        <Button icon={Scaling} denied={cannotScale(row)} onClick={() => scale(row)}>
+          Scale
+        </Button>
+      )}
+      <Button
+        icon={Pencil}
+        denied={reason ?? (!service && "The service is still loading.")}
+        onClick={() => service && edit(row, service.Spec)}
+      >
+        Update
+      </Button>
+      <Button icon={RotateCw} denied={reason} onClick={() => restart(row)}>
+        Restart
+      </Button>
+      {!isJob(row) && (
+        <>
+          <Button
+            icon={Undo2}
+            denied={reason ?? (!previous && "The service has no previous spec.")}
+            onClick={() => previous && rollBack(row, current.Spec, previous)}
+          >
+            Roll back
+          </Button>
+          <Button
+            icon={isStopped ? Play : Square}
+            denied={reason}
+            onClick={() => (isStopped ? start : stop)(row)}
+          >
+            {isStopped ? "Start" : "Stop"}
+          </Button>
+        </>
+      )}
+      <RemoveButton denied={denied("service.remove", row)} onClick={() => remove(row)} />
+    </>
+  );
+}

@@ -1,0 +1,80 @@
+import { useResource } from "@/api/resource";
+import type { Resources, Service, ServiceRow } from "@/api/types";
+import { Labels } from "@/components/Badge";
+import { Card, Facts } from "@/components/Card";
+import { Time } from "@/components/Time";
+import { bytes, cpus } from "@/lib/format";
+import { portsText } from "@/live/status";
+import { href } from "@/router/match";
+
+function amounts({ NanoCPUs, MemoryBytes }: Resources = {}): string {
+  return [NanoCPUs && cpus(NanoCPUs), MemoryBytes && bytes(MemoryBytes)].filter(Boolean).join(", ");
+}
+
+const code = (lines: string[] | undefined) => lines?.length && <code>{lines.join("\n")}</code>;
+
+function links(list: string, targets: (readonly [id: string, name: string])[] = []) {
+  if (!targets.length) return undefined;
+  return (
+    <span class="row">
+      {targets.map(([id, name]) => (
+        <a key={id} href={href`/${list}/${id}`}>
+          {name}
+        </a>
+      ))}
+    </span>
+  );
+}
+
+export function Settings({ row, service }: { row: ServiceRow; service: Service }) {
+  const { TaskTemplate: task, UpdateConfig: update } = service.Spec;
+  const container = task.ContainerSpec;
+  const { data: networks } = useResource<{ Id: string; Name: string }[]>("/networks");
+  const networkName = (id: string) => networks?.find(({ Id }) => Id === id)?.Name ?? id;
+  const words = [...(container.Command ?? []), ...(container.Args ?? [])];
+  const mounts = container.Mounts?.map(
+    (mount) => `${mount.Source || mount.Type} → ${mount.Target}${mount.ReadOnly ? " (ro)" : ""}`,
+  );
+  return (
+    <div class="columns">
+      <Card title="Container">
+        <Facts
+          of={{
+            Image: code([container.Image]),
+            Command: words.length > 0 && code([words.join(" ")]),
+            Environment: code(container.Env) || undefined,
+            Mounts: code(mounts) || undefined,
+            Secrets: links(
+              "secrets",
+              container.Secrets?.map((file) => [file.SecretID, file.SecretName]),
+            ),
+            Configs: links(
+              "configs",
+              container.Configs?.map((file) => [file.ConfigID, file.ConfigName]),
+            ),
+            Limits: amounts(task.Resources?.Limits) || "None",
+            Reservations: amounts(task.Resources?.Reservations) || "None",
+          }}
+        />
+      </Card>
+      <Card title="Service">
+        <Facts
+          of={{
+            ID: code([service.ID]),
+            Collection: service.Collection ?? "/",
+            Ports: portsText(row.Ports),
+            Networks: links(
+              "networks",
+              task.Networks?.map(({ Target }) => [Target, networkName(Target)]),
+            ),
+            Constraints: code(task.Placement?.Constraints) || undefined,
+            Updates: `${(update?.Parallelism ?? 1) || "All"} at a time, ${update?.Order ?? "stop-first"}; ${update?.FailureAction ?? "pause"} on failure`,
+            "Last update": row.UpdateMessage,
+            Labels: <Labels of={service.Spec.Labels} />,
+            Created: <Time at={service.CreatedAt} />,
+          }}
+        />
+      </Card>
+    </div>
+  );
+}

@@ -1,0 +1,191 @@
+import { del, get, post, type Query } from "@/api/client";
+import type { Service, ServiceRow, ServiceSpec } from "@/api/types";
+import { openAction } from "@/components/action";
+import { Diff } from "@/components/Diff";
+import { toast } from "@/components/Toasts";
+import { cli, flag } from "@/lib/command";
+import { specDiff } from "@/lib/diff";
+import { shortImage } from "@/lib/format";
+import { sortBy } from "@/lib/lists";
+import { isActive, portsText } from "@/live/status";
+import { nodeName, taskName, tasksOf } from "@/live/store";
+import { navigate } from "@/router/location";
+import { path } from "@/router/match";
+import { denied } from "@/session/rights";
+import { edited, envChange, restarted, scaled, started, stopped } from "./specs";
+
+/** Applies a change to the current spec, so that it undoes nobody else's. */
+async function update(row: ServiceRow, change: (spec: ServiceSpec) => ServiceSpec, query?: Query) {
+  const { Spec, Version } = await get<Service>(path`/services/${row.ID}`);
+  const { Warnings } = await post<{ Warnings?: string[] }>(
+    path`/services/${row.ID}/update`,
+    change(Spec),
+    { query: { version: Version.Index, ...query } },
+  );
+  for (const warning of Warnings ?? []) toast(warning, "warn");
+}
+
+const unchanged = (spec: ServiceSpec) => spec;
+
+function activeTasks(service: ServiceRow): string[] {
+  return sortBy(tasksOf(service).filter(isActive), taskName).map(
+    (task) => `Task ${taskName(task)}${task.NodeID ? ` on ${nodeName(task.NodeID)}` : ""}`,
+  );
+}
+
+export function cannotScale(service: ServiceRow): string | undefined {
+  if (service.Mode !== "replicated") return "Only a replicated service can be scaled.";
+  return denied("service.update", service);
+}
+
+export function scale(service: ServiceRow): void {
+  const initial = String(service.Replicas ?? 0);
+  openAction({
+    title: `Scale ${service.Name}`,
+    verb: "Scale",
+    fields: { replicas: { label: "Replicas", kind: "number", initial, required: true } },
+    command: ({ replicas }) => cli("service scale", `${service.Name}=${replicas}`),
+    run: async ({ replicas }) => {
+      await update(service, (spec) => scaled(spec, Number(replicas)));
+      return `Scaling ${service.Name} to ${replicas}.`;
+    },
+  });
+}
+
+export function restart(service: ServiceRow): void {
+  openAction({
+    title: `Restart ${service.Name}`,
+    verb: "Restart",
+    description: "All tasks are replaced in a rolling update.",
+    affects: activeTasks(service),
+    command: () => cli("service restart", service.Name),
+    run: async () => {
+      await update(service, restarted);
+      return `Restarting ${service.Name}.`;
+    },
+  });
+}
+
+export function stop(service: ServiceRow): void {
+  openAction({
+    title: `Stop ${service.Name}`,
+    verb: "Stop",
+    danger: true,
+    description: "All tasks stop. The service keeps its settings until you start it again.",
+    affects: activeTasks(service),
+    command: () => cli("service stop", service.Name),
+    run: async () => {
+      await update(service, stopped);
+      return `Stopping ${service.Name}.`;
+    },
+  });
+}
+
+export function start(service: ServiceRow): void {
+  openAction({
+    title: `Start ${service.Name}`,
+    verb: "Start",
+    description: "The service gets as many tasks as it had before it was stopped.",
+    command: () => cli("service start", service.Name),
+    run: async () => {
+      await update(service, started);
+      return `Starting ${service.Name}.`;
+    },
+  });
+}
+
+export function edit(service: ServiceRow, spec: ServiceSpec): void {
+  const { Image, Env = [] } = spec.TaskTemplate.ContainerSpec;
+  // A value with a line break does not fit this form, and is left as it is.
+  const editable = Env.filter((variable) => !/[\r\n]/.test(variable));
+  const imageOf = (text: string) => (text.trim() === shortImage(Image) ? undefined : text.trim());
+  const envOf = (text: string) =>
+    envChange(
+      editable,
+      text.split("\n").filter((line) => line.trim()),
+    );
+  openAction({
+    title: `Update ${service.Name}`,
+    verb: "Update",
+    description: service.Stack
+      ? `The tasks are replaced in a rolling update. The next deployment of the stack ${service.Stack} undoes this.`
+      : "The tasks are replaced in a rolling update.",
+    fields: {
+      image: { label: "Image", initial: shortImage(Image), required: true },
+      env: {
+        label: "Environment",
+        kind: "lines",
+        initial: editable.join("\n"),
+        hint: "One NAME=value on each line.",
+      },
+    },
+    command: ({ image, env }) =>
+      cli(
+        "service update",
+        imageOf(image) !== undefined && ["--no-resolve-image", "--image", image.trim()],
+        flag("env-add", envOf(env).add),
+        flag("env-rm", envOf(env).remove),
+        service.Name,
+      ),
+    run: async ({ image, env }) => {
+      await update(service, (current) => edited(current, imageOf(image), envOf(env)));
+      return `Updating ${service.Name}.`;
+    },
+  });
+}
+
+/** Returns to the previous spec, or to the task template of a version in the history. */
+export function rollBack(service: ServiceRow, from: object, to: object, version?: number): void {
+  const changes = specDiff(from, to);
+  openAction({
+    title: `Roll back ${service.Name}`,
+    verb: "Roll back",
+    wide: true,
+    description: version
+      ? `The service gets the task template of version ${version}. Replicas and labels stay.`
+      : "The service returns to its previous spec.",
+    preview: () => changes.length > 0 && <Diff lines={changes} />,
+    command: () => cli("service rollback", flag("to", version?.toString()), service.Name),
+    run: async () => {
+      await update(service, unchanged, { rollback: version ?? "previous" });
+      return `Rolling back ${service.Name}.`;
+    },
+  });
+}
+
+const ORDERS = {
+  pause: ["Pause", "No further tasks are replaced until you resume it."],
+  resume: ["Resume", "The remaining tasks are replaced."],
+  cancel: ["End", "Tasks that are already new stay, and so do the others."],
+} as const;
+
+export function steerUpdate(service: ServiceRow, order: keyof typeof ORDERS): void {
+  const [verb, description] = ORDERS[order];
+  openAction({
+    title: `${verb} the update of ${service.Name}`,
+    verb,
+    description,
+    command: () => cli("service update", `--${order}`, service.Name),
+    run: async () => {
+      await update(service, unchanged, { progress: order });
+      return undefined;
+    },
+  });
+}
+
+export function remove(service: ServiceRow): void {
+  const ports = service.Ports?.length ? [`Published ports ${portsText(service.Ports)}`] : [];
+  openAction({
+    title: `Remove ${service.Name}`,
+    verb: "Remove",
+    danger: true,
+    description: "The service is removed with its containers, logs and history. Volumes stay.",
+    affects: [`Service ${service.Name}`, ...ports, ...activeTasks(service)],
+    command: () => cli("service rm", service.Name),
+    run: async () => {
+      await del(path`/services/${service.ID}`);
+      navigate("/ui/services");
+      return `Removed ${service.Name}.`;
+    },
+  });
+}

@@ -1,0 +1,46 @@
+import { Badge, type Tone } from "@/components/Badge";
+import { Diff } from "@/components/Diff";
+import { Notice } from "@/components/Notice";
+import { capitalize } from "@/lib/format";
+import type { Change } from "./types";
+
+const TONES: Record<Change["Action"], Tone> = {
+  create: "good",
+  update: "busy",
+  remove: "bad",
+  run: "busy",
+};
+
+/** The plan of a deployment, or the difference between two states of a stack. */
+export function Changes({ changes, warnings = [] }: { changes: Change[]; warnings?: string[] }) {
+  return (
+    <>
+      {warnings.map((warning) => (
+        <Notice key={warning} tone="warn">
+          {capitalize(warning)}
+        </Notice>
+      ))}
+      {changes.length ? (
+        <ul class="items changes" aria-label="Changes">
+          {changes.map(({ Kind, Name, Action, ReplacesTasks, NewContents = [], Details = [] }) => {
+            const lines = [...Details, ...NewContents.map((file) => `${file}: new content`)];
+            return (
+              <li key={`${Kind} ${Name}`}>
+                <div class="row">
+                  <Badge tone={TONES[Action]}>{capitalize(Action)}</Badge>
+                  <span>
+                    {Kind} <strong>{Name}</strong>
+                  </span>
+                  {ReplacesTasks && <Badge tone="warn">Replaces its tasks</Badge>}
+                </div>
+                {lines.length > 0 && <Diff lines={lines} />}
+              </li>
+            );
+          })}
+        </ul>
+      ) : (
+        <Notice>No changes.</Notice>
+      )}
+    </>
+  );
+}

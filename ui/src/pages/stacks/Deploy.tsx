@@ -1,0 +1,153 @@
+import { ListChecks } from "lucide-preact";
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { post } from "@/api/client";
+import { useResource } from "@/api/resource";
+import { openAction } from "@/components/action";
+import { Button } from "@/components/Button";
+import { Loading, Notice } from "@/components/Notice";
+import { type Link, Page } from "@/components/Page";
+import { messageOf } from "@/lib/format";
+import { lazy } from "@/router/lazy";
+import { navigate } from "@/router/location";
+import { href, path } from "@/router/match";
+import type { PageProps } from "@/router/Routes";
+import { denied } from "@/session/rights";
+import { Changes } from "./Changes";
+import { convert, useFindings } from "./check";
+import { DeployOptions } from "./DeployOptions";
+import { type Draft, deployCommand, problemsOf } from "./draft";
+import { Problems } from "./Problems";
+import type { Conversion, Plan, Revision, RevisionDetails } from "./types";
+
+const Editor = lazy(async () => (await import("./Editor")).Editor);
+
+// Drafts outlive a visit to another page. They may contain secrets, so they are only in memory.
+const drafts = new Map<string, Draft>();
+addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
+
+/** The editor for a new stack, or for the latest compose file of the one in the address. */
+export function Deploy({ params: { name = "" } }: PageProps) {
+  const revisions = path`/stacks/v1/${name}/revisions`;
+  const history = useResource<Revision[]>(name ? revisions : undefined, { isCached: false });
+  // The revision on which the user works stays the same when somebody else deploys.
+  const isLoaded = Boolean(history.data);
+  const latest = useMemo(() => history.data?.[0]?.Revision, [isLoaded]);
+  const details = useResource<RevisionDetails>(latest ? `${revisions}/${latest}` : undefined, {
+    isCached: false,
+  });
+  if (name && (!history.data || (latest && !details.data))) {
+    const error = history.error ?? details.error;
+    return (
+      <Page title={`Edit ${name}`}>
+        {error ? <Notice tone="bad">{error}</Notice> : <Loading />}
+      </Page>
+    );
+  }
+  return <DeployForm stack={name} stored={details.data?.ComposeFiles ?? {}} />;
+}
+
+function DeployForm({ stack, stored }: { stack: string; stored: Record<string, string> }) {
+  const names = Object.keys(stored);
+  const blank = { variables: "", profiles: "", files: {}, collection: "", prune: false };
+  const original: Draft = { ...blank, name: stack, compose: Object.values(stored)[0] ?? "" };
+  const [draft, setDraft] = useState(drafts.get(stack) ?? original);
+  const [findings, setFindings] = useFindings(draft);
+  const [isPlanning, setPlanning] = useState(false);
+  const [cursor, setCursor] = useState<{ line: number }>();
+  const leaving = useMemo(() => new AbortController(), []);
+  useEffect(() => () => leaving.abort(), [leaving]);
+  const change = (part: Partial<Draft>) =>
+    setDraft((old) => {
+      drafts.set(stack, { ...old, ...part });
+      return { ...old, ...part };
+    });
+
+  async function review() {
+    let found: Conversion | undefined;
+    setPlanning(true);
+    try {
+      found = await convert(draft, true, leaving.signal);
+      setFindings({ draft, problems: found.Problems, warnings: found.Warnings });
+      if (found.Deployment) await showPlan(draft, found.Deployment, () => drafts.delete(stack));
+    } catch (error) {
+      const problems = problemsOf(messageOf(error), found?.Lines ?? {});
+      setFindings({ draft, problems, warnings: found?.Warnings ?? [] });
+    }
+    setPlanning(false);
+  }
+
+  const crumbs: Link[] = [["Stacks", "/ui/stacks"]];
+  if (stack) crumbs.push([stack, href`/stacks/${stack}`]);
+  const missing = !draft.name
+    ? "Enter the stack's name."
+    : !draft.compose.trim() && "Enter a compose file.";
+  const discard = () => {
+    drafts.delete(stack);
+    navigate(crumbs.at(-1)?.[1] ?? "/ui/");
+  };
+  return (
+    <Page
+      title={stack ? `Edit ${stack}` : "Deploy a stack"}
+      crumbs={crumbs}
+      actions={
+        <>
+          <Button onClick={discard}>Discard</Button>
+          <Button
+            kind="primary"
+            icon={ListChecks}
+            busy={isPlanning}
+            denied={denied("stack.deploy") ?? missing}
+            onClick={review}
+          >
+            Review plan
+          </Button>
+        </>
+      }
+    >
+      {stack && !names.length && (
+        <Notice>The cluster has no compose file of this stack. Paste it here.</Notice>
+      )}
+      {names.length > 1 && (
+        <Notice tone="warn" title={`This stack was deployed from ${names.join(", ")}`}>
+          The editor has only the first of them. Merge the others into it, or use the CLI.
+        </Notice>
+      )}
+      <div class="deploy">
+        <section class="card">
+          <div class="editor">
+            <Editor
+              initial={draft.compose}
+              findings={findings.draft === draft ? findings : undefined}
+              cursor={cursor}
+              onChange={(compose) => change({ compose })}
+            />
+          </div>
+          <Problems draft={draft} findings={findings} onPick={(line) => setCursor({ line })} />
+        </section>
+        <DeployOptions draft={draft} isNew={!stack} onChange={change} />
+      </div>
+    </Page>
+  );
+}
+
+async function showPlan(draft: Draft, deployment: object, onDeployed: () => void) {
+  const { name, collection } = draft;
+  const send = (dryRun: boolean) =>
+    post<Plan>(path`/stacks/v1/${name}/deploy`, deployment, { query: { dryRun, collection } });
+  const plan = await send(true);
+  openAction({
+    title: `Deploy ${name}`,
+    verb: "Deploy",
+    wide: true,
+    danger: plan.Changes.some((change) => change.Action === "remove"),
+    description: "These changes are applied together, or not at all.",
+    preview: () => <Changes changes={plan.Changes} warnings={plan.Warnings} />,
+    command: () => deployCommand(draft),
+    run: async () => {
+      const { Revision } = await send(false);
+      onDeployed();
+      navigate(href`/stacks/${name}`);
+      return `Deployed revision ${Revision} of ${name}.`;
+    },
+  });
+}

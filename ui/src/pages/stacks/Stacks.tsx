@@ -1,0 +1,85 @@
+import { Layers, Plus } from "lucide-preact";
+import type { ServiceRow } from "@/api/types";
+import { StatusBadge } from "@/components/Badge";
+import { Button } from "@/components/Button";
+import { Empty } from "@/components/Empty";
+import { Loading } from "@/components/Notice";
+import { Page } from "@/components/Page";
+import { Table } from "@/components/Table";
+import { Time } from "@/components/Time";
+import { sum } from "@/lib/lists";
+import { isJob, serviceStatus, worstStatus } from "@/live/status";
+import { servicesById, servicesByStack, tasksOf } from "@/live/store";
+import { href } from "@/router/match";
+import { denied } from "@/session/rights";
+import { Replicas } from "../services/ServiceTable";
+
+export function summaryOf(name: string, services: readonly ServiceRow[]) {
+  const lasting = services.filter((service) => !isJob(service));
+  return {
+    name,
+    status: worstStatus(services.map((service) => serviceStatus(service, tasksOf(service)))),
+    services: services.length,
+    running: sum(lasting, (service) => service.Running),
+    desired: sum(lasting, (service) => service.Desired),
+    collections: [...new Set(services.map((service) => service.Collection || "/"))].join(", "),
+    updatedMs: Math.max(...services.map((service) => Date.parse(service.UpdatedAt))),
+  };
+}
+
+export function Stacks() {
+  const rows = [...servicesByStack.value].map(([name, services]) => summaryOf(name, services));
+  const deploy = (
+    <Button kind="primary" icon={Plus} href="/ui/stacks/-/new" denied={denied("stack.deploy")}>
+      Deploy stack
+    </Button>
+  );
+  if (!servicesById.value) return <Loading />;
+  return (
+    <Page title="Stacks" actions={deploy}>
+      <Table
+        noun="stacks"
+        rows={rows}
+        rowKey={(stack) => stack.name}
+        empty={
+          <Empty
+            icon={Layers}
+            title="No stacks yet"
+            command="swarm stack deploy -c compose.yaml shop"
+          >
+            A stack is the services, networks, secrets and configs of one compose file. Choose
+            “Deploy stack” and paste one, or run:
+          </Empty>
+        }
+        columns={[
+          {
+            title: "Name",
+            value: (stack) => stack.name,
+            cell: ({ name }) => <a href={href`/stacks/${name}`}>{name}</a>,
+          },
+          {
+            title: "Status",
+            width: "140px",
+            value: (stack) => stack.status.label,
+            cell: (stack) => <StatusBadge status={stack.status} />,
+          },
+          { title: "Services", width: "12%", optional: true, value: (stack) => stack.services },
+          {
+            title: "Tasks",
+            width: "18%",
+            value: (stack) => stack.running,
+            cell: (stack) => <Replicas running={stack.running} desired={stack.desired} />,
+          },
+          { title: "Collection", optional: true, value: (stack) => stack.collections },
+          {
+            title: "Updated",
+            width: "140px",
+            optional: true,
+            value: (stack) => stack.updatedMs,
+            cell: (stack) => <Time at={stack.updatedMs / 1000} />,
+          },
+        ]}
+      />
+    </Page>
+  );
+}

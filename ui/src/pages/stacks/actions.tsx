@@ -1,0 +1,72 @@
+import { ApiError, del, get, post } from "@/api/client";
+import { STACK_LABEL } from "@/api/types";
+import { openAction } from "@/components/action";
+import { reportFailure } from "@/components/Toasts";
+import { cli } from "@/lib/command";
+import { capitalize, messageOf } from "@/lib/format";
+import { navigate } from "@/router/location";
+import { path } from "@/router/match";
+import { Changes } from "./Changes";
+import type { Plan } from "./types";
+
+/** Shows the plan of a rollback to a revision, by default the last one that has not failed. */
+export const rollBack = reportFailure(async (stack: string, revision?: number) => {
+  const send = (query: { revision?: number; dryRun?: boolean }) =>
+    post<Plan>(path`/stacks/v1/${stack}/rollback`, {}, { query });
+  const plan = await send({ revision, dryRun: true });
+  openAction({
+    title: `Roll back ${stack} to revision ${plan.Restores}`,
+    verb: "Roll back",
+    wide: true,
+    danger: plan.Changes.some((change) => change.Action === "remove"),
+    preview: () => <Changes changes={plan.Changes} warnings={plan.Warnings} />,
+    command: () => cli("stack rollback", stack, plan.Restores),
+    run: async () => {
+      await send({ revision: plan.Restores });
+      return `Rolling back ${stack}.`;
+    },
+  });
+});
+
+interface Listed {
+  ID?: string;
+  Id?: string;
+  Name?: string;
+  Spec?: { Name: string };
+}
+
+/** The objects of a stack, in the order in which they can be removed. */
+async function objectsOf(stack: string) {
+  const query = { filters: { label: [`${STACK_LABEL}=${stack}`] } };
+  const lists = ["service", "secret", "config", "network"].map(async (kind) =>
+    (await get<Listed[]>(`/${kind}s`, { query })).map((found) => ({
+      title: `${capitalize(kind)} ${found.Name ?? found.Spec?.Name}`,
+      url: path`/${kind}s/${found.ID ?? found.Id ?? ""}`,
+    })),
+  );
+  return (await Promise.all(lists)).flat();
+}
+
+export const remove = reportFailure(async (stack: string) => {
+  const objects = await objectsOf(stack);
+  openAction({
+    title: `Remove ${stack}`,
+    verb: "Remove",
+    danger: true,
+    description: "All of its containers stop. Volumes stay.",
+    affects: objects.map(({ title }) => title),
+    command: () => cli("stack rm", stack),
+    run: async () => {
+      const failures: string[] = [];
+      for (const { title, url } of objects) {
+        await del(url).catch((error) => {
+          const isGone = error instanceof ApiError && error.status === 404;
+          if (!isGone) failures.push(`${title}: ${messageOf(error)}`);
+        });
+      }
+      if (failures.length) throw new Error(failures.join("\n"));
+      navigate("/ui/stacks");
+      return `Removed ${stack}.`;
+    },
+  });
+});

@@ -1,0 +1,57 @@
+import { useEffect, useState } from "preact/hooks";
+import { ApiError, post } from "@/api/client";
+import { pause } from "@/api/lines";
+import { messageOf } from "@/lib/format";
+import { path } from "@/router/match";
+import { conversionRequest, type Draft } from "./draft";
+import type { Conversion, Problem } from "./types";
+
+const TYPING_PAUSE_MS = 500;
+const BUSY_ATTEMPTS_MAX = 10;
+
+export interface Findings {
+  /** The draft that they are about. */
+  draft?: Draft;
+  problems: Problem[];
+  warnings: Problem[];
+}
+
+/** Has the server read a draft. It reads only a few at a time, so this waits for its turn. */
+export async function convert(draft: Draft, ResolveImages: boolean, signal: AbortSignal) {
+  const body = { ...conversionRequest(draft), ResolveImages };
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await post<Conversion>(path`/stacks/v1/${draft.name || "stack"}/convert`, body, {
+        signal,
+      });
+    } catch (error) {
+      const isBusy = error instanceof ApiError && error.status === 429;
+      if (!isBusy || attempt === BUSY_ATTEMPTS_MAX) throw error;
+      await pause(TYPING_PAUSE_MS * attempt, signal);
+    }
+  }
+}
+
+/** Checks a draft whenever the user stops typing. The setter is for what a dry run finds. */
+export function useFindings(draft: Draft): [Findings, (findings: Findings) => void] {
+  const [findings, setFindings] = useState<Findings>({ problems: [], warnings: [] });
+  useEffect(() => {
+    const stop = new AbortController();
+    const show = (problems: Problem[], warnings: Problem[] = []) => {
+      if (stop.signal.aborted) return;
+      setFindings((old) => (old.draft === draft ? old : { draft, problems, warnings }));
+    };
+    const timer = setTimeout(() => {
+      if (!draft.compose.trim()) return show([]);
+      convert(draft, false, stop.signal).then(
+        (found) => show(found.Problems, found.Warnings),
+        (error) => show([{ Message: messageOf(error) }]),
+      );
+    }, TYPING_PAUSE_MS);
+    return () => {
+      clearTimeout(timer);
+      stop.abort();
+    };
+  }, [draft]);
+  return [findings, setFindings];
+}

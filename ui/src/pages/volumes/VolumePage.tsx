@@ -1,0 +1,52 @@
+import { useResource } from "@/api/resource";
+import { Labels } from "@/components/Badge";
+import { Card, Facts } from "@/components/Card";
+import { Time } from "@/components/Time";
+import { href, path } from "@/router/match";
+import type { PageProps } from "@/router/Routes";
+import { denied } from "@/session/rights";
+import { NodeLink, RemoveButton, UsedBy } from "../common";
+import { POLL_MS } from "../local";
+import { ObjectPage } from "../ObjectPage";
+import { remove, type Volume } from "./volume";
+
+export function VolumePage({ params: { node = "", name = "", tab } }: PageProps) {
+  return (
+    <ObjectPage
+      of={useResource<Volume>(path`/volumes/${name}`, { query: { node }, everyMs: POLL_MS })}
+      list={["Volumes", "/ui/volumes"]}
+      base={href`/volumes/${node}/${name}`}
+      tab={tab}
+      title={(volume) => volume.Name}
+      actions={(volume) => (
+        <RemoveButton
+          denied={denied("volume.remove", volume)}
+          onClick={() => remove(node, volume)}
+        />
+      )}
+    >
+      {(volume) => (
+        <div class="columns">
+          <Card title="Volume">
+            <Facts
+              of={{
+                Node: <NodeLink id={node} />,
+                Driver: volume.Driver,
+                Options: volume.Options && <Labels of={volume.Options} />,
+                Path: volume.Mountpoint && <code>{volume.Mountpoint}</code>,
+                Collection: volume.Collection ?? "/",
+                Labels: <Labels of={volume.Labels} />,
+                Created: <Time at={volume.CreatedAt} />,
+              }}
+            />
+          </Card>
+          <UsedBy
+            uses={(spec) =>
+              spec.TaskTemplate.ContainerSpec.Mounts?.some(({ Source }) => Source === name)
+            }
+          />
+        </div>
+      )}
+    </ObjectPage>
+  );
+}

@@ -1,0 +1,66 @@
+import { del, post } from "@/api/client";
+import type { Labels } from "@/api/types";
+import { openAction } from "@/components/action";
+import type { FieldSpec } from "@/components/Field";
+import { cli, flag } from "@/lib/command";
+import { lines, parsePairs } from "@/lib/pairs";
+import { nodeName } from "@/live/store";
+import { path } from "@/router/match";
+import { LABELS_FIELD, leaveTo, nodeReference } from "../common";
+import { nodeField } from "../local";
+
+export interface Volume {
+  Name: string;
+  Driver: string;
+  Mountpoint: string;
+  CreatedAt: string;
+  Labels: Labels | null;
+  Options: Labels | null;
+  Collection?: string;
+}
+
+export function create(collection: FieldSpec): void {
+  openAction({
+    title: "Create a volume",
+    verb: "Create",
+    fields: {
+      name: { label: "Name", required: true },
+      node: nodeField(),
+      labels: LABELS_FIELD,
+      collection,
+    },
+    command: ({ name, node, labels, collection }) =>
+      cli(
+        "volume create",
+        flag("node", nodeReference(node)),
+        flag("label", lines(labels)),
+        flag("collection", collection),
+        name || "NAME",
+      ),
+    run: async ({ name, node, labels, collection }) => {
+      await post(
+        "/volumes/create",
+        { Name: name, Labels: parsePairs(labels) },
+        { query: { node, collection } },
+      );
+      return `Created ${name} on ${nodeName(node)}.`;
+    },
+  });
+}
+
+export function remove(node: string, { Name }: Volume): void {
+  openAction({
+    title: `Remove ${Name}`,
+    verb: "Remove",
+    danger: true,
+    description:
+      "Its data cannot be restored. A volume cannot be removed while a container uses it.",
+    affects: [`Volume ${Name} on ${nodeName(node)}, with all its files`],
+    command: () => cli("volume rm", flag("node", nodeReference(node)), Name),
+    run: async () => {
+      await del(path`/volumes/${Name}`, { query: { node } });
+      leaveTo("/volumes");
+      return `Removed ${Name}.`;
+    },
+  });
+}
