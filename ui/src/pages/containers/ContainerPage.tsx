@@ -5,11 +5,12 @@ import { Labels, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Time } from "@/components/Time";
+import { cli, flag } from "@/lib/command";
 import { shortId } from "@/lib/format";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
-import { NodeLink, RemoveButton } from "../common";
+import { NodeLink, nodeReference, RemoveButton } from "../common";
 import { POLL_MS } from "../local";
 import { Logs } from "../logs/Logs";
 import { ObjectPage } from "../ObjectPage";
@@ -64,7 +65,7 @@ export function ContainerPage({ params: { node = "", id = "", tab } }: PageProps
             ? denied("container.exec", container)
             : "The container is not running.";
           const command = (shell: string) =>
-            containerCommand("exec -it", targetOf(container), shell);
+            cli("exec", flag("node", nodeReference(node)), targetOf(container).name, shell);
           return reason ? (
             <NoTerminal reason={reason} />
           ) : (

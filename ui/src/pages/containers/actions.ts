@@ -26,8 +26,8 @@ export function containerStatus(state: string): Status {
 
 export const isUp = (state: string) => ["running", "paused", "restarting"].includes(state);
 
-export function containerCommand(verb: string, { node, name }: Target, ...args: string[]): string {
-  return cli(`container ${verb}`, flag("node", nodeReference(node)), name, args);
+export function containerCommand(verb: string, { node, name }: Target): string {
+  return cli(`container ${verb}`, flag("node", nodeReference(node)), name);
 }
 
 async function pull(node: string, image: string): Promise<void> {

@@ -28,7 +28,9 @@ export function TaskTerminal({ service, tasks }: { service: ServiceRow; tasks: T
   const running = sortBy(tasks.filter(isRunning), taskName);
   const task = tasks.find(({ ID }) => ID === queryParam("task")) ?? running[0];
   const id = task?.ID;
-  useEffect(() => id && setQueryParam("task", id), [id]);
+  useEffect(() => {
+    if (id) setQueryParam("task", id);
+  }, [id]);
   const reason = denied("container.exec", service);
   if (reason) return <NoTerminal reason={reason} />;
   if (!tasksById.value) return <Loading />;
