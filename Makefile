@@ -45,10 +45,21 @@ check: setup
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy
 	.venv/bin/lint-imports
+	tools/ui check
 
 fmt: setup
 	.venv/bin/ruff check --fix .
 	.venv/bin/ruff format .
+	tools/ui format
+
+# The web UI in Chromium, against a lab. M selects tests as pytest's -m does: M=capability.
+.PHONY: browser ui-test
+browser: setup
+	@command -v chromium >/dev/null || tools/need chromium
+	@test -x .venv/bin/playwright || $(PY) -m pip install --quiet --disable-pip-version-check --editable '.[ui-test]'
+
+ui-test: browser
+	$(PY) -m pytest -rs tests/ui -m '$(M)'
 
 # Seeded runs of a whole node with pretended containers, crashes and restarts; of several managers.
 sim: setup
@@ -59,7 +70,7 @@ mutants: setup
 	PYTHONHASHSEED=0 $(PY) tests/mutation/run.py --sample $(MUTANTS)
 
 # One benchmark, as a line of JSON; NAME=raft runs tests/bench/measure_raft.py with OPTIONS.
-bench: setup
+bench: setup $(if $(filter ui,$(NAME)),browser)
 	@$(PY) tests/bench/measure_$(NAME).py $(OPTIONS)
 
 # Compares Swarm with Debian 13's Docker Swarm, which it downloads once: tests/bench/README.md.
@@ -159,5 +170,5 @@ gen: setup
 	SWARM_REWRITE=1 $(PY) -m pytest tests/golden tests/unit
 
 clean:
-	rm -rf .venv dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf .venv dist ui/node_modules engine/ui/static .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from engine.registry.sessions import Uploads
     from engine.signin.oidc import OidcClient
     from engine.signin.throttle import Throttle
-    from engine.ui.compose import Conversions
+    from engine.ui.conversions import Conversions
 
 
 class WebState:
@@ -76,7 +76,7 @@ class WebState:
     @cached_property
     def conversions(self) -> Conversions:
         """The compose files that wait to be read."""
-        from engine.ui.compose import Conversions  # noqa: PLC0415 -- loaded at first use
+        from engine.ui.conversions import Conversions  # noqa: PLC0415 -- loaded at first use
 
         return Conversions()
 

@@ -1,21 +1,13 @@
 """The route that converts a compose file to a deployment, for clients that cannot do it.
 
-YAML can take seconds and much memory, and PyYAML's parser holds the GIL, so a child process reads
-it. Nothing is stored; the client sends the result to the route that deploys.
+Nothing is stored; the client sends the result to the route that deploys.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
-import sys
-from collections import Counter
-from collections.abc import AsyncIterator
-from pathlib import Path
 
 import msgspec
-import structlog
 from aiohttp import web
 
 from engine.convert.compose import WireCompose, WireConverted, WireProblem
@@ -24,77 +16,13 @@ from engine.gate.call import principal_of
 from engine.gate.rights import rights_of
 from engine.requests import BACKEND, asked_of, json_response
 from engine.routes.distribution import described_image
+from engine.ui.conversions import in_child
 from engine.webstate import WEB
-from proto.errors import InvalidError, SwarmError, TooManyRequestsError, UnavailableError, reason_of
+from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.references import has_host, parse_reference
 from proto.stacks import check_stack_name
 
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
-CONVERSION_SECONDS_MAX = 60.0
-CALLER_CONVERSIONS_MAX = 2
-CONVERSIONS_MAX = 16
-"""How many conversions may wait on a manager; one runs at a time."""
 RESOLVE_SECONDS_MAX = 60.0
-
-_PACKAGES = Path(__file__).parents[2]
-_PROGRAM = (
-    "import sys; sys.path.append(sys.argv[1]); from engine.ui.composechild import main; main()"
-)
-_INHERITED = ("PYTHON", "LD_LIBRARY_PATH")
-
-
-class Conversions:
-    """The queue of one manager."""
-
-    def __init__(self) -> None:
-        """Begin without conversions."""
-        self._lock = asyncio.Lock()
-        self._waiting: Counter[str] = Counter()
-
-    @contextlib.asynccontextmanager
-    async def turn(self, caller: str) -> AsyncIterator[None]:
-        """Wait until no other conversion runs.
-
-        Raises:
-            TooManyRequestsError: too many are waiting.
-        """
-        waiting = self._waiting
-        if waiting[caller] >= CALLER_CONVERSIONS_MAX or waiting.total() >= CONVERSIONS_MAX:
-            raise TooManyRequestsError("too many compose files are being read: try again")
-        waiting[caller] += 1
-        try:
-            async with self._lock:
-                yield
-        finally:
-            self._waiting -= Counter([caller])
-
-
-async def _in_child(job: bytes) -> bytes:
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-c", _PROGRAM, str(_PACKAGES)),
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.DEVNULL,  # A traceback may quote the file.
-        cwd="/",
-        env={name: value for name, value in os.environ.items() if name.startswith(_INHERITED)},
-    )
-    try:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(CONVERSION_SECONDS_MAX):
-                output, _ = await process.communicate(job)
-            if process.returncode == 0:
-                return output
-        log.warning("compose_file_not_converted", exit_code=process.returncode)
-        raise InvalidError(
-            "the compose file could not be read within the limits of time and memory: split it, "
-            "or use swarm stack deploy"
-        )
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                process.kill()
-        await process.wait()
 
 
 async def convert(request: web.Request) -> web.StreamResponse:
@@ -103,7 +31,7 @@ async def convert(request: web.Request) -> web.StreamResponse:
     check_stack_name(stack)
     allowed = request.app[BACKEND].control().cluster.get().spec.allowed
     async with request.app[WEB].conversions.turn(principal_of(request).id):
-        output = await _in_child(msgspec.json.encode((stack, asked, allowed)))
+        output = await in_child(msgspec.json.encode((stack, asked, allowed)))
     if not asked.resolve_images or not rights_of(request).may_ask("registry.inspect"):
         return web.Response(body=output, content_type="application/json")
     result = msgspec.json.decode(output, type=WireConverted)

@@ -4,6 +4,7 @@ The test of the lowest versions needs only PyPI, and is part of CI.
 """
 
 import re
+import shutil
 import sys
 import tomllib
 
@@ -45,7 +46,7 @@ def wheel(tmp_path_factory):
     return next(place.glob("*.whl"))
 
 
-def check_node(programs):
+def check_node(programs, *, has_ui=True):
     """Run a published service with a filled volume, a secret and DNS, across a daemon restart."""
     with manager_of(programs) as host:
         assert str(programs.resolve().parent) in host.sh(f"cat /proc/{host.daemon_pid}/cmdline")
@@ -60,6 +61,10 @@ def check_node(programs):
         eventually(lambda: host.sh(f"{inside} || true") == f"sesame\n{PAGE}", "exec works")
         assert host.sh("swarm service ps -q app_web") == tasks
         assert host.sh("docker run --rm web:1 echo alone") == "alone\n"
+        enabled = host.sh("swarm web enable 2>&1")
+        assert ("Setup link:" in enabled, "install Node.js" in enabled) == (has_ui, not has_ui)
+        page = host.sh("curl -sk --noproxy '*' https://127.0.0.1:8443/ui/")
+        assert ("/ui/assets/" in page) == has_ui
         host.sh("swarm stack rm app")
         eventually(lambda: not host.sh("docker ps -aq"), "the task is removed")
         host.kill_daemon("TERM")
@@ -79,6 +84,18 @@ def test_pipx_installs_a_wheel_on_conda_forge_python(version, wheel, tmp_path):
 def test_pipx_installs_a_git_url(tmp_path):
     """The last commit, on the machine's own Python."""
     check_node(pipx_install(f"git+file://{ROOT}", sys.executable, tmp_path))
+
+
+def test_a_git_url_works_without_npm(tmp_path, monkeypatch):
+    """The cluster lacks only the web UI."""
+    tools = tmp_path / "tools"
+    tools.mkdir()
+    for name in ("git", "uname"):
+        (tools / name).symlink_to(shutil.which(name))
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", str(tools))
+        programs = pipx_install(f"git+file://{ROOT}", sys.executable, tmp_path)
+    check_node(programs, has_ui=False)
 
 
 def test_lowest_dependency_versions_work(wheel, tmp_path):

@@ -1,0 +1,89 @@
+"""Runs the conversions of compose files in child processes, one at a time.
+
+YAML can take seconds and much memory, and PyYAML's parser holds the GIL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+from collections import Counter
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import structlog
+
+from proto.errors import InvalidError, TooManyRequestsError
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+CONVERSION_SECONDS_MAX = 60.0
+CALLER_CONVERSIONS_MAX = 2
+CONVERSIONS_MAX = 16
+"""How many conversions may wait on a manager; one runs at a time."""
+
+_PACKAGES = Path(__file__).parents[2]
+_PROGRAM = (
+    "import sys; sys.path.append(sys.argv[1]); from engine.ui.composechild import main; main()"
+)
+_INHERITED = ("PYTHON", "LD_LIBRARY_PATH")
+
+
+class Conversions:
+    """The queue of one manager."""
+
+    def __init__(self) -> None:
+        """Begin without conversions."""
+        self._lock = asyncio.Lock()
+        self._waiting: Counter[str] = Counter()
+
+    @contextlib.asynccontextmanager
+    async def turn(self, caller: str) -> AsyncIterator[None]:
+        """Wait until no other conversion runs.
+
+        Raises:
+            TooManyRequestsError: too many are waiting.
+        """
+        waiting = self._waiting
+        if waiting[caller] >= CALLER_CONVERSIONS_MAX or waiting.total() >= CONVERSIONS_MAX:
+            raise TooManyRequestsError("too many compose files are being read: try again")
+        waiting[caller] += 1
+        try:
+            async with self._lock:
+                yield
+        finally:
+            self._waiting -= Counter([caller])
+
+
+async def in_child(job: bytes) -> bytes:
+    """Return the output of `composechild` for an input.
+
+    Raises:
+        InvalidError: it has exceeded a limit.
+    """
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-c", _PROGRAM, str(_PACKAGES)),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.DEVNULL,  # A traceback may quote the file.
+        cwd="/",
+        env={name: value for name, value in os.environ.items() if name.startswith(_INHERITED)},
+    )
+    try:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CONVERSION_SECONDS_MAX):
+                output, _ = await process.communicate(job)
+            if process.returncode == 0:
+                return output
+        log.warning("compose_file_not_converted", exit_code=process.returncode)
+        raise InvalidError(
+            "the compose file could not be read within the limits of time and memory: split it, "
+            "or use swarm stack deploy"
+        )
+    finally:
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
+        await process.wait()
