@@ -2,7 +2,7 @@
 
 import type { ClusterNode, Port, ServiceRow, TaskRow } from "@/api/types";
 import type { Status } from "@/components/Badge";
-import { capitalize } from "@/lib/format";
+import { capitalize, plural } from "@/lib/format";
 import { groupBy, sortBy } from "@/lib/lists";
 
 const FAILED = new Set(["failed", "rejected", "orphaned"]);
@@ -73,6 +73,15 @@ export function serviceStatus(service: ServiceRow, tasks: readonly TaskRow[]): S
   }
   if (Running < Desired) return { tone: "busy", label: "Starting" };
   return Desired ? { tone: "good", label: "Running" } : { tone: "plain", label: "No tasks" };
+}
+
+/** Whether an update or a rollback has begun and not ended. It may be paused. */
+export const isUpdating = (service: ServiceRow) =>
+  Object.hasOwn(UPDATES, service.UpdateState ?? "");
+
+export function updateProgress(service: ServiceRow, tasks: readonly TaskRow[]): string {
+  const done = tasks.filter((task) => isRunning(task) && task.UpToDate).length;
+  return `${done} of ${plural(service.Desired ?? 0, "task")} replaced`;
 }
 
 export const needsAttention = ({ tone }: Status) => tone === "bad" || tone === "warn";

@@ -2,7 +2,14 @@ import { CircleCheck } from "lucide-preact";
 import { StatusBadge } from "@/components/Badge";
 import { Card } from "@/components/Card";
 import { Empty } from "@/components/Empty";
-import { needsAttention, serviceProblem, serviceStatus } from "@/live/status";
+import { capitalize } from "@/lib/format";
+import {
+  isUpdating,
+  needsAttention,
+  serviceProblem,
+  serviceStatus,
+  updateProgress,
+} from "@/live/status";
 import { services, tasksOf } from "@/live/store";
 import { href } from "@/router/match";
 
@@ -10,9 +17,11 @@ const SHOWN_MAX = 6;
 
 export function Attention() {
   const troubled = services.value.filter((s) => needsAttention(serviceStatus(s, tasksOf(s))));
+  const updating = services.value.filter((s) => isUpdating(s) && !troubled.includes(s));
+  const shown = [...troubled, ...updating].slice(0, SHOWN_MAX);
   return (
     <Card
-      title="Services that need attention"
+      title="Failing and changing services"
       flush
       actions={
         troubled.length > SHOWN_MAX && (
@@ -20,16 +29,19 @@ export function Attention() {
         )
       }
     >
-      {troubled.length ? (
+      {shown.length ? (
         <ul class="items">
-          {troubled.slice(0, SHOWN_MAX).map((service) => (
+          {shown.map((service) => (
             <li key={service.ID}>
               <div class="grow">
                 <a href={href`/services/${service.Name}`}>
                   <strong>{service.Name}</strong>
                 </a>
                 <p class="muted">
-                  {serviceProblem(service, tasksOf(service)) ?? service.UpdateMessage}
+                  {capitalize(
+                    serviceProblem(service, tasksOf(service)) ??
+                      updateProgress(service, tasksOf(service)),
+                  )}
                 </p>
               </div>
               <StatusBadge status={serviceStatus(service, tasksOf(service))} />

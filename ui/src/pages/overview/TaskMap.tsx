@@ -38,15 +38,16 @@ export function TaskMap() {
   const matches = matcher(search);
   const wanted = new Set(services.value.filter((s) => matches(s.Name)).map(({ ID }) => ID));
   const nowMs = Math.max(now.value, Date.now());
-  // A user may have tasks on nodes that they cannot see. Tasks without a node come first.
-  const ids = new Set(["", ...nodes.value.map(({ ID }) => ID), ...tasksByNode.value.keys()]);
+  // A user may have tasks on nodes that they cannot see.
+  const ids = new Set([...nodes.value.map(({ ID }) => ID), ...tasksByNode.value.keys()]);
   const groups = [...ids]
     .map((id) => {
       const all = tasksByNode.value.get(id) ?? [];
       return { id, tasks: all.filter((t) => wanted.has(t.ServiceID) && isOnMap(t, nowMs)) };
     })
     .filter(({ id, tasks }) => tasks.length || (!search && nodesById.value?.has(id)));
-  const shown = groups.slice(0, NODES_MAX);
+  const placed = groups.filter(({ id }) => id);
+  const shown = [...placed.slice(0, NODES_MAX), ...groups.filter(({ id }) => !id)];
   const isNamed = shown.every(({ tasks }) => tasks.length <= NAMED_TILES_MAX);
   return (
     <Card title="Tasks on nodes" actions={<SearchBox label="Filter by service" />}>
@@ -72,8 +73,8 @@ export function TaskMap() {
             {label}
           </span>
         ))}
-        {groups.length > NODES_MAX && (
-          <a href="/ui/nodes">{groups.length - NODES_MAX} more nodes</a>
+        {placed.length > NODES_MAX && (
+          <a href="/ui/nodes">{placed.length - NODES_MAX} more nodes</a>
         )}
       </div>
     </Card>
@@ -89,7 +90,7 @@ function NodeBox(props: { id: string; tasks: TaskRow[]; limit: number; isNamed: 
   const picked = sortBy(pickTiles(tasks, props.limit), taskName);
   const role = isLeader ? "Leader" : node && (node.ManagerStatus ? "Manager" : "Worker");
   return (
-    <div class={`map-node ${id ? (status?.tone ?? "good") : "warn"}`}>
+    <div class={`map-node ${id ? (status?.tone ?? "good") : "warn waiting"}`}>
       <div class="map-node-name">
         <Icon />
         <strong class="truncate">{id ? <NodeLink id={id} /> : "Waiting for a node"}</strong>

@@ -4,7 +4,7 @@ import { Button } from "@/components/Button";
 import { Notice } from "@/components/Notice";
 import { capitalize } from "@/lib/format";
 import { groupBy } from "@/lib/lists";
-import { isRunning, isWanted, serviceProblem, serviceStatus } from "@/live/status";
+import { isUpdating, isWanted, serviceProblem, serviceStatus, updateProgress } from "@/live/status";
 import { tasksOf } from "@/live/store";
 import { denied } from "@/session/rights";
 import { steerUpdate } from "./actions";
@@ -12,17 +12,15 @@ import { steerUpdate } from "./actions";
 const NODES_NAMED_MAX = 5;
 
 export function UpdateProgress({ service }: { service: ServiceRow }) {
-  const state = service.UpdateState ?? "";
-  const isPaused = state.endsWith("paused");
-  if (!isPaused && state !== "updating" && state !== "rollback_started") return null;
+  if (!isUpdating(service)) return null;
+  const isPaused = service.UpdateState?.endsWith("paused");
   const tasks = tasksOf(service);
-  const done = tasks.filter((task) => isRunning(task) && task.UpToDate).length;
   const { tone, label } = serviceStatus(service, tasks);
   const shared = { small: true, denied: denied("service.update", service) };
   return (
     <Notice
       tone={tone}
-      title={`${label}: ${done} of ${service.Desired ?? 0} tasks replaced`}
+      title={`${label}: ${updateProgress(service, tasks)}`}
       actions={
         <>
           <Button {...shared} onClick={() => steerUpdate(service, isPaused ? "resume" : "pause")}>
@@ -34,7 +32,7 @@ export function UpdateProgress({ service }: { service: ServiceRow }) {
         </>
       }
     >
-      {capitalize(service.UpdateMessage ?? "")}
+      {isPaused && capitalize(service.UpdateMessage ?? "")}
     </Notice>
   );
 }

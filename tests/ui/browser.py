@@ -1,0 +1,144 @@
+"""Chromium in the network of a lab, and what the tests do with a page of the UI."""
+
+import contextlib
+import shlex
+from pathlib import Path
+
+from playwright.sync_api import expect, sync_playwright
+
+from tests import needs
+
+ROOT = Path(__file__).parents[2]
+AXE = ROOT / "ui/node_modules/axe-core/axe.min.js"
+DEADLINE_MS = 90_000
+DESKTOP, PHONE = {"width": 1360, "height": 850}, {"width": 390, "height": 800}
+_FLAGS = [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--no-proxy-server",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+]
+
+
+@contextlib.contextmanager
+def chromium(lab):
+    """Provide a browser that reaches the hosts of a lab, and nothing else."""
+    launcher = lab.data / "chromium"
+    command = shlex.join(lab.switch().enter([needs.program("chromium")]))
+    launcher.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+    launcher.chmod(0o700)
+    expect.set_options(timeout=DEADLINE_MS)
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=launcher, args=_FLAGS)
+        with contextlib.closing(browser):
+            yield browser
+
+
+class Tab:
+    """A page in a browser profile of its own. `errors` has what must never happen on any page."""
+
+    def __init__(self, browser, origin, **options):
+        options = {"viewport": DESKTOP, "reduced_motion": "reduce", **options}
+        self.origin, self.errors = origin, []
+        self.context = browser.new_context(ignore_https_errors=True, **options)
+        self.context.set_default_timeout(DEADLINE_MS)
+        self.page = self.context.new_page()
+        self.page.on("pageerror", lambda error: self.errors.append(error.stack or error.message))
+        self.page.on("console", self._logged)
+        self.page.on("request", self._requested)
+        self.main = self.page.get_by_role("main")
+        self.dialog = self.page.get_by_role("dialog")
+
+    def _logged(self, message):
+        # The browser logs each failed request, which the UI expects and handles.
+        is_request = message.text.startswith(("Failed to load resource", "WebSocket connection"))
+        if message.type == "error" and not is_request:
+            self.errors.append(message.text)
+
+    def _requested(self, request):
+        if not request.url.removeprefix("blob:").startswith(f"{self.origin}/"):
+            self.errors.append(f"request to another host: {request.url}")
+
+    def open(self, path):
+        """Load a page, given its path below /ui."""
+        self.page.goto(f"{self.origin}/ui{path}")
+
+    def sign_in(self, name, password):
+        """Sign in, and wait for the overview."""
+        self.open("/")
+        self.page.get_by_label("User name").fill(name)
+        self.page.get_by_label("Password").fill(password)
+        self.button("Sign in").click()
+        self.wait_for("Overview")
+
+    def wait_for(self, title):
+        """Wait for the page with a title."""
+        expect(self.page.get_by_role("heading", level=1)).to_have_text(title)
+
+    def go(self, entry):
+        """Follow a link of the sidebar."""
+        menu = self.page.get_by_role("navigation", name="Main")
+        menu.get_by_role("link", name=entry, exact=True).click()
+
+    def section(self, name):
+        """Choose one of the page's tabs."""
+        tabs = self.page.get_by_role("navigation", name="Sections")
+        tabs.get_by_role("link", name=name, exact=True).click()
+
+    def button(self, name):
+        """Return a button of the page."""
+        return self.main.get_by_role("button", name=name, exact=True)
+
+    def link(self, name):
+        """Return the first link of the page with this name."""
+        return self.main.get_by_role("link", name=name, exact=True).first
+
+    def row(self, text):
+        """Return the table rows that contain a text."""
+        return self.main.locator("tbody tr").filter(has_text=text)
+
+    def fill(self, values):
+        """Fill in the open dialog, given values by the labels of its fields."""
+        for label, value in values.items():
+            field = self.dialog.get_by_label(label, exact=True)
+            if isinstance(value, bool):
+                field.set_checked(value)
+            elif field.evaluate("field => field.tagName") == "SELECT":
+                field.select_option(value)
+            else:
+                field.fill(value)
+
+    def submit(self):
+        """Confirm the open dialog and wait until it has closed. Return its CLI command."""
+        command = self.dialog.locator(".command code").last.inner_text()
+        self.dialog.locator("button[type=submit]").click()
+        self.page.locator("dialog:not(:has([role=alert]))").wait_for(state="detached")
+        assert self.dialog.get_by_role("alert").all_inner_texts() == []
+        return command
+
+    def act(self, button, values=None):
+        """Press a button, and fill in and confirm its dialog. Return its CLI command."""
+        self.button(button).click()
+        self.fill(values or {})
+        return self.submit()
+
+    def write_compose(self, text):
+        """Replace the text of the compose editor."""
+        self.page.get_by_role("textbox", name="Compose file").click()
+        self.page.keyboard.press("Control+a")
+        self.page.keyboard.insert_text(text)
+
+    def violations(self):
+        """Return the serious and critical violations that axe finds on the page."""
+        if not self.page.evaluate("'axe' in window"):
+            self.page.evaluate(AXE.read_text())
+        found = self.page.evaluate("axe.run({resultTypes: ['violations'], preload: false})")
+        return [
+            f"{rule['id']}: {node['html']}: {node['failureSummary']}"
+            for rule in found["violations"]
+            if rule["impact"] in {"serious", "critical"}
+            for node in rule["nodes"]
+        ]

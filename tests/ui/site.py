@@ -1,0 +1,38 @@
+"""A lab whose managers serve the UI."""
+
+from tests.ui.browser import ROOT
+
+PORT = 8443
+PASSWORD = "correct horse battery"
+
+
+class Site:
+    """A cluster with the HTTPS port, and no user yet."""
+
+    def __init__(self, cluster):
+        assert (ROOT / "engine/ui/static/index.html").exists(), "build the UI with: make setup"
+        self.cluster = cluster
+        # On a busy machine, no node may count as down: its tasks would be replaced.
+        self.swarm("update", "--dispatcher-heartbeat", "20s")
+        output = self.swarm("web", "enable", "--port", str(PORT))
+        self.setup_path = "/setup" + output.partition("/ui/setup")[2].partition("\n")[0]
+
+    def swarm(self, *arguments, **options):
+        """Run `swarm` as an administrator, and return its output."""
+        return self.cluster.swarm("m1", *arguments, **options).stdout
+
+    def get(self, path, host="m1"):
+        """Read from the API as an administrator."""
+        return self.cluster.api(host, "GET", path)
+
+    def post(self, path, body=None):
+        """Make a change as an administrator."""
+        return self.cluster.api("m1", "POST", path, body)
+
+    def origin(self, manager="m1"):
+        """Return the address of a manager's HTTPS port."""
+        return f"https://{self.cluster.host(manager).address}:{PORT}"
+
+    def add_user(self, name, *, is_admin=False):
+        """Create a user with `PASSWORD`."""
+        self.post("/access/v1/users", {"Name": name, "Password": PASSWORD, "IsAdmin": is_admin})
