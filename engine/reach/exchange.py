@@ -54,7 +54,7 @@ class NodeResponse:
         try:
             while is_until_end and (data := await reader.read(_PIECE_BYTES)):
                 yield data
-            while left or (is_chunked and (left := int(await reader.readline(), 16)) > 0):
+            while left or (is_chunked and (left := await self._chunk_size())):
                 if not (data := await reader.read(min(left, _PIECE_BYTES))):
                     raise UnavailableError(_LOST)
                 left -= len(data)
@@ -63,6 +63,12 @@ class NodeResponse:
                     await reader.readline()
         except (ConnectionError, ValueError):
             raise UnavailableError(_LOST) from None
+
+    async def _chunk_size(self) -> int:
+        size = int(await self._reader.readline(), 16)
+        if size < 0:
+            raise UnavailableError(_LOST)
+        return size
 
     async def read(self) -> bytes:
         """Return the whole body.

@@ -6,6 +6,7 @@ import contextlib
 import re
 import unicodedata
 from collections.abc import Iterator
+from urllib.parse import urlsplit
 
 import structlog
 from aiohttp import web
@@ -95,7 +96,7 @@ def _asking(request: web.Request, provider: IdentityProvider, penalty: float) ->
 
 def _check_flow(redirect: str, **texts: str) -> None:
     # The provider accepts only the hosts that are registered with it.
-    is_ui = is_https_url(redirect) and redirect.split("/", 3)[3:] == [UI_CALLBACK_PATH[1:]]
+    is_ui = is_https_url(redirect) and urlsplit(redirect)[2:4] == (UI_CALLBACK_PATH, "")
     if not is_ui and not is_loopback_url(redirect):
         raise InvalidError(
             "the redirect URI must be an http:// URL with a loopback address, or an https:// URL "

@@ -1,6 +1,7 @@
 """A worker's volumes, containers and tasks through the manager: for users, and for a browser."""
 
 import json
+import re
 import subprocess
 import sys
 from functools import partial
@@ -10,6 +11,8 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from engine.app import ROUTES
+from engine.gate.targets import Scope
 from engine.reach.mandate import Mandate, header_of
 from proto.signatures.keys import public_pem
 from tests.bundles import Bundle
@@ -24,14 +27,14 @@ IDLE = {"Image": IMAGE, "Cmd": ["sleep", "10000"], "StopTimeout": 0}
 
 
 class Member:
-    """A user with Restricted Control on a collection, and an image in the cluster's store."""
+    """A user with a role on a collection, and an image in the cluster's store."""
 
-    def __init__(self, cluster, name, collection):
+    def __init__(self, cluster, name, collection, role="restricted-control"):
         self.cluster, self.folder = cluster, cluster.lab.data / f"bundle-{name}"
         self.image, at = f"{name}/app:1", f"collection={collection}"
         cluster.api("m1", "POST", f"/images/{IMAGE}/tag?repo={name}/app&tag=1&{at}")
         cluster.swarm("m1", "image", "publish", "--collection", collection, self.image)
-        user(cluster, name, "restricted-control", collection)
+        user(cluster, name, role, collection)
         self.bundle = Bundle(self.folder)
 
     def ask(self, method, path, body=None, node="w1"):
@@ -126,18 +129,18 @@ def test_a_user_manages_a_workers_containers_and_volumes(cluster, alice, vault):
 
 
 def test_another_teams_objects_look_absent(cluster, alice, vault):
-    """Also for a caller who sends a mandate of their own."""
-    for method, path in (
-        ("GET", "/containers/%s/json"),
-        ("GET", "/containers/%s/logs?stdout=1"),
-        ("POST", "/containers/%s/stop"),
-        ("DELETE", "/containers/%s?force=1"),
-        ("GET", "/volumes/%s"),
-        ("DELETE", "/volumes/%s"),
-    ):
-        status, text = alice.ask(method, path % vault)
-        assert (status, text.replace(vault, "absent")) == alice.ask(method, path % "absent")
-        assert status == 404
+    """On each route, and also for a caller who sends a mandate of their own."""
+    command = cluster.api("m1", "POST", "/containers/vault/exec?node=w1", {"Cmd": ["true"]})["Id"]
+    routes = [r for r in ROUTES if r.reaches_nodes and r.resource.scope is Scope.EXISTING]
+    assert len(routes) > 25
+    full = Member(cluster, "erin", SHOP, "full-control")
+    for route in routes:
+        answers = []
+        for name in (command if route.path.startswith("/exec/") else vault, "absent"):
+            path = re.sub(r"\{\w+\}", name, route.pattern)
+            status, text = full.ask(route.method, f"{path}?force=1&collection={SHOP}")
+            answers.append((status, text.replace(name, "NAME")))
+        assert (answers[0], answers[0][0]) == (answers[1], 404), route.path
     connection = alice.bundle.connect(cluster.host("m1"))
     with connection, connection.makefile("rb") as response:
         forged = f"Swarm-Mandate: {header_of(Mandate(is_admin=True))}"

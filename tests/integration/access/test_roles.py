@@ -300,8 +300,8 @@ def wrong_on_foreign(world, bundle):
         if route.action in ADMIN_ONLY or route.audience is Audience.SIGN_IN:
             continue
         if route.resource.scope is Scope.EXISTING or route in ON_OBJECTS:
-            if route.resource.kind == "role":
-                continue  # Everybody sees all roles.
+            if route.resource.kind == "role" or route.path.endswith("/convert"):
+                continue  # Everybody sees all roles, and a conversion looks at no stack.
             foreign, absent = (world.ask(bundle, route, word) for word in ("foreign", "absent"))
             if route.action == "stack.deploy" and foreign[0] == 409:
                 continue  # Its name is taken.

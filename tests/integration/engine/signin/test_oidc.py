@@ -213,3 +213,18 @@ async def test_public_client_follows_a_new_key_and_reads_user_info(web, provider
     form = dict(provider.requests)["/token_endpoint"]
     assert (form["code_verifier"], form["client_id"]) == (VERIFIER, "swarm")
     assert "/own" not in dict(provider.requests)
+
+
+async def test_a_browser_returns_only_to_the_page_of_the_ui(web, issuer):
+    """The provider checks the host against those that are registered with it."""
+    await web.admin("POST", "/providers/v1", settings(issuer))
+    for redirect, status in (
+        (f"{web.url}/ui/oidc", 200),
+        (f"{web.url}/ui/oidc?next=x", 400),
+        (f"{web.url}/other/ui/oidc", 400),
+        (f"{web.url}?/ui/oidc", 400),
+        ("http://swarm.example/ui/oidc", 400),
+    ):
+        flow = {"RedirectURI": redirect, "State": VERIFIER, "CodeChallenge": VERIFIER}
+        answer = await web.ask("POST", "/signin/v1/authorization", {"Provider": "sso", **flow})
+        assert answer.status == status, redirect
