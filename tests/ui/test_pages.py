@@ -71,6 +71,7 @@ def faults_of(tab, name):
 
 
 def test_pages_are_accessible_and_fit_the_screen(site, admin, tmp_path):
+    """With real workloads, axe finds no serious violation and nothing scrolls sideways."""
     deploy_samples(site, tmp_path)
     _eventually(lambda: site.get("/volumes?node=*")["Volumes"])
     faults = []
@@ -82,6 +83,7 @@ def test_pages_are_accessible_and_fit_the_screen(site, admin, tmp_path):
 
 
 def test_dialogs_and_the_entrance_are_accessible(site, admin, new_tab):
+    """The same holds for forms, and for the pages that need no account."""
     faults = []
     for path, button in (("/nodes", "Add node"), ("/containers", "Run container")):
         admin.open(path)

@@ -21,3 +21,11 @@ export function specDiff(before: object, after: object): string[] {
     ...[...next].filter((line) => !old.has(line)).map((line) => `+ ${line}`),
   ].sort((a, b) => member(a).localeCompare(member(b)));
 }
+
+/** Rewrites a line of a deployment's plan as removed and added lines, if it is in a known form. */
+export function planDiff(line: string): string[] {
+  const [, name, before, after] = /^([^\s:]+): ("[^"]*"|\S+) becomes (.+)$/.exec(line) ?? [];
+  if (name) return [`- ${name}: ${before}`, `+ ${name}: ${after}`];
+  const [, value, verb] = /^([^\s:+-][^\s:]*: .+) is (added|removed)$/.exec(line) ?? [];
+  return [value ? `${verb === "added" ? "+" : "-"} ${value}` : line];
+}

@@ -26,7 +26,7 @@ function save(name: string, lines: readonly LogLine[]): void {
   URL.revokeObjectURL(link.href);
 }
 
-export function Logs(props: { path: string; node?: string; name: string; command: string }) {
+export function Logs(props: { path: string; node?: string; name: string; command?: string }) {
   const log = useLog(props.path, props.node);
   // While the user reads earlier lines, these stay as they are, and new ones are only collected.
   const [held, hold] = useState<readonly LogLine[] | undefined>(undefined);
@@ -68,7 +68,7 @@ export function Logs(props: { path: string; node?: string; name: string; command
           placeholder={log.lines.length ? "No line matches." : "No output yet."}
         />
       </section>
-      <Command text={props.command} />
+      {props.command && <Command text={props.command} />}
     </>
   );
 }

@@ -1,4 +1,4 @@
-import { Pencil, Play, RotateCw, Scaling, Square, Undo2 } from "lucide-preact";
+import { ChevronsUpDown, Pencil, Play, RotateCw, Square, Undo2 } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import type { Service, ServiceRow } from "@/api/types";
 import { StatusBadge } from "@/components/Badge";
@@ -60,7 +60,9 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
       {!tab && (
         <>
           <Problem service={row} />
-          <Usage scope={{ service: row.ID }} denied={denied("container.stats", row)} />
+          {Boolean(row.Running) && (
+            <Usage scope={{ service: row.ID }} denied={denied("container.stats", row)} />
+          )}
           <TaskTable tasks={tasks} />
         </>
       )}
@@ -90,7 +92,7 @@ function Actions({ row, service }: { row: ServiceRow; service: Service | undefin
   return (
     <>
       {row.Mode === "replicated" && (
-        <Button icon={Scaling} denied={cannotScale(row)} onClick={() => scale(row)}>
+        <Button icon={ChevronsUpDown} denied={cannotScale(row)} onClick={() => scale(row)}>
           Scale
         </Button>
       )}

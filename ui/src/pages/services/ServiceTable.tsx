@@ -1,4 +1,4 @@
-import { RotateCw, Scaling, ScrollText } from "lucide-preact";
+import { ChevronsUpDown, RotateCw, ScrollText } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import type { ServiceRow } from "@/api/types";
 import { Meter, StatusBadge } from "@/components/Badge";
@@ -91,7 +91,7 @@ function rowActions(service: ServiceRow) {
       />
       <Button
         {...look}
-        icon={Scaling}
+        icon={ChevronsUpDown}
         label={`Scale ${service.Name}`}
         denied={cannotScale(service)}
         onClick={() => scale(service)}

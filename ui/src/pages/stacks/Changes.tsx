@@ -1,6 +1,7 @@
 import { Badge, type Tone } from "@/components/Badge";
 import { Diff } from "@/components/Diff";
 import { Notice } from "@/components/Notice";
+import { planDiff } from "@/lib/diff";
 import { capitalize } from "@/lib/format";
 import type { Change } from "./types";
 
@@ -23,7 +24,10 @@ export function Changes({ changes, warnings = [] }: { changes: Change[]; warning
       {changes.length ? (
         <ul class="items changes" aria-label="Changes">
           {changes.map(({ Kind, Name, Action, ReplacesTasks, NewContents = [], Details = [] }) => {
-            const lines = [...Details, ...NewContents.map((file) => `${file}: new content`)];
+            const lines = [
+              ...Details.flatMap(planDiff),
+              ...NewContents.map((file) => `${file}: new content`),
+            ];
             return (
               <li key={`${Kind} ${Name}`}>
                 <div class="row">

@@ -33,6 +33,7 @@ const look = EditorView.theme({
   "&.cm-editor .cm-gutters": { border: "0", background: "var(--surface)", color: "var(--muted)" },
   "&.cm-editor .cm-activeLine": { background: "none" },
   "&.cm-focused .cm-activeLine": { background: "#8881" },
+  "&.cm-editor .cm-line": { paddingLeft: "14px" },
   ".cm-placeholder": { color: "var(--muted)" },
   "&.cm-editor .cm-tooltip": {
     border: "1px solid var(--border-strong)",

@@ -91,7 +91,7 @@ function Details(props: { stack: string; revision: number; denied: string | unde
       <Loaded of={details}>
         {({ ComposeFiles }) =>
           Object.entries(ComposeFiles).map(([name, text]) => (
-            <Card key={name} title={`${name} of revision ${revision}`}>
+            <Card key={name} title={`${name.split("/").pop()} of revision ${revision}`}>
               <Code text={text} />
             </Card>
           ))

@@ -4,7 +4,6 @@ import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Loaded } from "@/components/Notice";
 import { type Link, Page } from "@/components/Page";
-import { cli } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { servicesById, servicesByStack, tasksOf } from "@/live/store";
 import { href, path } from "@/router/match";
@@ -66,13 +65,7 @@ export function StackPage({ params: { name = "", tab } }: PageProps) {
       {!tab && <ServiceTable rows={services} empty={null} />}
       {!tab && first && <Usage scope={{ stack: name }} denied={denied("container.stats", first)} />}
       {tab === "tasks" && <TaskTable tasks={services.flatMap(tasksOf)} />}
-      {tab === "logs" && (
-        <Logs
-          path={path`/stacks/v1/${name}/logs`}
-          name={name}
-          command={cli("service logs --follow", first?.Name ?? "SERVICE")}
-        />
-      )}
+      {tab === "logs" && <Logs path={path`/stacks/v1/${name}/logs`} name={name} />}
       {tab === "revisions" && (
         <Loaded of={history}>
           {(rows) => (

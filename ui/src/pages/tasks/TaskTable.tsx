@@ -38,10 +38,14 @@ export function TaskTable({ tasks, hideNode }: { tasks: readonly TaskRow[]; hide
       columns={[
         {
           title: "Task",
-          width: "24%",
-          wrap: true,
           value: taskName,
-          cell: (task) => <a href={href`/tasks/${task.ID}`}>{taskName(task)}</a>,
+          wrap: true,
+          cell: (task) => (
+            <>
+              <a href={href`/tasks/${task.ID}`}>{taskName(task)}</a>
+              <small class="narrow-only">{reasonOf(task)}</small>
+            </>
+          ),
         },
         {
           title: "State",
@@ -56,7 +60,7 @@ export function TaskTable({ tasks, hideNode }: { tasks: readonly TaskRow[]; hide
           value: (task) => nodeName(task.NodeID),
           cell: (task) => <NodeLink id={task.NodeID} />,
         },
-        { title: "Reason", wrap: true, value: reasonOf },
+        { title: "Reason", width: "34%", optional: true, wrap: true, value: reasonOf },
         {
           title: "Since",
           width: "124px",

@@ -4,7 +4,7 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { csrfToken, get, post, withQuery } from "@/api/client";
 import { path } from "@/router/match";
-import { documentWithoutInlineStyles } from "./styles";
+import { documentWithoutInlineStyles, openIn } from "./styles";
 
 interface Target {
   container: string;
@@ -14,8 +14,9 @@ interface Target {
 }
 
 function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
+  const documentOverride = documentWithoutInlineStyles(signal);
   const terminal = new Terminal({
-    documentOverride: documentWithoutInlineStyles(signal),
+    documentOverride,
     fontFamily: getComputedStyle(element).getPropertyValue("--mono"),
     fontSize: 13,
     lineHeight: 1.2,
@@ -24,7 +25,7 @@ function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
   const fit = new FitAddon();
   terminal.loadAddon(fit);
   terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
-  terminal.open(element);
+  openIn(documentOverride, () => terminal.open(element));
   fit.fit();
   const sizes = new ResizeObserver(() => fit.fit());
   sizes.observe(element);

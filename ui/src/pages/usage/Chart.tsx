@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { sortBy } from "@/lib/lists";
 import { axisTop } from "./samples";
 
-const SPAN_MS_MIN = 30_000;
+const SPAN_MS_MIN = 10_000;
 
 interface Props {
   title: string;
