@@ -23,6 +23,7 @@ from engine.convert.service import (
 )
 from engine.filters import SERVICE_FILTERS, parse_filters, select_services
 from engine.gate.policy import Resource
+from engine.gate.rights import act_for_caller
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import (
     created,
@@ -149,6 +150,8 @@ async def history(request: web.Request) -> web.StreamResponse:
 
 async def check(request: web.Request) -> web.StreamResponse:
     """Refuse a spec that no service could have, and create nothing. Docker has no such route."""
+    if has_policies(request):
+        act_for_caller(request)  # Also an administrator's collection decides which ones apply.
     services, spec = backend_of(request).control().services, await _spec_of(request)
     services.check(spec)
 

@@ -17,7 +17,7 @@ import pytest
 
 from lab.engine import EngineRefusedError
 from proto.errors import SwarmError
-from proto.levels import FEATURE_LEVEL, IMAGE_STORE_LEVEL
+from proto.levels import ACCESS_LEVEL, FEATURE_LEVEL, IMAGE_STORE_LEVEL
 from tests.bundles import Bundle
 from tests.packages import PACKAGES, ROOT
 
@@ -192,14 +192,15 @@ def test_the_level_rises_with_the_last_manager(cluster, install, eventually):
     )
 
 
-def test_an_older_worker_gets_no_tasks_of_a_collection(cluster, eventually):
-    """It could not keep their volumes and containers apart, nor serve a user's `exec` safely."""
+def test_an_older_worker_gets_tasks_of_a_collection_if_it_knows_those(cluster, commit, eventually):
+    """Otherwise it could not keep volumes and containers apart, nor serve a user's `exec`."""
+    knows = LEVELS[commit] >= ACCESS_LEVEL
     cluster.swarm("m1", "collection", "create", "/Shared/shop")
     options = ("--name", "owned", "--mode", "global", "--init", "--collection", "/Shared/shop")
     tasks = len(cluster.pids("m1"))
     cluster.swarm("m1", "service", "create", *options, "bb:1", "sleep", "10000")
     nodes = cluster.swarm("m1", "service", "ps", "--format", "{{.Node}}", "owned").stdout
-    assert sorted(nodes.split()) == list(MANAGERS)
+    assert sorted(nodes.split()) == ([*MANAGERS, "w1"] if knows else list(MANAGERS))
     cluster.swarm("m1", "service", "rm", "owned")
     eventually(lambda: len(cluster.pids("m1")) == tasks)
     cluster.swarm("m1", "user", "create", "alice", "--admin")
@@ -207,7 +208,7 @@ def test_an_older_worker_gets_no_tasks_of_a_collection(cluster, eventually):
     cluster.swarm("m1", "client", "create", "alice", "--user", "alice", "-o", str(folder))
     container = cluster.api("w1", "GET", "/containers/json")[0]["Id"]
     status, text = Bundle(folder).ask(cluster.host("m1"), "GET", f"/containers/{container}/json")
-    assert (status, "needs feature level 7" in text) == (400, True)
+    assert (status, "needs feature level 7" in text) == ((200, False) if knows else (400, True))
 
 
 def test_an_older_worker_gets_tasks_of_the_image_store_if_it_knows_that(
