@@ -43,6 +43,7 @@ NETWORKS = (
     "tests/integration/cli",
     "tests/integration/engine",
     "tests/integration/images",
+    "tests/integration/nodeport_raft",
 )
 CLUSTERS = ("tests/integration/cluster",)
 # A new directory in tests/integration belongs here until it is named above.
