@@ -33,6 +33,8 @@ ACCESS_LISTS = {
     "ACCOUNT": ("/access/v1/service-accounts", "Name"),
     "COLLECTION": ("/access/v1/collections", "Path"),
     "GRANT": ("/access/v1/grants", "ID"),
+    "DISMISSAL": ("/scans/v1/dismissals", "ID"),
+    "OWNER/NAME": ("/registry/v1/repositories", "Name"),
     "ORG": ("/access/v1/orgs", "Name"),
     "PROVIDER": ("/providers/v1", "Name"),
     "ROLE": ("/access/v1/roles", "Name"),
@@ -40,7 +42,7 @@ ACCESS_LISTS = {
     "TOKEN": ("/tokens/v1", "Name"),
     "USER": ("/access/v1/users", "Name"),
 }
-"""The kinds of access control, each with the route that lists it and the member that names one."""
+"""Kinds of access control and the registry, with the route of the list and a name's member."""
 
 OPERANDS = {
     **{kind: kind for kind in ACCESS_LISTS},

@@ -39,6 +39,11 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
     actor: str = ""
 
     @property
+    def is_full(self) -> bool:
+        """Whether it is `FULL_ACCESS`, whoever acts."""
+        return msgspec.structs.replace(self, actor="") == FULL_ACCESS
+
+    @property
     def reaches_all(self) -> bool:
         """Whether no image is hidden from it."""
         return ROOT in self.subtrees

@@ -175,7 +175,7 @@ def _delete(console: Console, _flags: Flags, arguments: list[str]) -> None:
     def delete(text: str) -> None:
         match = re.fullmatch(r"([^:@]+)(?::([^:@]+))?(?:@(sha256:[0-9a-f]{64}))?", text)
         if match is None or not (match[3] or is_tag(match[2] or "")):
-            raise CommandError(f"invalid name {text!r}: use REPOSITORY:TAG or REPOSITORY@DIGEST")
+            raise CommandError(f"invalid name {text!r}: use OWNER/NAME:TAG or OWNER/NAME@DIGEST")
         check_repository_name(match[1])
         console.engine.delete(f"/v2/{match[1]}/manifests/{match[3] or match[2]}")
         console.line(text)
@@ -183,7 +183,7 @@ def _delete(console: Console, _flags: Flags, arguments: list[str]) -> None:
     common.each(arguments, delete)
 
 
-_ONE, _MANY = "[OPTIONS] REPOSITORY", "[OPTIONS] REPOSITORY [REPOSITORY...]"
+_ONE, _MANY = "[OPTIONS] OWNER/NAME", "[OPTIONS] OWNER/NAME [OWNER/NAME...]"
 CREATE = Spec(_create, _FLAGS, "[OPTIONS] OWNER/NAME", least=1, most=1)
 UPDATE = Spec(_update, _FLAGS, _ONE, least=1, most=1)
 LIST = Spec(_list, (common.FORMAT, common.QUIET_IDS), "[OPTIONS]")
@@ -192,4 +192,4 @@ REMOVE = Spec(
     _remove, (Flag("force", "", "Delete its images too", "f"),), _MANY, least=1, most=None
 )
 TAGS = Spec(_tags, (common.FORMAT, common.QUIET_IDS), _ONE, least=1, most=1)
-DELETE = Spec(_delete, (), "REPOSITORY:TAG|REPOSITORY@DIGEST [...]", least=1, most=None)
+DELETE = Spec(_delete, (), "IMAGE [IMAGE...]", least=1, most=None)

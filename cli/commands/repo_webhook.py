@@ -79,12 +79,12 @@ def _disallow(console: Console, _flags: Flags, arguments: list[str]) -> None:
     _change_targets(console, {"Remove": arguments})
 
 
-_ONE = "[OPTIONS] REPOSITORY"
+_ONE = "[OPTIONS] OWNER/NAME"
 _SECRET = Flag("secret-stdin", "", "Sign the requests with a secret from STDIN")
 _CA = Flag("ca", "string", "PEM file with CAs to trust for all webhooks, or none")
 ADD = Spec(_add, (_SECRET,), f"{_ONE} URL|-", least=2, most=2)
 LIST = Spec(_list, (common.FORMAT, common.QUIET_IDS), _ONE, least=1, most=1)
-REMOVE = Spec(_remove, (), "REPOSITORY WEBHOOK [WEBHOOK...]", least=2, most=None)
+REMOVE = Spec(_remove, (), "OWNER/NAME WEBHOOK [WEBHOOK...]", least=2, most=None)
 DELIVERIES = Spec(_deliveries, (common.FORMAT,), _ONE, least=1, most=1)
 ALLOW = Spec(_allow, (_CA,), "[OPTIONS] [URL...]", most=None)
 DISALLOW = Spec(_disallow, (), "URL [URL...]", least=1, most=None)

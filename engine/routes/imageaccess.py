@@ -15,7 +15,7 @@ from engine.requests import backend_of
 from manager.access.actions import HOST_ACCESS
 from manager.control.images.access import USE, check_name, image_access
 from proto.collections import COLLECTION_PARAMETER, ROOT, is_within, outermost, parse_collection
-from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.imageaccess import ImageAccess
 from proto.objects import Node
 from worker.images.api import Image
 from worker.images.store import ImageStore
@@ -37,7 +37,7 @@ def images_with(request: web.Request, access: ImageAccess, *, for_use: bool = Tr
     """Return the node's images for a request with these rights; see `ImageStore.within`."""
     images = backend_of(request).images
     # The store of a backend need not know collections.
-    if access == FULL_ACCESS and not getattr(images, "has_collections", False):
+    if access.is_full and not getattr(images, "has_collections", False):
         return images
     return images.within(access, for_use=for_use)
 

@@ -69,7 +69,6 @@ from engine.uploads import upload_of
 from proto.collections import ROOT
 from proto.errors import InvalidError, NotImplementedYetError, SwarmError
 from proto.ids import ImageID
-from proto.imageaccess import FULL_ACCESS
 from proto.references import Reference, parse_reference, parse_tagged
 from proto.waiting import closing
 from worker.images.api import Deletion, Image, PushedManifest
@@ -251,9 +250,7 @@ async def tag(request: web.Request) -> web.StreamResponse:
     check_store_name(request, access, target)
     await images_with(request, access).tag(request.match_info["name"], target)
     tagged = (
-        backend_of(request).images
-        if access == FULL_ACCESS
-        else images_with(request, access.only_own())
+        backend_of(request).images if access.is_full else images_with(request, access.only_own())
     )
     _tell(request, access.collection, "tag", tagged.resolve(target).id, target)
     return web.Response(status=201)

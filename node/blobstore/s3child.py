@@ -28,6 +28,7 @@ from typing_extensions import override
 from node.blobstore import s3calls as calls
 from node.blobstore.s3calls import Call, Result
 from proto.errors import reason_of
+from proto.linux import memfd_create
 from proto.objects.storage import Bucket
 from proto.text import printable
 from worker.diskspace import FULL_ERRNOS
@@ -64,7 +65,7 @@ def _authorities(pem: str) -> str | bool:
     if not pem:
         paths = ssl.get_default_verify_paths()
         return paths.cafile or paths.capath or True
-    descriptor = os.memfd_create("authorities")
+    descriptor = memfd_create("authorities")
     os.write(descriptor, pem.encode())
     return f"/proc/self/fd/{descriptor}"
 

@@ -39,8 +39,8 @@ def image_access(
         may_replace=_may_replace(rights, collection),
         has_host_access=may_reach_node and rights.allows(HOST_ACCESS, collection),
         replaceable=_replaceable(rights, collection),
-        pushable=rights.collections("repo.push"),
-        overwritable=rights.collections("repo.delete"),
+        pushable=() if rights.is_admin else rights.collections("repo.push"),
+        overwritable=() if rights.is_admin else rights.collections("repo.delete"),
         actor=rights.name,
     )
 

@@ -121,9 +121,11 @@ class Answer(NamedTuple):
 
 def in_network_of(host, function):
     """Return the result of a function that creates a socket in a host's network."""
+    if (init := host.init) is None:
+        raise ConnectionRefusedError(f"{host.name} is off")
 
     def run():
-        enter_namespace(Path(f"/proc/{host.init_pid}/ns/net"))
+        enter_namespace(Path(f"/proc/{init.pid}/ns/net"))
         return function()
 
     with ThreadPoolExecutor(1) as thread:

@@ -34,8 +34,7 @@ def persistently(site, rng, request, statuses):
         manager = rng.choice(MANAGERS)
         try:
             answer = request(site.alice.at(manager))
-        except (OSError, http.client.HTTPException, TypeError) as error:
-            # The host of a manager without power has no network to connect from.
+        except (OSError, http.client.HTTPException) as error:
             failures[manager] = error
         else:
             if answer.status in statuses:

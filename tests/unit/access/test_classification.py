@@ -28,6 +28,7 @@ from tests.unit.access.conftest import spec_of
 SETS = (actions.OPEN, actions.SELF_SERVICE, actions.ADMIN_ONLY, actions.GRANTABLE)
 WITHOUT_ROUTE = {
     "host.access",
+    "image.scan",
     "node.schedule",
     "secret.use",
     "config.use",
@@ -44,9 +45,10 @@ def test_each_action_is_in_exactly_one_set():
 
 
 def test_view_only_has_no_action_of_a_route_that_changes_anything():
-    """Waiting for a container is a POST in Docker's API."""
+    """Waiting for a container is a POST, and so is a report, whose scan needs `image.scan`."""
     viewing = set(actions.BUILT_IN_ROLES["view-only"].actions)
-    assert {route.action for route in ROUTES if not route.is_read} & viewing == {"container.wait"}
+    posting = {route.action for route in ROUTES if not route.is_read}
+    assert posting & viewing == {"container.wait", "vuln.inspect"}
 
 
 @pytest.mark.parametrize("kind", [ServiceSpec, NetworkSpec, FileSpec])

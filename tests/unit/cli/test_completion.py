@@ -99,9 +99,12 @@ def test_every_operand_is_known() -> None:
     root = main.program()
     no_names = {"COMMAND", "ARG", "HOST", "HOST:PORT", "TARGET_IMAGE[:TAG", "SHELL"}
     no_names |= {"LOCAL_PORT:]PORT", "REVISION", "ACTION", "OBJECT", "CODE", "URL"}
+    no_names |= {"VULNERABILITY", "WEBHOOK", "REGISTRY"}
     context = main.click.Context(root, info_name="swarm")
     for table in main.TABLES:
-        group = root if table == "swarm" else root.get_command(context, table)
+        group = root
+        for word in () if table == "swarm" else table.split():
+            group = group.get_command(context, word)
         assert isinstance(group, LazyGroup)
         for name in main.TABLES[table]:
             command = group.get_command(context, name)

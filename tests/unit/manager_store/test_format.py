@@ -93,11 +93,11 @@ async def test_damaged_snapshots_are_refused(store: Store, make_task: Any):
     """An unknown format, an unknown table and rubbish are named, not skipped."""
     view = await many(store, make_task, 3)
     header, *rows = [chunk async for chunk in snapshot_chunks(view)]
-    unknown_table = msgspec.msgpack.encode((31, []))
+    unknown_table = msgspec.msgpack.encode((200, []))
     for chunks, reason in (
         ([b"\x00" + header[1:]], "unknown format"),
         ([header[:1] + b"\xc1"], "header cannot be read"),
-        ([header, *rows, unknown_table], "table 31 is unknown"),
+        ([header, *rows, unknown_table], "table 200 is unknown"),
         ([header, b"\xc1"], "a chunk cannot be read"),
     ):
         with pytest.raises(CorruptError, match=reason):
@@ -110,8 +110,8 @@ def test_entries_of_an_unknown_format_or_table_are_refused():
     assert decode_entry(entry, 1).base == 0
     with pytest.raises(CorruptError, match="entry 5 has an unknown format"):
         decode_entry(b"\x00" + entry[1:], 5)
-    unknown = msgspec.msgpack.encode((31 * 4 + 2, "x"))
-    with pytest.raises(CorruptError, match="table 31 is unknown"):
+    unknown = msgspec.msgpack.encode((200 * 4 + 2, "x"))
+    with pytest.raises(CorruptError, match="table 200 is unknown"):
         decode_entry(encode_entry(0, 1.0, [unknown]), 5)
 
 

@@ -28,11 +28,11 @@ def ids(rows: Any) -> list[str]:
     return sorted(row.id for row in rows)
 
 
-def test_numbers_in_the_log_are_unique_and_fit_a_byte():
-    """Each table has a number of its own; with the operation it is at most 127."""
+def test_numbers_in_the_log_are_unique_and_small():
+    """Each table has a number of its own; with the operation it takes at most two bytes."""
     numbers = [spec.number for spec in TABLES]
     assert len(set(numbers)) == len(numbers)
-    assert all(0 < number * 4 + 3 <= 127 for number in numbers)
+    assert all(0 < number * 4 + 3 <= 255 for number in numbers)
 
 
 def test_tasks_are_found_by_each_index(make_task: Any):
