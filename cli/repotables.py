@@ -22,9 +22,9 @@ TABLES: dict[str, dict[str, Entry]] = {
         "rmi": Entry(_REPO, "DELETE", "Delete tags or manifests from repositories"),
         "tags": Entry(_REPO, "TAGS", "List the tags of a repository"),
         "update": Entry(_REPO, "UPDATE", "Update a repository"),
-        "webhook": Entry("", "webhook", "Manage the webhooks of repositories"),
+        "webhook": Entry("", "repo webhook", "Manage the webhooks of repositories"),
     },
-    "webhook": {
+    "repo webhook": {
         "add": Entry(_WEBHOOK, "ADD", "Add a webhook to a repository"),
         "allow": Entry(_WEBHOOK, "ALLOW", "Allow targets of webhooks, and list all allowed ones"),
         "disallow": Entry(_WEBHOOK, "DISALLOW", "Stop allowing targets of webhooks"),

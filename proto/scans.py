@@ -122,10 +122,11 @@ class ScheduleSpec(_Wire, frozen=True, kw_only=True):
 
 
 class ImageScan(_Wire, frozen=True, kw_only=True):
-    """The scan of an image or index."""
+    """The scan of an image or index; `source` is `store`, `manager`, `task` or `registry`."""
 
     image: str
     digest: str
+    source: str = ""
     database: DatabaseStatus
     platforms: tuple[PlatformScan, ...]
 

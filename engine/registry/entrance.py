@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import re
 from collections.abc import Awaitable, Callable
@@ -17,13 +18,17 @@ from engine.registry.context import PARENT_TOKEN, READABLE_SCOPES
 from engine.registry.errors import error_response
 from engine.requests import BACKEND, CLOCK, FRESHNESS, json_response
 from engine.timestamps import rfc3339
+from engine.tls import HEAD_SECONDS_MAX
 from engine.webstate import WEB
 from manager.control.signin.tokens import is_token, token_for
 from manager.store.repositories import repository_name
-from proto.errors import PreconditionError, UnauthorizedError
+from proto.errors import PreconditionError, UnauthorizedError, UnavailableError
 from proto.objects import ApiToken
 
 TOKEN_PATH = "/v2/token"  # noqa: S105 -- a path
+ADMISSION_SECONDS_MAX = HEAD_SECONDS_MAX - 3
+"""The port closes a new connection whose caller is not known in time, so this answers before."""
+
 _HOST = re.compile(r"[\w.:\[\]-]{1,300}", re.ASCII)
 _NAME = re.compile(r"[\w./-]{1,300}", re.ASCII)
 
@@ -44,7 +49,26 @@ async def admit(request: web.Request, handler: Handler, serve: ServeToken) -> we
 
     Raises:
         UnauthorizedError: a password or an API token is wrong.
+        UnavailableError: this manager cannot verify the caller.
     """
+    deadline = asyncio.timeout(ADMISSION_SECONDS_MAX)
+
+    async def admitted(request: web.Request) -> web.StreamResponse:
+        deadline.reschedule(None)
+        return await handler(request)
+
+    try:
+        async with deadline:
+            return await _admit(request, admitted, serve)
+    except TimeoutError:
+        if not deadline.expired():
+            raise
+        raise UnavailableError(
+            "this manager cannot reach the leader to verify your credentials: try another one"
+        ) from None
+
+
+async def _admit(request: web.Request, handler: Handler, serve: ServeToken) -> web.StreamResponse:
     headers = request.headers.getall("Authorization", ())
     scheme, _, text = (headers[0] if len(headers) == 1 else "").partition(" ")
     scheme, text = scheme.lower(), text.strip()

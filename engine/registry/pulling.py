@@ -27,7 +27,7 @@ _PIECE_BYTES = 512 * 1024
 
 def unknown_manifest(request: web.Request, name: str, reference: str) -> NotFoundError:
     """Return the error for a tag or digest that a repository does not have."""
-    message = f"manifest unknown: {name} has no {printable(reference, 150)}"
+    message = f"manifest unknown: {name} has no tag or digest {printable(reference, 150)}"
     return coded(request, "MANIFEST_UNKNOWN", NotFoundError("manifest", reference, message))
 
 

@@ -38,9 +38,9 @@ class Scanner(Protocol):
         """Provide the `ImageScan` of an image."""
 
     def sbom(
-        self, source: Source, name: str, platform: str = ""
+        self, source: Source, name: str, platform: str = "", digest: str = ""
     ) -> AbstractAsyncContextManager[Path]:
-        """Provide the CycloneDX document of an image."""
+        """Provide the CycloneDX document of an image; `digest` is as in `Subject`."""
 
     def findings(
         self, subjects: Sequence[Subject], tasks: Sequence[Running], selection: Selection

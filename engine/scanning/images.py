@@ -30,6 +30,7 @@ from proto.scans import SEVERITIES, UNKNOWN
 from proto.text import printable, quoted
 
 _SCAN = "image.scan"
+_SOURCES = {StoredImage: "store", LocalImage: "manager", TaskImage: "task", RemoteImage: "registry"}
 
 
 async def _send(
@@ -76,6 +77,18 @@ def _source(request: web.Request, view: View, name: str) -> tuple[Source, set[st
     return RemoteImage(name, registry_auth(request), access.has_host_access), {access.collection}
 
 
+def _known_digest(request: web.Request, source: Source) -> str:
+    """Return the digest or ID of an image on a node, which is scanned under a manifest of ours."""
+    if isinstance(source, TaskImage):
+        return source.running.image.partition("@")[2]
+    if not isinstance(source, LocalImage):
+        return ""
+    image = images_with(request, source.access, for_use=False).resolve(source.name)
+    pulled = [text.partition("@") for text in image.repo_digests]
+    named = (digest for name, _, digest in pulled if source.name.startswith(name))
+    return next(named, image.id)
+
+
 @contextlib.contextmanager
 def _naming(name: str) -> Iterator[None]:
     try:
@@ -93,7 +106,12 @@ async def scan(request: web.Request) -> web.StreamResponse:
         dismissals = dismissals_for(
             view, paths, repository_of(view, name), request.app[CLOCK].wall()
         )
-        subject = Subject(image=name, dismissals=dismissals)
+        subject = Subject(
+            image=name,
+            dismissals=dismissals,
+            source=_SOURCES[type(source)],
+            digest=_known_digest(request, source),
+        )
         report = backend.scanner.scan(source, subject, request.query.get("platform", ""))
         return await _send(request, report, "application/json")
 
@@ -104,7 +122,8 @@ async def sbom(request: web.Request) -> web.StreamResponse:
     view = backend.control().cluster.state()
     with _naming(name):
         source, _ = _source(request, view, name)
-        document = backend.scanner.sbom(source, name, request.query.get("platform", ""))
+        platform = request.query.get("platform", "")
+        document = backend.scanner.sbom(source, name, platform, _known_digest(request, source))
         return await _send(request, document, "application/vnd.cyclonedx+json")
 
 

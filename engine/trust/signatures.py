@@ -105,6 +105,13 @@ async def _in_store(request: web.Request, view: View, name: str) -> SignedImage 
     if image is None and has_host(name):
         message = f"{name} is not in the cluster's registry, or you may not pull it"
         raise NotFoundError("image", name, message)
+    row = view.repositories.get(repository)
+    if image is None and row is not None and rights_of(request).allows(_PULL, row.collection):
+        message = (
+            f"the repository {repository} has no tag or digest {digest or tag} on this manager; "
+            "for Docker Hub's image, begin the name with docker.io/"
+        )
+        raise NotFoundError("image", name, message)
     if image is None:
         return None
     files = request.app[BACKEND].cluster_images.files

@@ -13,6 +13,8 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         report: the ID of its `ScanReport`; "" if that is not known yet.
         platforms: those of the service's nodes, such as `linux/amd64`.
+        source: where the image was read; see `ImageScan`.
+        digest: what users know the image by, if that is not the ID of its report.
     """
 
     image: str
@@ -20,6 +22,8 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     report: str = ""
     platforms: tuple[str, ...] = ()
     dismissals: tuple[WireDismissal, ...] = ()
+    source: str = ""
+    digest: str = ""
 
 
 class Selection(msgspec.Struct, frozen=True, kw_only=True):

@@ -71,6 +71,7 @@ class ExportSbom(msgspec.Struct, frozen=True, tag=True):
     inventory: str
     platform: str
     timestamp: str
+    digest: str = ""
 
 
 class ListFindings(msgspec.Struct, frozen=True, tag=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 
-from manager.vulns.inventory import ImageInventory
+from manager.vulns.inventory import ImageInventory, replace
 from manager.vulns.matching import Matcher
 from manager.vulns.reports import Overview, platform_scan
 from node.scanning.database import Database
@@ -40,7 +40,8 @@ def _sbom(job: ExportSbom) -> object:
     if len(images) > 1:
         known = ", ".join(row.platform for row in images)
         raise InvalidError(f"an SBOM describes one platform: choose one of {known} with --platform")
-    return cyclonedx(job.name, images[0], job.timestamp)
+    image = replace(images[0], digest=job.digest or images[0].digest)
+    return cyclonedx(job.name, image, job.timestamp)
 
 
 def _image(job: ReportImage, matcher: Matcher) -> ImageScan:
@@ -48,7 +49,8 @@ def _image(job: ReportImage, matcher: Matcher) -> ImageScan:
     platforms = _platforms(job.inventory, job.platform)
     return ImageScan(
         image=subject.image,
-        digest=subject.report.rpartition("@")[2].partition(" ")[0],
+        digest=subject.digest or subject.report.rpartition("@")[2].partition(" ")[0],
+        source=subject.source,
         database=job.status,
         platforms=tuple(platform_scan(matcher, row, subject.dismissals) for row in platforms),
     )

@@ -115,11 +115,13 @@ class Scanner:
             )
 
     @contextlib.asynccontextmanager
-    async def sbom(self, source: Source, name: str, platform: str = "") -> AsyncIterator[Path]:
+    async def sbom(
+        self, source: Source, name: str, platform: str = "", digest: str = ""
+    ) -> AsyncIterator[Path]:
         """Provide a file with the CycloneDX document of an image."""
         async with AsyncExitStack() as stack:
             _, inventory = await self._inventory(source, stack)
-            job = ExportSbom(name, inventory, platform, rfc3339(int(self._clock.wall())))
+            job = ExportSbom(name, inventory, platform, rfc3339(int(self._clock.wall())), digest)
             yield await self._run(job, stack)
 
     async def verdict(self, source: Source, collection: str, name: str) -> Verdict:

@@ -75,6 +75,12 @@ def _scan(console: Console, flags: Flags, arguments: list[str]) -> None:
         for scan in report["Platforms"]:
             _write_platform(console, scan)
     output.warn_of_database(console, report["Database"])
+    name = arguments[0]
+    if report["Source"] in {"manager", "task"} and has_host(name) and "@" not in name:
+        console.warn(
+            f"WARNING: this is the {report['Source']}'s copy of {name}. The registry may have "
+            "another image under that tag: pull it first, or give its digest."
+        )
     if "fail-on" in flags:
         _check_limit(report, flags.text("fail-on"))
 

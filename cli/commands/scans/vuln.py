@@ -110,8 +110,9 @@ def _dismiss(console: Console, flags: Flags, arguments: list[str]) -> None:
     query = {COLLECTION.name: flags.text(COLLECTION.name) or None}
     row = console.engine.post(_DISMISSALS, body, query=query)
     console.line(row["ID"])
+    package = f"the package {row['Package']} of " if row["Package"] else ""
     console.warn(
-        f"{row['Vulnerability']} is dismissed for {row['Repository'] or 'all images'} in "
+        f"{row['Vulnerability']} is dismissed for {package}{row['Repository'] or 'all images'} in "
         f"collection {row['Collection']} until {row['ExpiresAt']}."
     )
 

@@ -26,6 +26,7 @@ from proto.objects import (
     UploadedBlob,
     content_id,
 )
+from proto.objects.images import ARTIFACT
 from proto.registry import Destination, RecordBlob
 
 UPLOADED_BLOBS_MAX = 2_000
@@ -44,8 +45,8 @@ def is_immutable(repository: Repository, tag: str) -> bool:
 def immutable_error(tag: ImageTag) -> ConflictError:
     """Return the error for a change of an immutable tag."""
     return ConflictError(
-        f"the tag {tag.id} is immutable: use another tag, or change the repository's "
-        "--immutable-tags"
+        f"the tag {tag.id} is immutable: it can be neither moved nor deleted until the "
+        "repository's --immutable-tags is changed"
     )
 
 
@@ -75,6 +76,15 @@ def quota_error(repository: Repository, reason: str) -> DeniedError:
     )
 
 
+def _adds_signatures(view: View, tag: ImageTag, image: ClusterImage) -> bool:
+    """Tell whether a manifest for a signer's tag keeps all layers of the tag's former one."""
+    former = view.images.get(tag.digest)
+    if not subject_of_tag(tag.tag) or former is None or former.kind != ARTIFACT:
+        return False
+    # The first two blobs are the manifest and its configuration.
+    return image.kind == ARTIFACT and set(former.blobs[2:]) < set(image.blobs[2:])
+
+
 def check_manifest(view: View, to: Destination, image: ClusterImage, tag: str) -> None:
     """Reject a manifest that would move a protected tag, or exceed a limit."""
     repository, row = view.repositories.get(to.name), view.image_tags.get(f"{to.name}:{tag}")
@@ -83,7 +93,7 @@ def check_manifest(view: View, to: Destination, image: ClusterImage, tag: str) -
     if row is not None and row.digest != image.id:
         if repository is not None and is_immutable(repository, tag):
             raise immutable_error(row)
-        if not to.may_overwrite:
+        if not to.may_overwrite and not _adds_signatures(view, row, image):
             raise DeniedError(
                 f"the tag {row.id} exists: replacing it needs the permission {DELETE} on "
                 f"collection {to.collection}"

@@ -74,7 +74,15 @@ def await_pushes(done, pushers):
                     pusher.result()
 
 
-def test_no_acknowledged_image_is_lost():
+@pytest.fixture(scope="module")
+def site():
+    """Three managers."""
+    with registry_site("rf", 3, 0) as found:
+        found.swarm("repo", "create", NAME)
+        yield found
+
+
+def test_no_acknowledged_image_is_lost(site):
     """Two of three images are deleted again, so blobs are removed while others name them."""
     numbers, kept, done = itertools.count(1), {}, threading.Semaphore(0)
 
@@ -91,8 +99,7 @@ def test_no_acknowledged_image_is_lost():
             done.release()
             time.sleep(rng.uniform(0.2, 0.6))
 
-    with registry_site("rf", 3, 0) as site, ThreadPoolExecutor(PUSHERS) as pool:
-        site.swarm("repo", "create", NAME)
+    with ThreadPoolExecutor(PUSHERS) as pool:
         pushers = [pool.submit(push_all, site, SEED * 100 + i) for i in range(PUSHERS)]
         for fault in range(PUSHES // PUSHES_PER_FAULT):
             await_pushes(done, pushers)
@@ -109,3 +116,14 @@ def test_no_acknowledged_image_is_lost():
                 assert client("GET", f"/v2/{NAME}/manifests/{tag}").body == image.manifest
                 for blob in image.blobs:
                     assert client("GET", f"/v2/{NAME}/blobs/{digest_of(blob)}").body == blob
+
+
+def test_a_manager_without_a_link_to_the_leader_says_so(site):
+    """It still reaches the third manager, so it does not know whether there is a quorum."""
+    nodes = site.cluster.nodes("m1")
+    leader = next(name for name in MANAGERS if nodes[name]["ManagerStatus"].get("Leader"))
+    follower = next(name for name in MANAGERS if name != leader)
+    site.cluster.lab.cut(leader, [follower])
+    answer = site.alice.at(follower)("GET", f"/v2/{NAME}/tags/list")
+    # It succeeds only if the managers have meanwhile elected one that it reaches.
+    assert answer.status == http.HTTPStatus.OK or answer.error == (503, "UNAVAILABLE")

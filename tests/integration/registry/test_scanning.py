@@ -151,6 +151,18 @@ def test_pushed_and_running_images_are_scanned(site, base_layer, tmp_path):
     assert (seen["Services"], "private" in json.dumps(seen)) == (0, False)
 
 
+def test_a_managers_copy_is_named_as_such(site, tmp_path):
+    """Its tag may have moved in the registry, and users do not know the scanner's own manifest."""
+    (tmp_path / "layer.tar").write_bytes(DEBIAN)
+    name = "registry.example.com/copy:1"
+    image_id = site.cluster.docker("m1", "import", str(tmp_path / "layer.tar"), name).stdout.strip()
+    done = site.swarm("image", "scan", name)
+    assert f"Image: {name} ({image_id})" in done.stdout
+    assert "this is the manager's copy" in done.stderr
+    sbom = json.loads(site.swarm("image", "sbom", name).stdout)
+    assert sbom["metadata"]["component"]["version"] == image_id
+
+
 def test_indexes_share_layers_and_export_sboms(site):
     """Each platform has its findings. A layer that another image has is not read again."""
     amd, arm = image_of(DEBIAN, NEW), image_of(DEBIAN, OLD, architecture="arm64")

@@ -128,6 +128,8 @@ def test_stacks_and_checks_get_the_same_answer(site, tmp_path):
     service = {"image": "ops/site:1", "deploy": {"replicas": 0}}
     (tmp_path / "site.yml").write_text(json.dumps({"services": {"web": service}}))
     deploy = ("stack", "deploy", "-d", "--collection", SHOP, "-c", str(tmp_path / "site.yml"))
+    mistyped = site.swarm("image", "sign", "--key", site.key, "ops/site:2", check=False)
+    assert "has no tag or digest 2" in mistyped.stderr
     require(site)
     assert REFUSED in site.swarm(*deploy, "--dry-run", "site", check=False).stderr
     spec = {"Name": "adopted", "TaskTemplate": {"ContainerSpec": {"Image": "ops/site:1"}}}

@@ -112,7 +112,7 @@ def test_every_operand_is_known() -> None:
                 continue
             usage = command.spec.usage.partition("\n")[0].removeprefix("[OPTIONS]").split()
             for index, form in enumerate(usage):
-                words = {part.strip("[]().-") for part in form.split("|")}
+                words = {part.strip("[]().-") for part in form.split("|")} - {""}
                 if words <= no_names or form == "[--]":
                     continue
                 found = proposals.of_operand("", command.spec.usage, ["x"] * index)

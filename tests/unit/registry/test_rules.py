@@ -1,5 +1,7 @@
 """The registry's rules, on a state in memory."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from manager.access.resolve import rights_of_account
@@ -7,7 +9,7 @@ from manager.access.rights import ADMINISTRATOR
 from manager.control.images.pinning import find_image
 from manager.control.registry import deliveries, retention
 from manager.control.registry.access import new_repository
-from manager.control.registry.contents import record_manifest
+from manager.control.registry.contents import check_manifest, record_manifest
 from manager.control.registry.deletion import delete_manifest
 from manager.control.registry.repositories import update_repository
 from manager.control.registry.targets import check_allowed
@@ -32,9 +34,11 @@ from proto.objects import (
     Webhook,
     WebSettings,
 )
+from proto.objects.images import ARTIFACT
 from proto.registry import Destination
 
 NAME, SHOP, DAY = "ops/shop", "/Shared/shop", 86_400.0
+SIGNED = f"sha256-{'5' * 64}.sig"
 
 
 def digest(number):
@@ -238,3 +242,21 @@ def test_a_url_beside_the_allowed_target_is_rejected(url):
     with pytest.raises((DeniedError, InvalidError)) as caught:
         check_allowed(url, targets)
     assert "/hooks" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("tag", "layers", "is_allowed"),
+    [(SIGNED, (7, 8), True), (SIGNED, (8, 9), False), (SIGNED, (), False), ("1", (7, 8), False)],
+)
+def test_pushing_may_add_a_signature_but_not_drop_one(state, tag, layers, is_allowed):
+    """A signer rewrites the tag of an image's signatures for each further key."""
+
+    def artifact(number, *numbers):
+        blobs = tuple(ImageBlob(digest(part), 1) for part in (number, number + 10, *numbers))
+        return ClusterImage(digest(number), blobs=blobs, kind=ARTIFACT)
+
+    first, to = artifact(1, 7), Destination(name=NAME, collection=SHOP, may_overwrite=False)
+    state.add(shop(), first)
+    record_manifest(state.later(), to, state.tx.images.get(first.id), tag)
+    with nullcontext() if is_allowed else pytest.raises(DeniedError, match="replacing it"):
+        check_manifest(state.tx, to, artifact(2, *layers), tag)
