@@ -6,6 +6,8 @@ export interface FieldSpec {
   /** By default text, or a list if there are `options`. A checkbox has the value "on" or "". */
   kind?: "number" | "password" | "lines" | "checkbox";
   options?: readonly Option[];
+  /** Values that a text field offers; others can be typed. */
+  suggestions?: readonly string[];
   initial?: string;
   hint?: string;
   placeholder?: string;
@@ -60,5 +62,15 @@ function Control(props: Props & { id: string }) {
   if (kind === "lines") return <textarea {...text} rows={4} />;
   if (kind === "number") return <input {...text} type="number" min={0} />;
   if (kind === "password") return <input {...text} type="password" />;
-  return <input {...text} type="text" />;
+  if (!props.suggestions) return <input {...text} type="text" />;
+  return (
+    <>
+      <input {...text} type="text" list={`${id}-list`} />
+      <datalist id={`${id}-list`}>
+        {props.suggestions.map((suggestion) => (
+          <option key={suggestion} value={suggestion} />
+        ))}
+      </datalist>
+    </>
+  );
 }
