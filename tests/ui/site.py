@@ -1,5 +1,6 @@
 """A lab whose managers serve the UI."""
 
+from lab.image import make_web_archive
 from tests.ui.browser import ROOT
 
 PORT = 8443
@@ -7,13 +8,18 @@ PASSWORD = "correct horse battery"
 
 
 class Site:
-    """A cluster with the HTTPS port, and no user yet."""
+    """A cluster with the HTTPS port, the image `web:1` on each node, and no user yet."""
 
     def __init__(self, cluster):
         assert (ROOT / "engine/ui/static/index.html").exists(), "build the UI with: make setup"
         self.cluster = cluster
         # On a busy machine, no node may count as down: its tasks would be replaced.
         self.swarm("update", "--dispatcher-heartbeat", "20s")
+        self.hosts = sorted(node["Description"]["Hostname"] for node in self.get("/nodes"))
+        archive = cluster.lab.data / "web.tar"
+        make_web_archive(archive)
+        for host in self.hosts:
+            cluster.swarm(host, "image", "load", "-i", str(archive))
         output = self.swarm("web", "enable", "--port", str(PORT))
         self.setup_path = "/setup" + output.partition("/ui/setup")[2].partition("\n")[0]
 

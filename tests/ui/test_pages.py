@@ -25,7 +25,7 @@ def pages_of(site):
         "stack-tasks": ("/stacks/shop/tasks", "td"),
         "stack-logs": ("/stacks/shop/logs", ".log-source"),
         "stack-revisions": ("/stacks/shop/revisions", ".changes"),
-        "stack-edit": ("/stacks/shop/edit", ".problems li"),
+        "stack-edit": ("/stacks/shop/edit", ".problems .badge.good"),
         "stack-new": ("/stacks/-/new", ".cm-content"),
         "services": ("/services", "td"),
         "service": ("/services/shop_web", ".chart-dot"),

@@ -6,6 +6,7 @@ export type Query = Record<string, string | number | boolean | object | undefine
 
 export interface Options {
   query?: Query;
+  /** Sent as JSON, unless it is a `Blob`. */
   body?: unknown;
   signal?: AbortSignal;
 }
@@ -55,10 +56,11 @@ export async function request(method: string, path: string, options: Options = {
   const { query, body, signal } = options;
   const headers = new Headers();
   if (csrfToken()) headers.set("Swarm-CSRF-Token", csrfToken());
-  if (body !== undefined) headers.set("Content-Type", "application/json");
+  const isJson = body !== undefined && !(body instanceof Blob);
+  if (isJson) headers.set("Content-Type", "application/json");
   let response: Response;
   try {
-    const init = { method, headers, signal, body: JSON.stringify(body) };
+    const init = { method, headers, signal, body: isJson ? JSON.stringify(body) : (body as Blob) };
     response = await fetch(withQuery(path, query), { ...init, cache: "no-store" });
   } catch (error) {
     throw signal?.aborted ? error : new ApiError(0, "The manager cannot be reached.");

@@ -27,5 +27,5 @@ export function planDiff(line: string): string[] {
   const [, name, before, after] = /^([^\s:]+): ("[^"]*"|\S+) becomes (.+)$/.exec(line) ?? [];
   if (name) return [`- ${name}: ${before}`, `+ ${name}: ${after}`];
   const [, value, verb] = /^([^\s:+-][^\s:]*: .+) is (added|removed)$/.exec(line) ?? [];
-  return [value ? `${verb === "added" ? "+" : "-"} ${value}` : line];
+  return [value ? `${verb === "added" ? "+" : "-"} ${value}` : line.replace(/^ {2}(?=[+-])/, "")];
 }

@@ -92,8 +92,9 @@ async function follow(isRepeat: boolean): Promise<boolean> {
     }
   } catch (error) {
     // The server also cuts a stream whose rights have changed, so only the next attempt counts.
-    const hasNoQuorum = error instanceof ApiError && error.status === 503;
-    if (!hasData || stop.signal.aborted) link.value = hasNoQuorum ? "no-quorum" : "lost";
+    const status = error instanceof ApiError ? error.status : 0;
+    if (status === 403) loadAccount();
+    if (!hasData || stop.signal.aborted) link.value = status === 503 ? "no-quorum" : "lost";
   } finally {
     clearTimeout(watchdog);
     stop.abort();

@@ -27,7 +27,9 @@ export async function loadAccount(): Promise<void> {
     if (account.value && account.value.ID !== found.ID) location.reload();
     else account.value = found;
   } catch (error) {
-    if (error instanceof ApiError && error.status === 401) return endSession(location.href);
+    // Every account may ask this, so 403 means that it is disabled.
+    const status = error instanceof ApiError ? error.status : 0;
+    if (status === 401 || status === 403) return endSession(location.href);
     sessionError.value = messageOf(error);
     retry = setTimeout(loadAccount, RETRY_MS);
   } finally {

@@ -1,0 +1,189 @@
+"""The pages of stacks and services: each button has its effect on the cluster."""
+
+import re
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+pytestmark = pytest.mark.integration
+
+MARKUP = "<img src=x onerror=alert(1)>"
+WITH_FILES = """\
+services:
+  web:
+    image: web:1
+    environment: {VERSION: $TAG}
+    configs: [page]
+  spare:
+    image: web:1
+configs:
+  page: {file: ./page.html}
+"""
+
+
+def start_service(site, tab, name, *options, command=()):
+    """Create a service, and open its page."""
+    site.swarm(
+        *("service", "create", "--detach", "--no-resolve-image", "--name", name),
+        *("--update-monitor", "1s", "--stop-grace-period", "1s", *options, "web:1", *command),
+    )
+    tab.open(f"/services/{name}")
+    tab.wait_for(name)
+
+
+def test_scale_stop_start_restart_and_remove(site, admin):
+    """Each shows its command, and the page follows without a reload."""
+    start_service(site, admin, "plain")
+    header = admin.main.locator(".page-header")
+    assert admin.act("Scale", {"Replicas": "3"}) == "swarm service scale plain=3"
+    expect(header).to_contain_text("3 of 3 running")
+    expect(admin.main.get_by_role("figure").last).to_contain_text(re.compile(r"limit[\d.]+ [KM]iB"))
+    assert admin.act("Stop") == "swarm service stop plain"
+    expect(header).to_contain_text("Stopped")
+    assert admin.act("Start") == "swarm service start plain"
+    expect(header).to_contain_text("3 of 3 running")
+    assert admin.act("Restart") == "swarm service restart plain"
+    spec = site.get("/services/plain")["Spec"]
+    assert (spec["TaskTemplate"]["ForceUpdate"], spec["Labels"]) == (1, {})
+    admin.button("Remove").click()
+    expect(admin.dialog).to_contain_text("Task plain.3")
+    admin.submit()
+    admin.wait_for("Services")
+    expect(admin.row("plain")).to_have_count(0)
+
+
+def test_update_is_paused_resumed_and_rolled_back(site, admin):
+    """The map shows the tasks that still have the previous version."""
+    start_service(site, admin, "rolling", "--replicas", "2", "-e", "A=1", "--update-delay", "1h")
+    expect(admin.main).to_contain_text("2 of 2 running")
+    command = admin.act("Update", {"Environment": "B=it's"})
+    assert command == "swarm service update --env-add 'B=it'\\''s' --env-rm A rolling"
+    expect(admin.main).to_contain_text("Updating: 1 of 2 tasks replaced")
+    admin.act("Pause")
+    expect(admin.main).to_contain_text("Update paused: 1 of 2")
+    admin.go("Overview")
+    expect(admin.main.locator(".map-task.outdated", has_text="rolling")).to_have_count(1)
+    admin.link("rolling").click()
+    admin.section("Revisions")
+    expect(admin.main.locator(".diff")).to_contain_text("+ ContainerSpec.Env: B=it's")
+    admin.act("End update")
+    expect(admin.button("End update")).to_have_count(0)
+    admin.main.get_by_role("button", name="Roll back to").click()
+    admin.submit()
+    assert site.get("/services/rolling")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["A=1"]
+
+
+def test_paused_update_resumes(site, admin):
+    """The button for the previous spec shows what it will change."""
+    start_service(site, admin, "steps", "--replicas", "2", "--update-steps", "1,pause")
+    expect(admin.main).to_contain_text("2 of 2 running")
+    admin.act("Update", {"Environment": "VERSION=2"})
+    assert admin.act("Resume") == "swarm service update --resume steps"
+    expect(admin.button("End update")).to_have_count(0)
+    expect(admin.row("previous version")).to_have_count(0)
+    admin.button("Roll back").click()
+    expect(admin.dialog).to_contain_text("- TaskTemplate.ContainerSpec.Env: VERSION=2")
+    admin.submit()
+    assert "Env" not in site.get("/services/steps")["Spec"]["TaskTemplate"]["ContainerSpec"]
+
+
+def test_pending_and_failed_tasks_say_why(site, admin):
+    """Also on the overview."""
+    start_service(site, admin, "picky", "--constraint", "node.labels.gpu==yes")
+    expect(admin.main.get_by_role("alert")).to_contain_text("the node has no such label")
+    start_service(site, admin, "broken", command=("sh", "-c", "exit 3"))
+    expect(admin.row("non-zero exit (3)").first).to_be_visible()
+    admin.go("Overview")
+    expect(admin.main).to_contain_text("No suitable node")
+    expect(admin.main).to_contain_text("non-zero exit (3)")
+    site.swarm("service", "rm", "picky", "broken")
+
+
+@pytest.mark.parametrize("options", [(), ("--tty",)], ids=["framed", "tty"])
+def test_logs_and_labels_stay_text(site, admin, options):
+    """Logs are merged, searched, downloaded and followed."""
+    name = f"talker{len(options)}"
+    script = (
+        f"echo '{MARKUP}'; printf '\\033[31mred\\033[0m é\\n'; while sleep 1; do echo tick; done"
+    )
+    options = ("--replicas", "2", "--label", f"note={MARKUP}", *options)
+    start_service(site, admin, name, *options, command=("sh", "-c", script))
+    admin.section("Settings")
+    expect(admin.main).to_contain_text(f"note={MARKUP}")
+    admin.section("Logs")
+    lines = admin.main.locator(".log-line")
+    expect(lines.filter(has_text="tick").nth(3)).to_be_attached()
+    admin.main.get_by_label("Search logs").fill("IMG")
+    expect(lines).to_contain_text([MARKUP, MARKUP])
+    assert admin.main.locator("img").count() == 0
+    admin.main.get_by_label("Search logs").fill(f"{name}.2 red")
+    expect(lines).to_have_text(re.compile(rf"{name}\.2 red é$"))
+    with admin.page.expect_download() as download:
+        admin.button("Download").click()
+    assert Path(download.value.path()).read_text().endswith(f" {name}.2 | red é\n")
+    site.swarm("service", "rm", name)
+
+
+def test_terminal_on_a_worker(site, admin):
+    """It has the window's size and true colours, and reports the exit code."""
+    start_service(site, admin, "shell", "--constraint", "node.role==worker")
+    admin.section("Terminal")
+    screen = admin.main.locator(".xterm-rows")
+    expect(screen).to_contain_text("#")
+    admin.page.keyboard.type("printf '\\033[38;2;1;2;3m%s\\n' $(stty size | tr ' ' x)\n")
+    size = screen.get_by_text(re.compile(r"^\d+x1\d\d"))
+    expect(size).to_have_css("color", "rgb(1, 2, 3)")
+    admin.page.keyboard.type("exit 7\n")
+    expect(admin.main).to_contain_text("Exited with 7")
+    admin.main.get_by_label("Shell").select_option("zsh")
+    expect(admin.main.locator(".toolbar .badge")).to_have_text(re.compile("Failed|Exited with 12"))
+
+
+def test_stack_with_files_is_deployed_pruned_and_removed(site, admin):
+    """The draft survives a visit to another page."""
+    admin.link("Deploy stack").click()
+    admin.main.get_by_label("Stack name").fill("site")
+    admin.write_compose(WITH_FILES)
+    problems = admin.main.get_by_role("list", name="Problems")
+    expect(problems).to_contain_text("page.html")
+    admin.main.get_by_label("Path").fill("./page.html")
+    admin.button("Add the file").click()
+    admin.main.get_by_label("./page.html", exact=True).fill("<h1>é</h1>")
+    admin.main.get_by_label("Variables").fill("TAG=7")
+    admin.go("Nodes")
+    admin.page.go_back()
+    expect(admin.main).to_contain_text("No errors")
+    assert admin.act("Review plan") == "swarm stack deploy -c compose.yaml --env-file .env site"
+    admin.wait_for("site")
+    admin.section("Logs")
+    expect(admin.main.get_by_role("log")).to_contain_text("site_web.1 web 7 is up")
+
+    admin.link("Edit").click()
+    expect(admin.main.get_by_role("textbox", name="Compose file")).to_contain_text("$TAG")
+    admin.write_compose("services:\n  spare:\n    image: web:1\n")
+    admin.main.get_by_label("Remove services").check()
+    admin.button("Review plan").click()
+    expect(admin.dialog).to_contain_text(re.compile(r"Remove\s*service site_web"))
+    admin.submit()
+    expect(admin.row("site_")).to_have_count(1)
+
+    admin.button("Remove").click()
+    expect(admin.dialog).to_contain_text("Network site_default")
+    assert admin.submit() == "swarm stack rm site"
+    expect(admin.main).to_contain_text("No stacks yet")
+    assert site.get("/configs") == []
+
+
+def test_rejected_plan_marks_the_line_of_its_service(site, admin):
+    """Only the leader knows that a port is taken."""
+    start_service(site, admin, "holder", "--replicas", "0", "--publish", "8099:80")
+    admin.open("/stacks/-/new")
+    admin.main.get_by_label("Stack name").fill("clash")
+    admin.write_compose(
+        "services:\n  a:\n    image: web:1\n  b: {image: 'web:1', ports: ['8099:80']}"
+    )
+    admin.button("Review plan").click()
+    problems = admin.main.get_by_role("list", name="Problems")
+    expect(problems).to_contain_text(re.compile("Line 4.*8099"))
+    expect(admin.main.locator(".cm-lintRange-error").first).to_contain_text("b")
