@@ -27,6 +27,8 @@ nav:
       - cluster-images.md
       - placement.md
       - containers.md
+      - other-nodes.md
+      - web.md
       - cli.md
   - Registry: [registry.md, registry-storage.md, scanning.md, signing.md]
   - Teams: [access.md, sign-in.md, access-containers.md, access-images.md, service-accounts.md]

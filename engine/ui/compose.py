@@ -14,7 +14,7 @@ from engine.convert.compose import WireCompose, WireConverted, WireProblem
 from engine.convert.stack import WireService
 from engine.gate.call import principal_of
 from engine.gate.rights import rights_of
-from engine.requests import BACKEND, asked_of, json_response
+from engine.requests import asked_of, backend_of, json_response
 from engine.routes.distribution import described_image
 from engine.ui.conversions import in_child
 from engine.webstate import WEB
@@ -29,9 +29,16 @@ async def convert(request: web.Request) -> web.StreamResponse:
     """Return the deployment that a compose file stands for, or its problems with their lines."""
     stack, asked = request.match_info["name"], await asked_of(request, WireCompose)
     check_stack_name(stack)
-    allowed = request.app[BACKEND].control().cluster.get().spec.allowed
+    view = backend_of(request).control().view()
+    existing = [
+        f"{noun} {row.spec.name}"
+        for noun, table in (("secret", view.secrets), ("config", view.configs))
+        for row in table.find("stack", stack)
+        if view.shows(row)
+    ]
+    job = msgspec.json.encode((stack, asked, view.require_cluster().spec.allowed, existing))
     async with request.app[WEB].conversions.turn(principal_of(request).id):
-        output = await in_child(msgspec.json.encode((stack, asked, allowed)))
+        output = await in_child(job)
     if not asked.resolve_images or not rights_of(request).may_ask("registry.inspect"):
         return web.Response(body=output, content_type="application/json")
     result = msgspec.json.decode(output, type=WireConverted)

@@ -13,6 +13,7 @@ from engine.ui.pasted import converted
 
 MEMORY_BYTES_MAX = 1 << 30
 _NICENESS = 10
+_Job = tuple[str, WireCompose, list[str], frozenset[str]]
 
 
 def main() -> None:
@@ -20,5 +21,5 @@ def main() -> None:
     os.nice(_NICENESS)
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # The file may have secrets.
-    job = msgspec.json.decode(sys.stdin.buffer.read(), type=tuple[str, WireCompose, list[str]])
+    job = msgspec.json.decode(sys.stdin.buffer.read(), type=_Job)
     sys.stdout.buffer.write(msgspec.json.encode(converted(*job)))

@@ -54,12 +54,24 @@ class _Files:
             raise FileNotFoundError(errno.ENOENT, _NOT_SENT)
         return text
 
+    def has(self, path: str) -> bool:
+        return posixpath.normpath(path) in self._texts
+
     def content(self, path: str) -> bytes:
         return self.text(path).encode()
 
 
-def converted(stack: str, asked: WireCompose, allowed: Collection[str]) -> WireConverted:
-    """Return the deployment or the problems; `allowed` is what services may have of their nodes."""
+def converted(
+    stack: str, asked: WireCompose, allowed: Collection[str], existing: Collection[str] = ()
+) -> WireConverted:
+    """Return the deployment or the problems.
+
+    Args:
+        stack: the stack's name.
+        asked: the request.
+        allowed: what the cluster lets services have of their nodes.
+        existing: the stack's secrets and configs, such as `secret shop_key`.
+    """
     files, warnings, texts = _Files(asked), list[str](), dict[str, str]()
     text, dotenv = files.text(f"{_DIRECTORY}/{MAIN_FILE}"), f"{_DIRECTORY}/{DOT_ENV}"
     from_file = OptionalDotenv(
@@ -84,7 +96,7 @@ def converted(stack: str, asked: WireCompose, allowed: Collection[str]) -> WireC
             problems += (f"service {name}: {why}" for why in undefined_names(manifest, service))
     problems += _needs_of_a_client(manifest)
     if not problems:
-        warnings += warnings_of(manifest, allowed)
+        warnings += (*warnings_of(manifest, allowed), *_keep(stack, manifest, files, existing))
         conversion = Conversion(stack, manifest, allowed)
         try:
             body, specs = objects_of(conversion, settings.variables, files.content)
@@ -97,6 +109,19 @@ def converted(stack: str, asked: WireCompose, allowed: Collection[str]) -> WireC
     places = _places(stack, manifest, text)
     lines = {subject: position.line for subject, position in places.items()}
     return WireConverted(_located(problems, places), _located(warnings, places), lines, deployment)
+
+
+def _keep(stack: str, manifest: Manifest, files: _Files, existing: Collection[str]) -> list[str]:
+    """Leave the secrets and configs as they are whose files were not sent; return the warnings."""
+    warnings = []
+    for noun in ("secret", "config"):
+        items = manifest.get(f"{noun}s", {})
+        for key, item in items.items():
+            name = item.get("name") or f"{stack}_{key}"
+            if "file" in item and not files.has(item["file"]) and f"{noun} {name}" in existing:
+                items[key] = {"external": True, "name": name}
+                warnings.append(f"{noun} {name} stays as it is, since its file was not sent")
+    return warnings
 
 
 def _needs_of_a_client(manifest: Manifest) -> Iterator[str]:

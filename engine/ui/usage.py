@@ -21,6 +21,7 @@ from proto.states import TaskState
 
 NODE_PATH = "/usage/v1/node"
 _SERVICE_LABEL = "com.docker.swarm.service.id"
+_UNLIMITED_BYTES_MIN = 2**62  # cgroup v1 shows nearly 2**63 for no limit.
 _NAMED_SERVICES_MAX = 200  # More do not fit into a URL.
 
 
@@ -36,12 +37,13 @@ async def _samples(request: web.Request, service_ids: Collection[str]) -> list[W
             # As in `docker stats`, the cache that the kernel can drop does not count.
             details = dict(usage.memory_details)
             cache = details.get("total_inactive_file", details.get("inactive_file", 0))
+            limit = usage.memory_limit_bytes
             samples.append(
                 WireSample(
                     *(container.task_id, service_id, backend.node_id, request.app[CLOCK].wall()),
                     c_p_u_nanoseconds=usage.cpu_ns,
                     memory_bytes=max(usage.memory_bytes - cache, 0),
-                    memory_limit_bytes=usage.memory_limit_bytes,
+                    memory_limit_bytes=limit if limit < _UNLIMITED_BYTES_MIN else 0,
                 )
             )
     return samples

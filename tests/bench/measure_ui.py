@@ -24,13 +24,13 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.ui.browser import Tab, chromium
-from tests.ui.site import PASSWORD, Site
-
+from lab.image import make_rootfs_tar
 from lab.lab import Lab
 from proto.names import NAMESPACE_LABEL
 from tests.integration.cluster.conftest import Cluster
 from tests.labnames import own_name
+from tests.ui.browser import Tab, chromium
+from tests.ui.site import PASSWORD, Site
 
 STACKS, SERVICES_PER_STACK, REPLICAS, NODES = 100, 10, 10, 50
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
@@ -218,6 +218,8 @@ def script(browser):
 def logs(browser):
     site, host = browser.site, browser.site.cluster.host("m1")
     options = ("--name", "talk", "--constraint", "node.role==manager", "--no-resolve-image")
+    make_rootfs_tar(site.cluster.lab.data / "web.tar")
+    site.swarm("image", "import", str(site.cluster.lab.data / "web.tar"), "web:1")
     site.swarm("service", "create", "-q", *options, "web:1", "sh", "-c", TALK)
     with browser.tab() as tab:
         tab.open("/services/talk/logs")
@@ -227,7 +229,7 @@ def logs(browser):
             last = tab.page.evaluate("document.querySelector('.log-line:last-child').textContent")
             line, now = int(re.search(r"(\d+) GET", last)[1]), time.monotonic()
             devtools.send("HeapProfiler.collectGarbage")
-            status = Path(f"/proc/{host.daemon_pid}/status").read_text()
+            status = Path(f"/proc/{host.daemon.pid}/status").read_text()
             heap = devtools.send("Runtime.getHeapUsage")["usedSize"] / 2**20
             nodes = devtools.send("Memory.getDOMCounters")["nodes"]
             rss = int(re.search(r"VmRSS:\s+(\d+)", status)[1]) / 1024

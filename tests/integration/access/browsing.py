@@ -47,6 +47,7 @@ async def browse(url, ca_pem, password):
             async with session.get("/usage/v1?stack=demo") as response:
                 samples = (await response.json())["Tasks"]
         assert [(row["ID"], row["MemoryBytes"] > 0) for row in samples] == [(task["ID"], True)]
+        assert samples[0]["MemoryLimitBytes"] == 0
         async with session.get("/stacks/v1/demo/logs?stdout=1&follow=1") as response:
             assert (await response.content.readline())[8:] == b"hello\n"
         container = f"/containers/{task['ContainerID']}"

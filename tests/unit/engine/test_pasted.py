@@ -106,7 +106,7 @@ def test_files_and_variables_of_the_request_are_used():
 
 def job_of(text):
     """Return the input of the child process."""
-    return json.dumps(["shop", {"Compose": text}, []]).encode()
+    return json.dumps(["shop", {"Compose": text}, [], []]).encode()
 
 
 async def test_a_child_process_converts_within_its_limits(monkeypatch):

@@ -117,6 +117,20 @@ async def test_a_converted_file_is_deployed_with_the_users_rights(web):
         assert answer.status == status, answer.body
 
 
+async def test_a_secret_whose_file_is_not_sent_again_stays(web):
+    """So editing a stack changes nothing else. To another user, it does not exist."""
+    token = await web.user("alice")
+    text = "services:\n  web: {image: 'web:1', secrets: [key]}\nsecrets:\n  key: {file: key}\n"
+    for files, kinds in (({"key": "sesame"}, {"network", "secret", "service"}), ({}, set())):
+        asked = {"Compose": text, "Files": files}
+        found = (await web.ask("POST", "/stacks/v1/a/convert", asked, by=token)).json()
+        plan = await web.ask("POST", "/stacks/v1/a/deploy", found["Deployment"], by=token)
+        assert {change["Kind"] for change in plan.json()["Changes"]} == kinds
+    assert [(row["Line"], "stays" in row["Message"]) for row in found["Warnings"]] == [(4, True)]
+    other = await web.ask("POST", "/stacks/v1/a/convert", asked, by=await web.user("bob"))
+    assert other.json()["Deployment"] is None
+
+
 async def test_a_node_that_would_ignore_the_callers_rights_is_not_asked(web):
     """The row of w1 has the first feature level."""
     answer = await web.ask("DELETE", "/volumes/data?node=w1", by=await web.user("alice"))
