@@ -131,7 +131,7 @@ def test_leader_is_killed_under_open_pages(site, new_tab):
     try:
         expect(near.main).to_contain_text("Connection lost")
         expect(near.main.locator("tbody tr")).to_have_count(3)
-        expect(far.row(leader)).to_contain_text(re.compile("Unreachable|Down"))
+        expect(far.row(leader)).to_contain_text(re.compile("Unknown|Unreachable|Down"))
         expect(far.row("Leader").filter(has_not_text=leader)).to_have_count(1)
         far.link(follower).click()
         far.act("Edit labels", {"Labels": "after=failover"})

@@ -53,7 +53,7 @@ def test_scale_stop_start_restart_and_remove(site, admin):
     expect(admin.row("plain")).to_have_count(0)
 
 
-def test_update_is_paused_resumed_and_rolled_back(site, admin):
+def test_update_is_paused_and_rolled_back(site, admin):
     """The map shows the tasks that still have the previous version."""
     start_service(site, admin, "rolling", "--replicas", "2", "-e", "A=1", "--update-delay", "1h")
     expect(admin.main).to_contain_text("2 of 2 running")
@@ -67,8 +67,6 @@ def test_update_is_paused_resumed_and_rolled_back(site, admin):
     admin.link("rolling").click()
     admin.section("Revisions")
     expect(admin.main.locator(".diff")).to_contain_text("+ ContainerSpec.Env: B=it's")
-    admin.act("End update")
-    expect(admin.button("End update")).to_have_count(0)
     admin.main.get_by_role("button", name="Roll back to").click()
     admin.submit()
     assert site.get("/services/rolling")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["A=1"]
@@ -80,7 +78,7 @@ def test_paused_update_resumes(site, admin):
     expect(admin.main).to_contain_text("2 of 2 running")
     admin.act("Update", {"Environment": "VERSION=2"})
     assert admin.act("Resume") == "swarm service update --resume steps"
-    expect(admin.button("End update")).to_have_count(0)
+    expect(admin.main.locator(".page-header .badge")).to_have_text("Running")
     expect(admin.row("previous version")).to_have_count(0)
     admin.button("Roll back").click()
     expect(admin.dialog).to_contain_text("- TaskTemplate.ContainerSpec.Env: VERSION=2")

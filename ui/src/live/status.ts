@@ -108,8 +108,11 @@ export function nodeStatus(node: ClusterNode): Status {
 
 /** How many managers there are, and how many more may fail before the quorum is lost. */
 export function quorumOf(nodes: readonly ClusterNode[]) {
-  const managers = nodes.flatMap((node) => node.ManagerStatus ?? []);
-  const reachable = managers.filter((manager) => manager.Reachability === "reachable").length;
+  const managers = nodes.filter((node) => node.ManagerStatus);
+  // Only the leader knows who is reachable; other managers see the node's state change.
+  const reachable = managers.filter(
+    (node) => node.ManagerStatus?.Reachability === "reachable" && node.Status.State === "ready",
+  ).length;
   const majority = Math.floor(managers.length / 2) + 1;
   return { total: managers.length, reachable, spare: reachable - majority };
 }

@@ -32,15 +32,15 @@ function Tile({ title, icon: Icon, href, value, of, status }: TileProps) {
 
 function quorumStatus(spare: number): Status {
   if (link.value === "lost") return { tone: "plain", label: "Unknown" };
-  if (link.value === "no-quorum" || spare < 0) return { tone: "bad", label: "No quorum" };
-  if (!spare) return { tone: "warn", label: "Quorum, none to spare" };
+  if (link.value === "no-quorum") return { tone: "bad", label: "No quorum" };
+  if (spare < 1) return { tone: "warn", label: "Quorum, none to spare" };
   return { tone: "good", label: `Quorum, ${spare} to spare` };
 }
 
 function nodesStatus(): Status {
   const down = nodes.value.filter((node) => node.Status.State !== "ready").length;
   const closed = nodes.value.filter((node) => node.Spec.Availability !== "active").length;
-  if (down) return { tone: "bad", label: `${down} down` };
+  if (down) return { tone: "bad", label: `${down} not ready` };
   if (closed) return { tone: "warn", label: `${closed} drained or paused` };
   return { tone: "good", label: "All ready" };
 }

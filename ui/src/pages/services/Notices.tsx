@@ -16,20 +16,18 @@ export function UpdateProgress({ service }: { service: ServiceRow }) {
   const isPaused = service.UpdateState?.endsWith("paused");
   const tasks = tasksOf(service);
   const { tone, label } = serviceStatus(service, tasks);
-  const shared = { small: true, denied: denied("service.update", service) };
   return (
     <Notice
       tone={tone}
       title={`${label}: ${updateProgress(service, tasks)}`}
       actions={
-        <>
-          <Button {...shared} onClick={() => steerUpdate(service, isPaused ? "resume" : "pause")}>
-            {isPaused ? "Resume" : "Pause"}
-          </Button>
-          <Button {...shared} onClick={() => steerUpdate(service, "cancel")}>
-            End update
-          </Button>
-        </>
+        <Button
+          small
+          denied={denied("service.update", service)}
+          onClick={() => steerUpdate(service, isPaused ? "resume" : "pause")}
+        >
+          {isPaused ? "Resume" : "Pause"}
+        </Button>
       }
     >
       {isPaused && capitalize(service.UpdateMessage ?? "")}

@@ -156,7 +156,6 @@ export function rollBack(service: ServiceRow, from: object, to: object, version?
 const ORDERS = {
   pause: ["Pause", "No further tasks are replaced until you resume it."],
   resume: ["Resume", "The remaining tasks are replaced."],
-  cancel: ["End", "Tasks that are already new stay, and so do the others."],
 } as const;
 
 export function steerUpdate(service: ServiceRow, order: keyof typeof ORDERS): void {

@@ -4,7 +4,7 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { csrfToken, get, post, withQuery } from "@/api/client";
 import { path } from "@/router/match";
-import { documentWithoutInlineStyles, openIn } from "./styles";
+import { withConstructedStyles } from "./styles";
 
 interface Target {
   container: string;
@@ -14,9 +14,7 @@ interface Target {
 }
 
 function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
-  const documentOverride = documentWithoutInlineStyles(signal);
   const terminal = new Terminal({
-    documentOverride,
     fontFamily: getComputedStyle(element).getPropertyValue("--mono"),
     fontSize: 13,
     lineHeight: 1.2,
@@ -25,7 +23,7 @@ function openTerminal(element: HTMLElement, signal: AbortSignal): Terminal {
   const fit = new FitAddon();
   terminal.loadAddon(fit);
   terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
-  openIn(documentOverride, () => terminal.open(element));
+  withConstructedStyles(() => terminal.open(element), signal);
   fit.fit();
   const sizes = new ResizeObserver(() => fit.fit());
   sizes.observe(element);
