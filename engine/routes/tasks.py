@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -124,6 +124,7 @@ def task_explainer(control: Control) -> Callable[[Task], Task]:
 
 
 def _kept_ports(control: Control) -> KeptPorts:
+    @cache
     def service_of(service_id: ServiceID) -> Service | None:
         try:
             return control.services.get(service_id)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -41,8 +41,10 @@ BATCH_SECONDS = 0.05
 TICK_SECONDS = 1.0
 """How often the quorum, the managers' reachability and the caller's rights are looked at."""
 HEARTBEAT_SECONDS = 5.0
-PART_ROWS = 500
-"""How many rows one line has at most; the event loop gets a turn after each."""
+PART_ROWS = 200
+"""How many rows one line has at most; they take about 3 ms."""
+PART_PAUSE_SECONDS = 0.001
+"""The pause after such a line. The page's other requests need several turns of the event loop."""
 
 _ANNOUNCED: dict[type[Object], str] = {
     objects.Network: "network",
@@ -95,12 +97,11 @@ class _Feed:
         )
 
     def snapshot(self) -> Iterator[bytes]:
-        view = self._view()
         yield from self.node_lines(recounts=True)
         yield json_line({"Kind": "synced", "Of": "node"})
-        yield from self._service_lines(view, list(view.services))
+        yield from self._service_lines()
         yield json_line({"Kind": "synced", "Of": "service"})
-        yield from self._task_lines(view, list(view.tasks))
+        yield from self._task_lines()
         yield json_line({"Kind": "synced", "Of": "task"})
 
     def note(self, change: Change) -> None:
@@ -125,15 +126,12 @@ class _Feed:
             self._announced.add(_ANNOUNCED[type(row)])
 
     def changes(self) -> Iterator[bytes]:
-        view, stale = self._view(), self._stale
-        if stale.pop("node", None):
+        if self._stale.pop("node", None):
             yield from self.node_lines()
-        if ids := stale.pop("service", None):
-            services = [row for row in map(view.services.get, ids) if row is not None]
-            yield from self._service_lines(view, services, ids)
-        if ids := stale.pop("task", None):
-            tasks = [row for row in map(view.tasks.get, ids) if row is not None]
-            yield from self._task_lines(view, tasks, ids)
+        if ids := self._stale.pop("service", None):
+            yield from self._service_lines(ids)
+        if ids := self._stale.pop("task", None):
+            yield from self._task_lines(ids)
         while self._announced:
             yield json_line({"Kind": "changed", "Of": self._announced.pop()})
 
@@ -165,16 +163,17 @@ class _Feed:
             return self._request.app[BACKEND].control().nodes.all()
         return [_led_by(node, leader) for node in self._view().nodes]
 
-    def _service_lines(
-        self, view: View, services: Iterable[Service], ids: Iterable[str] = ()
-    ) -> Iterator[bytes]:
+    def _service_lines(self, ids: Collection[str] = ()) -> Iterator[bytes]:
+        """Yield the lines about some services, or about all."""
+        view = self._view()
+        services = filter(None, map(view.services.get, ids)) if ids else view.services
         describe = partial(resource_of, "service")
         shown = list(self._visibility.rows_in(services, describe, collection_of_service))
         return self._lines("service", shown, partial(service_row, view), ids)
 
-    def _task_lines(
-        self, view: View, tasks: Iterable[Task], ids: Iterable[str] = ()
-    ) -> Iterator[bytes]:
+    def _task_lines(self, ids: Collection[str] = ()) -> Iterator[bytes]:
+        view = self._view()
+        tasks = filter(None, map(view.tasks.get, ids)) if ids else view.tasks
         control = backend_of(self._request).control()
         explained = task_explainer(control)
 
@@ -246,12 +245,13 @@ async def _lines(request: web.Request, feed: _Feed, until: float) -> AsyncGenera
         yield status
         for line in feed.snapshot():
             yield line
-            await asyncio.sleep(0)
+            await asyncio.sleep(PART_PAUSE_SECONDS)
         while not until or request.app[CLOCK].wall() < until:
             if not await _has_noted(watch, feed, tick_at) or _permissions(request) != permissions:
                 return
             for line in feed.changes():
                 yield line
+                await asyncio.sleep(0)
             if loop.time() >= tick_at:
                 tick_at = loop.time() + TICK_SECONDS
                 if feed.status() != status or loop.time() >= beat_at:
