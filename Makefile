@@ -73,6 +73,11 @@ bench-peer: setup
 peers: setup
 	$(PY) -m pytest -rs tests/peers
 
+# The registry with cosign, oras, SeaweedFS and an outside registry; the scanner beside syft and osv-scanner.
+.PHONY: registry-peers
+registry-peers: setup
+	$(PY) -m pytest -rs $(foreach name,cosign oras seaweedfs pull_cache scanners,tests/peers/test_$(name).py)
+
 # The same containers, networks, API objects and builds on that Docker and here; docs/differences.md lists what differs.
 same-as-docker: setup
 	$(PY) -m pytest -rs tests/peers/test_same_as_docker.py tests/peers/test_same_json.py tests/peers/test_same_build.py

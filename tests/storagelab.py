@@ -101,7 +101,8 @@ def tasks(cluster, service, host="m1"):
 
 def running(cluster, service, node, *, host="m1", other_than=()):
     """Wait for a running task on a node; return its ID and the text of its file /version."""
-    node_id = until(lambda: cluster.nodes(host))[node]["ID"]
+    # After a restore, the cluster also lists the former node of that name.
+    node_id = until(lambda: cluster.api(node, "GET", "/info")["Swarm"]["NodeID"])
 
     def found():
         return [

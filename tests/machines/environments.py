@@ -15,11 +15,11 @@ from tests.machines.whole import run
 from tests.packages import ROOT
 
 
-def conda_program(name: str, version: str = "") -> Path:
+def conda_program(name: str, version: str = "", package: str = "") -> Path:
     """Return a program from conda-forge, which is fetched once into `dist/conda`."""
     prefix = ROOT / "dist/conda" / f"{name}{version}"
     if not (prefix / "bin" / name).exists():
-        wanted = f"{name}={version}" if version else name
+        wanted = (package or name) + (f"={version}" if version else "")
         run("micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", wanted)
     return prefix / "bin" / name
 

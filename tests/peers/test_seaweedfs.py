@@ -1,4 +1,4 @@
-"""The image store in a bucket of SeaweedFS, with three managers and a worker: `make storage-test`.
+"""The image store in a bucket of SeaweedFS, with three managers: `make registry-peers`.
 
 The tests run in order, and the last one takes the lab apart.
 """
@@ -13,6 +13,7 @@ import pytest
 from tests import needs
 from tests.buckets import BUCKET, SECRET_KEY, running_seaweedfs, s3_client
 from tests.integration.cluster.conftest import make_cluster  # noqa: F401 -- a fixture
+from tests.machines.environments import conda_program
 from tests.relays import Relay
 from tests.storagelab import (
     blobs_on,
@@ -33,9 +34,9 @@ LARGE_BYTES = 150 << 20
 @pytest.fixture(scope="module")
 def port(tmp_path_factory):
     """The port of SeaweedFS."""
-    program = shutil.which("weed")
-    if program is None:
-        pytest.skip("SeaweedFS is not on PATH; make storage-test installs it")
+    if shutil.which("micromamba") is None:
+        pytest.skip("micromamba is needed to install SeaweedFS")
+    program = conda_program("weed", package="seaweedfs")
     with running_seaweedfs(program, tmp_path_factory.mktemp("weed")) as found:
         yield found
 
