@@ -26,7 +26,7 @@ from manager.store import View
 from manager.store.bucket import images_with, storage_of
 from node.images.copies import Copies
 from proto.backups import BACKUP_BYTES_MAX, NONCE_BYTES
-from proto.errors import InvalidError, SwarmError, with_message
+from proto.errors import InvalidError, SwarmError, UnavailableError, with_message
 from proto.objects import ClusterImage, ImageBlob
 from proto.references import is_digest
 from worker.diskspace import check_reserve
@@ -99,10 +99,23 @@ async def held_blobs(
                 await _fetch(manager, copies, needed[blob], blob)
         # Once the response has begun, the client cannot be told why the bucket fails.
         absent = [blob for blob in in_bucket if not copies.directory.has(blob)]
-        if absent:
-            await _is_here(manager, copies, min(absent, key=lambda blob: blob.size))
+        if absent and not await _bucket_has(manager, copies, min(absent, key=lambda b: b.size)):
+            for blob in absent:  # Other nodes may have them all.
+                await _is_here(manager, copies, blob)
         found = in_bucket.union(filter(copies.directory.has, images))
         yield sorted(found, key=lambda blob: blob.digest)
+
+
+async def _bucket_has(manager: Manager, copies: Copies, blob: ImageBlob) -> bool:
+    """Tell whether the bucket sends a blob."""
+    if storage_of(manager.store.view()) is None:
+        return False
+    async with copies.directory.temporary() as file:
+        try:
+            await copies.bucket.download(manager, blob, file)
+        except UnavailableError:
+            return False
+    return True
 
 
 async def _fetch(manager: Manager, copies: Copies, image: ClusterImage, blob: ImageBlob) -> None:
