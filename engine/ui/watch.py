@@ -32,7 +32,16 @@ from manager.control.service_changes import is_up_to_date
 from manager.store import View
 from manager.store.watch import Change, Event, Resync, Watch
 from proto import objects
-from proto.objects import NANOSECONDS, Node, Object, Service, Task, spec_version_id
+from proto.objects import (
+    NANOSECONDS,
+    Node,
+    NodeState,
+    Object,
+    Reachability,
+    Service,
+    Task,
+    spec_version_id,
+)
 
 T = TypeVar("T", Node, Service, Task)
 
@@ -157,7 +166,7 @@ class _Feed:
         return self._lines("node", changed, convert, known.keys() - self._nodes.keys())
 
     def _present_nodes(self) -> Iterable[Node]:
-        """A follower does not hear from the other followers, so it shows what the leader stored."""
+        """A follower does not hear from the other followers, so it goes by their nodes' states."""
         leader = self._leader_id()
         if not self.has_quorum or leader == self._request.app[BACKEND].node_id:
             return self._request.app[BACKEND].control().nodes.all()
@@ -211,10 +220,14 @@ class _Feed:
 
 
 def _led_by(node: Node, leader_id: str) -> Node:
-    status = node.manager_status
-    if status is None or status.is_leader == (node.id == leader_id):
+    if node.manager_status is None:
         return node
-    status = msgspec.structs.replace(status, is_leader=node.id == leader_id)
+    is_up = node.status.state is NodeState.READY or node.id == leader_id
+    status = msgspec.structs.replace(
+        node.manager_status,
+        is_leader=node.id == leader_id,
+        reachability=Reachability.REACHABLE if is_up else Reachability.UNREACHABLE,
+    )
     return msgspec.structs.replace(node, manager_status=status)
 
 

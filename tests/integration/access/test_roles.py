@@ -59,12 +59,13 @@ STREAMING = (
     "/build/v1",
 )
 GRANTED = [route for route in ROUTES if route.action in GRANTABLE]
-# Validation stores nothing, so it has no collection.
+# Validation and conversion store nothing, so they have no collection.
 ON_OBJECTS = [
     route
     for route in GRANTED
     if route.resource.scope in {Scope.EXISTING, Scope.NEW}
     and not route.action.endswith(".validate")
+    and not route.path.endswith("/convert")
 ]
 BLOB = f"sha256:{hashlib.sha256(b'{}').hexdigest()}"
 PARAMETERS = {"revision": "1", "reference": "1", "digest": BLOB, "webhook": "1"}
@@ -162,7 +163,8 @@ class World:
         with contextlib.suppress(EngineRefusedError):  # Its name is taken.
             self.post(f"/registry/v1/repositories{at}", {"Name": f"{word}-repo"})
         self.post(f"/v2/{word}-repo/blobs/uploads/?digest={BLOB}", {})
-        self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", ARTIFACT)
+        artifact = ARTIFACT | {"annotations": {"of": word}}  # One digest would have both names.
+        self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", artifact)
         self.post(f"/scans/v1/scan?name={word}-image:1")
         self.post(f"/scans/v1/dismissals{at}", dismissal_of(f"{word}-vuln"))
         self.cluster.docker("m2", "rm", "-f", f"{word}-container")

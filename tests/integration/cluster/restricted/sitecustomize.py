@@ -5,7 +5,18 @@ import socket
 from engine.gate import policy
 
 ENTRY = "m2"
-READS = ("list", "inspect", "df", "check", "explain", "read", "simulate", "diagnose", "ping")
+READS = (
+    "list",
+    "inspect",
+    "df",
+    "check",
+    "explain",
+    "read",
+    "simulate",
+    "diagnose",
+    "ping",
+    "stats",
+)
 
 
 class ByName:

@@ -8,7 +8,7 @@ import aiohttp
 import msgspec
 
 from proto.ids import TaskID
-from proto.objects import Task, TaskStatus
+from proto.objects import NodeState, NodeStatus, Task, TaskStatus
 from proto.states import TaskState
 
 
@@ -94,6 +94,26 @@ async def test_a_user_is_sent_their_own_rows_and_nothing_of_others(web):
     assert set(watcher.rows["node"]) == {"w1"}
     assert ("changed", "secret") not in watcher.others
     assert [word for word in ("hidden", hidden, "Reserved") if word in watcher.text] == []
+
+
+async def test_a_follower_shows_which_manager_leads_and_which_is_down(web):
+    """It has no connection with the other followers."""
+
+    def managers():
+        statuses = {key: row.get("ManagerStatus") for key, row in watcher.rows["node"].items()}
+        return {
+            key: (row.get("Leader"), row["Reachability"]) for key, row in statuses.items() if row
+        }
+
+    async with watching(web, await web.user("boss", IsAdmin=True)) as watcher:
+        assert managers()["m1"] == (True, "reachable")
+        web.managers.lead("m3")
+        down = NodeStatus(state=NodeState.DOWN)
+        await web.managers.store.update(
+            lambda tx: tx.update(msgspec.structs.replace(tx.nodes.get("m1"), status=down))
+        )
+        assert await watcher.until(lambda: managers()["m1"] == (None, "unreachable"))
+        assert managers()["m3"] == (True, "reachable")
 
 
 async def test_the_stream_tells_of_a_lost_quorum_and_ends_with_a_new_grant(web):
