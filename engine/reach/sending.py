@@ -73,8 +73,8 @@ async def sent_to_named_node(request: web.Request, handler: Handler) -> web.Stre
         return await handler(request)
     if route.resource.scope is Scope.LISTED:
         visibility_of(request)  # The node applies it.
-    if route.body.is_streamed and route.place is not Place.TASK_NODE and request.body_exists:
-        raise InvalidError("an image cannot be imported on another node: use that node's socket")
+    if route.action == "image.create" and not request.query.get("fromImage"):
+        raise InvalidError("another node can only pull an image: import it on that node's socket")
     body = await decoded_body(request, route)
     mandate = _prepared(request, _mandate(request, node), body)
     if route.action == "container.create" and body is not None:

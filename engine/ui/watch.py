@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
+import structlog
 from aiohttp import web
 
 from engine.convert.node import node_to_json
@@ -32,6 +33,7 @@ from manager.control.service_changes import is_up_to_date
 from manager.store import View
 from manager.store.watch import Change, Event, Resync, Watch
 from proto import objects
+from proto.errors import SwarmError
 from proto.objects import (
     NANOSECONDS,
     Node,
@@ -42,6 +44,9 @@ from proto.objects import (
     Task,
     spec_version_id,
 )
+from proto.waiting import closing
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 T = TypeVar("T", Node, Service, Task)
 
@@ -274,12 +279,21 @@ async def _lines(request: web.Request, feed: _Feed, until: float) -> AsyncGenera
             await asyncio.sleep(BATCH_SECONDS)
 
 
+async def _until_refused(lines: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
+    """End the stream if the credential is revoked, or this node stops being a manager."""
+    try:
+        async with closing(lines):
+            async for line in lines:
+                yield line
+    except SwarmError as error:  # The client's next request gets it as its response.
+        log.debug("watch_ended", reason=error.message)
+
+
 async def stream(request: web.Request) -> web.StreamResponse:
     """Stream the rows until the client disconnects, or has to start again."""
     backend_of(request).control()  # This raises on a node that is not a manager.
     until = parse_moment(request.query.get("until", ""), "until") / NANOSECONDS
     response = web.StreamResponse()
     response.content_type = JSON_LINES_TYPE
-    return await request.app[STREAMS].send(
-        request, response, _lines(request, _Feed(request), until)
-    )
+    lines = _until_refused(_lines(request, _Feed(request), until))
+    return await request.app[STREAMS].send(request, response, lines)

@@ -178,6 +178,7 @@ def test_a_node_needs_the_right_to_schedule_on_it(cluster, alice):
     """One that the user may not see does not exist."""
     assert alice.ask("GET", "/volumes", node="m1")[0] == 404
     assert alice.ask("DELETE", "/volumes/data", node="*")[0] == 400
+    assert "can only pull" in alice.ask("POST", "/images/create?fromSrc=-")[1]
     cluster.api("m1", "POST", "/access/v1/settings", {"ScheduleOnShared": False})
     viewer = {"Name": "nodes", "Actions": ["node.list", "node.inspect"]}
     cluster.api("m1", "POST", "/access/v1/roles", viewer)

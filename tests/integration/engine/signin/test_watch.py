@@ -7,6 +7,8 @@ import json
 import aiohttp
 import msgspec
 
+from engine import quorum
+from proto.errors import UnavailableError
 from proto.ids import TaskID
 from proto.objects import NodeState, NodeStatus, Task, TaskStatus
 from proto.states import TaskState
@@ -155,3 +157,11 @@ async def test_a_node_that_would_ignore_the_callers_rights_is_not_asked(web):
     """The row of w1 has the first feature level."""
     answer = await web.ask("DELETE", "/volumes/data?node=w1", by=await web.user("alice"))
     assert "needs feature level 8" in answer.message
+
+
+async def test_no_node_is_asked_without_a_quorum(web, monkeypatch):
+    """The manager could not know that the user's rights still count."""
+    monkeypatch.setattr(quorum, "PAUSE_SECONDS_MAX", 0)
+    token, manager = await web.user("alice"), web.managers.all["m2"]
+    manager.barrier_error, manager.knows_loss = UnavailableError("no quorum"), True
+    assert (await web.ask("GET", "/volumes?node=w1", by=token)).status == 503
