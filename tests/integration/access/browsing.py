@@ -7,10 +7,11 @@ import sys
 
 import aiohttp
 
+IN_SHOP = "?collection=/Shared/shop"
 COMPOSE = """\
 services:
   talk:
-    image: bb:1
+    image: alice/app:1
     command: [sh, -c, 'echo $$WORD; exec sleep 10000']
     environment: [WORD]
     stop_grace_period: 0s
@@ -34,10 +35,12 @@ async def browse(url, ca_pem, password):
         credentials = {"Username": "boss", "Password": password}
         csrf = (await post("/signin/v1/session?cookie=1", credentials))["CSRFToken"]
         session.headers["Swarm-CSRF-Token"] = csrf
-        asked = {"Compose": COMPOSE, "Variables": {"WORD": "hello"}}
+        asked = {"Compose": COMPOSE, "Variables": {"WORD": "hello"}, "ResolveImages": True}
         async with session.get("/watch/v1") as watch:
-            deployment = (await post("/stacks/v1/demo/convert", asked))["Deployment"]
-            await post("/stacks/v1/demo/deploy", deployment)
+            deployment = (await post(f"/stacks/v1/demo/convert{IN_SHOP}", asked))["Deployment"]
+            task_template = deployment["Services"][0]["Spec"]["TaskTemplate"]
+            assert task_template["ContainerSpec"]["Image"].startswith("alice/app:1@sha256:")
+            await post(f"/stacks/v1/demo/deploy{IN_SHOP}", deployment)
             async for line in watch.content:
                 rows = json.loads(line).get("Put", ())
                 if task := next((row for row in rows if row.get("State") == "running"), None):

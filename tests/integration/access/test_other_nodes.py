@@ -237,6 +237,7 @@ def test_image_policies_hold_on_a_worker(cluster):
     assert "is refused by the image policy" in cluster.swarm("m1", *create, check=False).stderr
 
 
+@pytest.mark.usefixtures("alice")
 def test_a_browser_reaches_a_task_on_the_worker(cluster):
     """Closing the terminal ends its shell."""
     account = {"Name": "boss", "Password": PASSWORD, "IsAdmin": True}
