@@ -7,7 +7,7 @@ import { Table } from "@/components/Table";
 import { plural, shortId } from "@/lib/format";
 import type { AccountRow } from "../data";
 import type { Token } from "../types";
-import { createToken, revokeToken } from "./actions";
+import { createDenied, createToken, revokeToken } from "./actions";
 import { lifeColumns } from "./columns";
 
 const nameOf = (token: Token) => (token.IsSession ? `Session ${shortId(token.ID)}` : token.Name);
@@ -28,7 +28,12 @@ export function Tokens({ owner }: { owner: AccountRow }) {
           rows={tokens.filter(({ Account }) => Account === owner.Name)}
           rowKey={(token) => token.ID}
           toolbar={
-            <Button small icon={Plus} onClick={() => createToken(owner)}>
+            <Button
+              small
+              icon={Plus}
+              denied={createDenied(owner)}
+              onClick={() => createToken(owner)}
+            >
               Create token
             </Button>
           }

@@ -14,6 +14,12 @@ import type { Certificate, Collection, Role, Token } from "../types";
 
 export const isOwn = (owner: AccountRow) => owner.ID === account.value?.ID;
 
+export function createDenied(owner: AccountRow): string | undefined {
+  return isOwn(owner) || owner.isService
+    ? undefined
+    : "Users create their own tokens, in their profile.";
+}
+
 function expiryField(initial: string): FieldSpec {
   return { label: "Valid for", initial, required: true, hint: "Such as 12h or 30d; at most 365d." };
 }
@@ -43,7 +49,7 @@ export const createToken = reportFailure(async (owner: AccountRow) => {
     command: ({ name, expiry, role, collection }) =>
       cli(
         "token create",
-        flag(owner.isService ? "account" : "user", other),
+        flag("account", other),
         [flag("expiry", expiry), flag("role", role), flag("collection", collection)],
         name || "NAME",
       ),

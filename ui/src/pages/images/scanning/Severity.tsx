@@ -1,0 +1,68 @@
+import { Badge } from "@/components/Badge";
+import { capitalize } from "@/lib/format";
+import { countsOf } from "./findings";
+import type { Finding } from "./types";
+
+const CLASSES: Record<string, string> = {
+  critical: "severity-critical",
+  high: "severity-high",
+  medium: "warn",
+  low: "busy",
+};
+const COUNTS_SHOWN_MAX = 4;
+
+const classOf = (severity: string) => CLASSES[severity] ?? "plain";
+
+export function Severity({ of }: { of: string }) {
+  return <span class={`badge ${classOf(of)}`}>{capitalize(of)}</span>;
+}
+
+/** The worst severities with their counts, for a narrow place. */
+export function SeverityCounts({ findings }: { findings: readonly Finding[] }) {
+  const counts = countsOf(findings);
+  const text = counts.map(([severity, count]) => `${count} ${severity}`).join(", ");
+  return (
+    <span class="severity-counts" role="img" aria-label={text} title={text}>
+      {counts.slice(0, COUNTS_SHOWN_MAX).map(([severity, count]) => (
+        <span key={severity} class={`badge ${classOf(severity)}`}>
+          {count} {severity.charAt(0).toUpperCase()}
+        </span>
+      ))}
+    </span>
+  );
+}
+
+export function SeveritySummary({
+  findings,
+  isCovered,
+}: {
+  findings: readonly Finding[];
+  isCovered: boolean;
+}) {
+  const counts = countsOf(findings);
+  if (!counts.length) {
+    return (
+      <div class="row">
+        <Badge tone={isCovered ? "good" : "plain"}>
+          {isCovered ? "No findings" : "No findings in what is covered"}
+        </Badge>
+      </div>
+    );
+  }
+  return (
+    <>
+      <div class="severity-bar">
+        {counts.map(([severity, count]) => (
+          <span key={severity} class={classOf(severity)} style={{ flexGrow: count }} />
+        ))}
+      </div>
+      <div class="row">
+        {counts.map(([severity, count]) => (
+          <span key={severity} class={`badge ${classOf(severity)}`}>
+            {count.toLocaleString("en")} {severity}
+          </span>
+        ))}
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,25 @@
+import { useMemo } from "preact/hooks";
+import type { Column } from "@/components/Table";
+import { useReport } from "./data";
+import { summariesByImage } from "./findings";
+import { SeverityCounts } from "./Severity";
+
+/** A column with the findings of each row's image, from one request. An empty name has none. */
+export function useFindingsColumn<T>(nameOf: (row: T) => string): Column<T> {
+  const { data: report, error } = useReport({});
+  const summaries = useMemo(() => report && summariesByImage(report), [report]);
+  const note = (text: string, reason?: string) => (
+    <span class="muted" title={reason}>
+      {text}
+    </span>
+  );
+  const cell = (row: T) => {
+    if (!nameOf(row)) return note("–");
+    if (!report) return error ? note("Unknown", error) : note("…");
+    if (report.Database.AgeSeconds === null) return note("No advisories");
+    const summary = summaries?.get(nameOf(row));
+    if (summary?.findings.length) return <SeverityCounts findings={summary.findings} />;
+    return summary ? note("Not fully scanned", summary.gaps.join("\n")) : note("None");
+  };
+  return { title: "Findings", width: "190px", cell };
+}

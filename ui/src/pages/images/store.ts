@@ -1,0 +1,43 @@
+// The images of the cluster's store, whether they were built, published or pushed.
+
+import { useResource } from "@/api/resource";
+
+export interface StoredImage {
+  Digest: string;
+  Names: string[];
+  LastName: string;
+  CreatedAt: string;
+  Size: number;
+  Platform: string;
+  Copies: string[];
+  Managers: number;
+  Problems: Record<string, string>;
+  Services: string[];
+  Rollbacks: string[];
+  /** The collection of each name, unless that is `/`. */
+  Collections?: Record<string, string>;
+  InBucket?: boolean;
+}
+
+// Copies and the services that use an image change without an event.
+const POLL_MS = 10_000;
+
+export function useStore() {
+  return useResource<StoredImage[]>("/imagestore/v1/images", { on: ["image"], everyMs: POLL_MS });
+}
+
+export function storedAs(images: readonly StoredImage[] | undefined, name: string) {
+  return images?.find(({ Names, Digest }) => Names.includes(name) || name.endsWith(`@${Digest}`));
+}
+
+export function copiesOf({ InBucket, Copies, Managers }: StoredImage): string {
+  if (InBucket) return "In the bucket";
+  return Copies.length ? `${Copies.length} of ${Managers}` : "Missing";
+}
+
+export function usersOf(image: StoredImage | undefined): string[] {
+  return [
+    ...(image?.Services ?? []).map((name) => `Service ${name}, which keeps running it`),
+    ...(image?.Rollbacks ?? []).map((name) => `${name}, which keeps it for a rollback`),
+  ];
+}
