@@ -1,7 +1,7 @@
 // Bundles the UI into engine/ui/static, or into the directory that the first argument names.
 
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
-import { basename, dirname, join, resolve } from "node:path";
+import { basename, dirname, join, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
@@ -9,18 +9,34 @@ import { build } from "esbuild";
 const root = dirname(fileURLToPath(import.meta.url));
 const target = resolve(process.argv[2] ?? join(root, "../engine/ui/static"));
 
+// esbuild emits a chunk for each set of entry points that share code, and the first page would need
+// all of them, each on a new TLS connection. If every lazy module imports the main one, there is one.
+const oneSharedChunk = {
+  name: "one-shared-chunk",
+  setup(bundler) {
+    bundler.onResolve({ filter: /^[.@]/ }, async ({ kind, path, resolveDir }) => {
+      if (kind !== "dynamic-import") return undefined;
+      const found = await bundler.resolve(path, { kind: "import-statement", resolveDir });
+      return { errors: found.errors, path: relative(root, found.path), namespace: "lazy" };
+    });
+    bundler.onLoad({ filter: /./, namespace: "lazy" }, ({ path }) => ({
+      contents: `import "./src/main.tsx"; export * from ${JSON.stringify(`./${path}`)};`,
+      resolveDir: root,
+    }));
+  },
+};
+
 const { metafile, outputFiles } = await build({
   absWorkingDir: root,
   entryPoints: {
     main: "src/main.tsx",
     style: "src/styles/index.css",
-    logo: "src/styles/logo.svg",
   },
   outdir: join(target, "assets"),
   entryNames: "[name]-[hash]",
   chunkNames: "[name]-[hash]",
-  assetNames: "[name]-[hash]",
-  loader: { ".svg": "copy" },
+  loader: { ".svg": "dataurl" },
+  plugins: [oneSharedChunk],
   bundle: true,
   splitting: true,
   format: "esm",
@@ -58,8 +74,9 @@ async function licenses() {
 }
 
 const script = named("main", ".js");
+const logo = await readFile(join(root, "src/styles/logo.svg"), "base64");
 const head = [
-  `<link rel="icon" href="${url(named("logo", ".svg"))}">`,
+  `<link rel="icon" href="data:image/svg+xml;base64,${logo}">`,
   `<link rel="stylesheet" href="${url(named("style", ".css"))}">`,
   `<link rel="license" href="/ui/assets/licenses.txt">`,
   ...[...new Set(staticImports(script))].map((p) => `<link rel="modulepreload" href="${url(p)}">`),

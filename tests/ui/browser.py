@@ -24,10 +24,11 @@ _FLAGS = [
 
 
 @contextlib.contextmanager
-def chromium(lab):
-    """Provide a browser that reaches the hosts of a lab, and nothing else."""
+def chromium(lab, host=None):
+    """Provide a browser that reaches only a lab. It runs next to the hosts, or in one's network."""
     launcher = lab.data / "chromium"
-    command = shlex.join(lab.switch().enter([needs.program("chromium")]))
+    pid = lab.switch().pid if host is None else host.init_pid
+    command = shlex.join(["nsenter", "-t", str(pid), "-n", needs.program("chromium")])
     launcher.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
     launcher.chmod(0o700)
     expect.set_options(timeout=DEADLINE_MS)

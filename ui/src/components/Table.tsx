@@ -3,6 +3,7 @@
 import { ArrowDown, ArrowUp, SearchX } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { grouped } from "@/lib/format";
 import { matcher, sortBy, visibleRange } from "@/lib/lists";
 import { queryParam, setQueryParam } from "@/router/location";
 import { Empty } from "./Empty";
@@ -52,8 +53,8 @@ export function Table<T>(props: Props<T>) {
         {props.toolbar}
         {!title && (
           <span class="count muted">
-            {search && `${rows.length.toLocaleString("en")} of `}
-            {props.rows.length.toLocaleString("en")}
+            {search && `${grouped(rows.length)} of `}
+            {grouped(props.rows.length)}
             {!search && " total"}
           </span>
         )}

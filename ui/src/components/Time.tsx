@@ -12,7 +12,7 @@ export function Time({ at }: { at: string | number | undefined }) {
   const date = new Date(typeof at === "number" ? at * 1000 : (at ?? ""));
   if (!(date.getTime() > 0)) return <span class="muted">–</span>;
   return (
-    <time dateTime={date.toISOString()} title={date.toLocaleString()}>
+    <time dateTime={date.toISOString()} title={date.toString().replace(/ \(.*/, "")}>
       {relativeTime(date.getTime(), Math.max(now.value, Date.now()))}
     </time>
   );

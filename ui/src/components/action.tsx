@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { messageOf } from "@/lib/format";
+import { grouped, messageOf } from "@/lib/format";
 import { reportChange } from "@/live/changes";
 import { Button } from "./Button";
 import { Command } from "./Code";
@@ -133,7 +133,7 @@ export function Affected({ names }: { names: readonly string[] }) {
         {names.slice(0, AFFECTED_SHOWN_MAX).map((name) => (
           <li key={name}>{name}</li>
         ))}
-        {more > 0 && <li>and {more.toLocaleString("en")} more</li>}
+        {more > 0 && <li>and {grouped(more)} more</li>}
       </ul>
     </div>
   );

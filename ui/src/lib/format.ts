@@ -13,8 +13,13 @@ export function bytes(count: number): string {
   return `${Number(value.toFixed(value < 100 ? 1 : 0))} ${BYTE_UNITS[power]}`;
 }
 
+/** A whole number with commas between its thousands. */
+export function grouped(count: number): string {
+  return String(count).replace(/^\d+/, (digits) => digits.replace(/\B(?=(\d{3})+$)/g, ","));
+}
+
 export function plural(count: number, noun: string, nouns = `${noun}s`): string {
-  return `${count.toLocaleString("en")} ${count === 1 ? noun : nouns}`;
+  return `${grouped(count)} ${count === 1 ? noun : nouns}`;
 }
 
 export function cpus(nanoCpus: number): string {

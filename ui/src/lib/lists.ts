@@ -1,6 +1,10 @@
 // Searching, sorting and grouping of rows. Pure.
 
-const collator = new Intl.Collator("en", { numeric: true });
+// Comparing such keys is many times faster than Intl.Collator, which is also slow to start.
+const comparable = (value: string | number) =>
+  typeof value === "number"
+    ? value
+    : value.toLowerCase().replace(/\d+/g, (n) => n.padStart(20, "0"));
 
 /** Whether a text has all words of a query, in any case and order. */
 export function matcher(query: string): (text: string) => boolean {
@@ -13,10 +17,8 @@ export function matcher(query: string): (text: string) => boolean {
 
 /** Sorts a copy. Numbers in texts count by their value, so web.2 comes before web.10. */
 export function sortBy<T>(rows: Iterable<T>, key: (row: T) => string | number): T[] {
-  return Array.from(rows, (row) => ({ row, value: key(row) }))
-    .sort(({ value: a }, { value: b }) =>
-      typeof a === "number" && typeof b === "number" ? a - b : collator.compare(`${a}`, `${b}`),
-    )
+  return Array.from(rows, (row) => ({ row, value: comparable(key(row)) }))
+    .sort(({ value: a }, { value: b }) => (a < b ? -1 : Number(a > b)))
     .map(({ row }) => row);
 }
 

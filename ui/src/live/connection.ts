@@ -13,6 +13,7 @@ import { leaderId, link, managerId, nodesById, servicesById, tasksById } from ".
 const SILENCE_MS_MAX = 12_000;
 const RETRY_MS = { first: 250, max: 3000 };
 const PUBLISH_MS_MIN = 50;
+const FRAME_MS_MAX = 100;
 // A browser has six connections to a host, which tabs in the background must not use up.
 const HIDDEN_MS_MAX = 10_000;
 
@@ -32,20 +33,29 @@ type Message =
 let publishedAt = 0;
 let publishing: number | undefined;
 
+function publish(): void {
+  clearTimeout(publishing);
+  publishing = undefined;
+  publishedAt = performance.now();
+  batch(() => {
+    nodesById.value = replicas.node.takeChanged() ?? nodesById.value;
+    servicesById.value = replicas.service.takeChanged() ?? servicesById.value;
+    tasksById.value = replicas.task.takeChanged() ?? tasksById.value;
+  });
+}
+
 function publishSoon(): void {
   if (publishing !== undefined) return;
-  publishing = setTimeout(
-    () => {
-      publishing = undefined;
-      publishedAt = performance.now();
-      batch(() => {
-        nodesById.value = replicas.node.takeChanged() ?? nodesById.value;
-        servicesById.value = replicas.service.takeChanged() ?? servicesById.value;
-        tasksById.value = replicas.task.takeChanged() ?? tasksById.value;
-      });
-    },
-    publishedAt + PUBLISH_MS_MIN - performance.now(),
-  );
+  publishing = setTimeout(publish, publishedAt + PUBLISH_MS_MIN - performance.now());
+}
+
+/** Shows the first services before the tasks are read, which would delay the frame. */
+async function paintServices(): Promise<void> {
+  publish();
+  await new Promise((resolve) => {
+    requestAnimationFrame(() => setTimeout(resolve));
+    setTimeout(resolve, FRAME_MS_MAX); // A hidden tab has no frames.
+  });
 }
 
 function handle(message: Message): void {
@@ -86,7 +96,9 @@ async function follow(isRepeat: boolean): Promise<boolean> {
       clearTimeout(watchdog);
       watchdog = setTimeout(() => stop.abort(), SILENCE_MS_MAX);
       batch(() => messages.forEach(handle));
-      publishSoon();
+      const hasServices = messages.some((m) => m.Kind === "synced" && m.Of === "service");
+      if (hasServices && !isRepeat) await paintServices();
+      else publishSoon();
       if (!document.hidden) visibleAt = performance.now();
       else if (performance.now() - visibleAt > HIDDEN_MS_MAX) break;
     }

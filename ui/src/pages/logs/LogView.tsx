@@ -4,7 +4,6 @@ import type { LogLine } from "./parse";
 
 const LINE_PX = 20; // As in console.css.
 const SOURCE_COLOURS = 6;
-const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 
 interface Props {
   lines: readonly LogLine[];
@@ -63,7 +62,7 @@ export function LogView({ lines, sourceOf, search, isFollowing, onScrollUp, plac
         {shown.map(({ line, source }, i) => (
           <div key={first + i} class={line.isError ? "log-line stderr" : "log-line"}>
             <time class="log-time" title={line.time}>
-              {CLOCK.format(new Date(line.time))}{" "}
+              {new Date(line.time).toTimeString().slice(0, 8)}{" "}
             </time>
             {source && (
               <span class={`log-source source-${colourOf(source)}`} style={{ width: sourceWidth }}>

@@ -2,14 +2,19 @@ import { Plus } from "lucide-preact";
 import { Button } from "@/components/Button";
 import { Loading } from "@/components/Notice";
 import { Page } from "@/components/Page";
-import { servicesById } from "@/live/store";
+import { nodes, servicesById } from "@/live/store";
 import { adminOnly, denied } from "@/session/rights";
 import { Attention } from "./Attention";
 import { Doctor } from "./Doctor";
 import { Summary } from "./Summary";
 import { TaskMap } from "./TaskMap";
 
+// The map of a larger cluster would push the findings off the screen.
+const MAP_FIRST_NODES_MAX = 10;
+
 export function Overview() {
+  const isSmall = nodes.value.length <= MAP_FIRST_NODES_MAX;
+  const map = <TaskMap />;
   return (
     <Page
       title="Overview"
@@ -22,11 +27,12 @@ export function Overview() {
       {servicesById.value ? (
         <>
           <Summary />
-          <TaskMap />
+          {isSmall && map}
           <div class="columns">
             <Attention />
             {!adminOnly() && <Doctor />}
           </div>
+          {!isSmall && map}
         </>
       ) : (
         <Loading />

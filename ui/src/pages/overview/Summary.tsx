@@ -1,6 +1,6 @@
 import { Activity, Boxes, type LucideIcon, Server, ShieldCheck } from "lucide-preact";
 import type { Status } from "@/components/Badge";
-import { plural } from "@/lib/format";
+import { grouped, plural } from "@/lib/format";
 import { sum } from "@/lib/lists";
 import { isJob, needsAttention, quorumOf, serviceStatus } from "@/live/status";
 import { link, nodes, services, tasksOf } from "@/live/store";
@@ -22,8 +22,8 @@ function Tile({ title, icon: Icon, href, value, of, status }: TileProps) {
         <Icon />
       </span>
       <span class="tile-value">
-        {value.toLocaleString("en")}
-        {of !== undefined && <span> / {of.toLocaleString("en")}</span>}
+        {grouped(value)}
+        {of !== undefined && <span> / {grouped(of)}</span>}
       </span>
       <span class={`tile-status dotted ${status.tone}`}>{status.label}</span>
     </a>
@@ -62,7 +62,7 @@ export function Summary() {
   const desired = sum(lasting, (service) => service.Desired);
   const missing = sum(lasting, ({ Desired = 0, Running = 0 }) => Math.max(0, Desired - Running));
   const tasks: Status = missing
-    ? { tone: "warn", label: `${missing.toLocaleString("en")} not running` }
+    ? { tone: "warn", label: `${grouped(missing)} not running` }
     : { tone: desired ? "good" : "plain", label: desired ? "All running" : "None yet" };
   return (
     <div class="tiles">

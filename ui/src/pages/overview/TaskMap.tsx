@@ -4,6 +4,7 @@ import { StatusBadge } from "@/components/Badge";
 import { Card } from "@/components/Card";
 import { Empty } from "@/components/Empty";
 import { SearchBox } from "@/components/Filters";
+import { Loading } from "@/components/Notice";
 import { now } from "@/components/Time";
 import { plural } from "@/lib/format";
 import { matcher, sortBy } from "@/lib/lists";
@@ -22,6 +23,7 @@ import { href } from "@/router/match";
 import { NodeLink } from "../common";
 import { isOnMap, pickTiles, tileClass, tilesPerNode } from "./tiles";
 
+const TITLE = "Tasks on nodes";
 const NODES_MAX = 60;
 const NAMED_TILES_MAX = 16;
 const LEGEND = {
@@ -34,6 +36,12 @@ const LEGEND = {
 };
 
 export function TaskMap() {
+  if (!tasksById.value)
+    return (
+      <Card title={TITLE}>
+        <Loading />
+      </Card>
+    );
   const search = queryParam("q");
   const matches = matcher(search);
   const wanted = new Set(services.value.filter((s) => matches(s.Name)).map(({ ID }) => ID));
@@ -50,7 +58,7 @@ export function TaskMap() {
   const shown = [...placed.slice(0, NODES_MAX), ...groups.filter(({ id }) => !id)];
   const isNamed = shown.every(({ tasks }) => tasks.length <= NAMED_TILES_MAX);
   return (
-    <Card title="Tasks on nodes" actions={<SearchBox label="Filter by service" />}>
+    <Card title={TITLE} actions={<SearchBox label="Filter by service" />}>
       <div class="map">
         {shown.map(({ id, tasks }) => (
           <NodeBox
@@ -114,7 +122,7 @@ function NodeBox(props: { id: string; tasks: TaskRow[]; limit: number; isNamed: 
             <span key={task.ID} class={`map-square ${tone}`} title={label} />
           );
         })}
-        {!tasks.length && <small>{tasksById.value ? "No tasks" : "Loading…"}</small>}
+        {!tasks.length && <small>No tasks</small>}
       </div>
       {!isNamed && tasks.length > 0 && (
         <small>
