@@ -28,7 +28,8 @@ export interface Action<K extends string = never> {
   command: (values: Record<K, string>) => string;
   /**
    * Sends the requests. A text that it returns is shown as a toast. An element replaces the form,
-   * for a result that is shown only once. An error keeps the form open.
+   * for a result that is shown only once. An error keeps the form open. It may also open the
+   * action of a next step.
    */
   run: (values: Record<K, string>) => Promise<ComponentChildren>;
 }
@@ -60,10 +61,11 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     if (state.isBusy) return;
     setState({ isBusy: true });
     try {
+      const number = opened;
       const result = await action.run(values);
       if (typeof result === "string") toast(result);
       if (result && typeof result === "object") setState({ result });
-      else if (isOpen.current) closeDialog();
+      else if (isOpen.current && number === opened) closeDialog();
     } catch (error) {
       if (isOpen.current) setState({ error: messageOf(error) });
       else toast(`${action.title}: ${messageOf(error)}`, "bad");
@@ -102,7 +104,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
             <span class="caption">On the command line</span>
             <Command text={action.command(values)} />
           </div>
-          {state.error && <Notice tone="bad">{state.error}</Notice>}
+          {state.error && <Failure text={state.error} />}
         </div>
         <footer>
           <Button onClick={closeDialog}>Cancel</Button>
@@ -112,6 +114,17 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
         </footer>
       </form>
     </Dialog>
+  );
+}
+
+/** The end of a long form may be out of view. */
+function Failure({ text }: { text: string }) {
+  const element = useRef<HTMLDivElement>(null);
+  useEffect(() => void element.current?.scrollIntoView({ block: "center" }), []);
+  return (
+    <div ref={element}>
+      <Notice tone="bad">{text}</Notice>
+    </div>
   );
 }
 

@@ -32,7 +32,9 @@ export function EditButton(props: ButtonProps) {
 }
 
 export function CollectionLink({ path }: { path: string }) {
-  return <a href={href`/collections/${path}`}>{path}</a>;
+  // A narrow cell wraps it between its parts.
+  const parts = path.split(/(?=\/)/).flatMap((part, i) => (i ? [<wbr key={i} />, part] : [part]));
+  return <a href={href`/collections/${path}`}>{parts}</a>;
 }
 
 export function GroupLinks({ names }: { names: readonly string[] }) {

@@ -1,8 +1,19 @@
 // How subjects, collections and grants relate. Pure.
 
-import type { Grant, User } from "./types";
+import type { Collection, Grant, User } from "./types";
 
-export const BUILT_IN_COLLECTIONS = ["/", "/Shared", "/Shared/Private", "/System"];
+const PURPOSES = new Map([
+  ["/", "The whole cluster"],
+  ["/Shared", "The workers, and shared work"],
+  ["/Shared/Private", "A collection for each user"],
+  ["/System", "The managers"],
+]);
+
+export const BUILT_IN_COLLECTIONS = [...PURPOSES.keys()];
+
+export function descriptionOf({ Path, Description }: Collection): string {
+  return Description || (PURPOSES.get(Path) ?? "");
+}
 
 export function isTeam(name: string): boolean {
   return name.includes("/");

@@ -16,7 +16,7 @@ function at(name: keyof Pages, ...paths: string[]): Route[] {
 export const routes: readonly Route[] = [
   ...at("Repositories", "/repositories", "/repositories/-/:tab"),
   ...at("RepositoryPage", "/repositories/:name", "/repositories/:name/:tab"),
-  ...at("ImagePage", "/images/*name"),
+  ...at("ImagePage", "/images/:name/-/:tab", "/images/*name"),
   ...at("Builds", "/builds", "/builds/:tab"),
   ...at("Vulnerabilities", "/vulnerabilities", "/vulnerabilities/-/:tab"),
   ...at("VulnerabilityPage", "/vulnerabilities/:id"),

@@ -112,11 +112,21 @@ export function Audit() {
       title="Audit log"
       subtitle="Who did what, on all managers. New records appear as they are written."
       actions={
-        records && (
-          <Button icon={Download} onClick={() => save(records)}>
-            Download
-          </Button>
-        )
+        <>
+          <Command
+            text={cli(
+              "audit",
+              "--follow",
+              flag("since", hours ? `${hours}h` : ""),
+              flag("user", user),
+            )}
+          />
+          {records && (
+            <Button icon={Download} onClick={() => save(records)}>
+              Download
+            </Button>
+          )}
+        </>
       }
     >
       {error && <Notice tone={records ? "warn" : "bad"}>{capitalize(error)}</Notice>}
@@ -157,9 +167,6 @@ export function Audit() {
           }
         />
       )}
-      <Command
-        text={cli("audit", "--follow", flag("since", hours ? `${hours}h` : ""), flag("user", user))}
-      />
     </Page>
   );
 }

@@ -1,4 +1,5 @@
 import { Star } from "lucide-preact";
+import { useResource } from "@/api/resource";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -7,23 +8,29 @@ import { href } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { RemoveButton } from "../../common";
 import { ObjectPage } from "../../ObjectPage";
-import { oneOf, useCollections } from "../data";
+import { ACCESS, useCollections } from "../data";
 import { GrantsCard } from "../grants/GrantTable";
 import { CollectionLink, EditButton } from "../parts";
-import { isWithin, parentOf } from "../rules";
+import { descriptionOf, isWithin, parentOf } from "../rules";
+import type { Collection } from "../types";
 import { edit, editDenied, makeDefault, remove, removeDenied } from "./actions";
-import { isDefault } from "./Collections";
+import { isDefault, USAGE_CHANGES } from "./Collections";
 import { LIMITS } from "./quota";
 import { Usage } from "./Usage";
 
 export function CollectionPage({ params: { path = "", tab } }: PageProps) {
+  // The list lacks a user's private collection until its first use.
+  const found = useResource<Collection>(
+    `${ACCESS}/collections/${encodeURIComponent(path)}`,
+    USAGE_CHANGES,
+  );
   const collections = useCollections();
   const below = (collections.data ?? []).filter(
     ({ Path }) => Path !== path && parentOf(Path) === path,
   );
   return (
     <ObjectPage
-      of={oneOf(collections, (row) => row.Path === path, `collection ${path}`)}
+      of={found}
       list={["Collections", "/ui/collections"]}
       base={href`/collections/${path}`}
       tab={tab}
@@ -47,7 +54,7 @@ export function CollectionPage({ params: { path = "", tab } }: PageProps) {
             <Card title="Collection">
               <Facts
                 of={{
-                  Description: row.Description,
+                  Description: descriptionOf(row),
                   Services: services.value.filter(({ Collection }) =>
                     isWithin(Collection || "/", path),
                   ).length,

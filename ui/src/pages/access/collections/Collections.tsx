@@ -1,4 +1,5 @@
 import { FolderTree } from "lucide-preact";
+import { useResource } from "@/api/resource";
 import { Badge } from "@/components/Badge";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
@@ -7,13 +8,16 @@ import { type Column, Table } from "@/components/Table";
 import { denied } from "@/session/rights";
 import { account } from "@/session/session";
 import { RemoveButton } from "../../common";
-import { useCollections } from "../data";
+import { ACCESS } from "../data";
 import { CollectionLink, CreateButton } from "../parts";
-import { BUILT_IN_COLLECTIONS, inTreeOrder } from "../rules";
+import { BUILT_IN_COLLECTIONS, descriptionOf, inTreeOrder } from "../rules";
 import type { Collection } from "../types";
 import { create, remove, removeDenied } from "./actions";
 import { LIMITS } from "./quota";
 import { Usage } from "./Usage";
+
+/** The usage of a quota changes without an event. */
+export const USAGE_CHANGES = { on: ["access"], everyMs: 5000 };
 
 export const isDefault = ({ Path }: Collection) =>
   Path === (account.value?.DefaultCollection || "/");
@@ -29,7 +33,7 @@ const COLUMNS: Column<Collection>[] = [
       </>
     ),
   },
-  { title: "Description", optional: true, value: (row) => row.Description },
+  { title: "Description", optional: true, value: descriptionOf },
   ...LIMITS.map((limit) => ({
     title: limit.label,
     width: limit.member === "MemoryBytes" ? "150px" : "100px",
@@ -60,7 +64,7 @@ export function Collections() {
         <CreateButton noun="collection" denied={denied("collection.create")} onClick={create} />
       }
     >
-      <Loaded of={useCollections()}>
+      <Loaded of={useResource<Collection[]>(`${ACCESS}/collections`, USAGE_CHANGES)}>
         {(rows) => (
           <Table
             noun="collections"

@@ -15,15 +15,19 @@ import { dismiss, undismiss } from "../scanning/dismissing";
 import { Severity } from "../scanning/Severity";
 import type { Finding, PlatformScan } from "../scanning/types";
 
+export interface Subject {
+  image: string;
+  scan: PlatformScan;
+  /** Why the user may not dismiss the findings of this image. */
+  dismissDenied?: string;
+}
+
 export function FindingDialog({
   image,
   scan,
+  dismissDenied,
   finding,
-}: {
-  image: string;
-  scan: PlatformScan;
-  finding: Finding;
-}) {
+}: Subject & { finding: Finding }) {
   const { ID, Dismissal, Score } = finding;
   const collection = useCollectionChoice("vuln.dismiss", "That of the image, or your default");
   const layer = scan.Layers.findIndex(({ Digest }) => Digest === finding.Layer);
@@ -72,7 +76,7 @@ export function FindingDialog({
         ) : (
           <Button
             icon={EyeOff}
-            denied={denied("vuln.dismiss")}
+            denied={dismissDenied}
             onClick={() =>
               dismiss(ID, collection, { image: repositoryOf(image), package: finding.Package })
             }

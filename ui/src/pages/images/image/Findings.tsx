@@ -8,10 +8,11 @@ import { shortId } from "@/lib/format";
 import { queryParam, setQueryParam } from "@/router/location";
 import { findingColumns, SEVERITY_FILTER, STATE_FILTER } from "../scanning/columns";
 import { isAtLeast, packageKey } from "../scanning/findings";
-import type { Finding, PlatformScan } from "../scanning/types";
-import { FindingDialog } from "./FindingDialog";
+import type { Finding } from "../scanning/types";
+import { FindingDialog, type Subject } from "./FindingDialog";
 
-export function Findings({ image, scan }: { image: string; scan: PlatformScan }) {
+export function Findings(props: Subject) {
+  const { scan } = props;
   const layer = queryParam("layer");
   const numbers = new Map(scan.Layers.map(({ Digest }, i) => [shortId(Digest), i + 1]));
   const rows = (queryParam("state") ? scan.Dismissed : scan.Findings).filter(
@@ -27,7 +28,7 @@ export function Findings({ image, scan }: { image: string; scan: PlatformScan })
         <button
           type="button"
           class="cell-link"
-          onClick={() => openDialog(<FindingDialog image={image} scan={scan} finding={finding} />)}
+          onClick={() => openDialog(<FindingDialog {...props} finding={finding} />)}
         >
           {finding.ID}
         </button>

@@ -20,9 +20,11 @@ const SHOWN = [
   ["all", "With signatures"],
 ] as const;
 
+const labelOf = (tag: Tag) => tag.Tag || "(no tag)";
+
 function Notes({ tag, isSigned }: { tag: Tag; isSigned: boolean }) {
   return (
-    <span class="severity-counts">
+    <span class="badges optional">
       {tag.IsDeployed && <Badge tone="good">Deployed</Badge>}
       {tag.IsImmutable && <Badge>Immutable</Badge>}
       {isSigned && <Badge>Has signature</Badge>}
@@ -40,21 +42,19 @@ function TagTable({ repository, tags }: { repository: Repository; tags: Tag[] })
   const columns: (Column<Tag> | false)[] = [
     {
       title: "Tag",
-      value: (tag) => tag.Tag || "(no tag)",
-      cell: (tag) =>
-        isInsider && isImage(tag) ? (
-          <ImageLink name={referenceOf(repository, tag)} text={tag.Tag || "(no tag)"} />
-        ) : (
-          tag.Tag || "(no tag)"
-        ),
+      value: labelOf,
+      cell: (tag) => (
+        <span class="badges">
+          {isInsider && isImage(tag) ? (
+            <ImageLink name={referenceOf(repository, tag)} text={labelOf(tag)} />
+          ) : (
+            labelOf(tag)
+          )}
+          <Notes tag={tag} isSigned={names.has(signatureTag(tag.Digest))} />
+        </span>
+      ),
     },
     isInsider && findings,
-    {
-      title: "Notes",
-      width: "280px",
-      optional: true,
-      cell: (tag) => <Notes tag={tag} isSigned={names.has(signatureTag(tag.Digest))} />,
-    },
     {
       title: "Digest",
       width: "116px",

@@ -92,13 +92,14 @@ function deliveryColumns(webhooks: readonly Webhook[]): Column<Delivery>[] {
     },
     {
       title: "State",
+      optional: true,
       width: "90px",
       cell: (row) =>
         row.NextAttemptAt ? <Badge tone="busy">Pending</Badge> : <Badge tone="bad">Failed</Badge>,
     },
     { title: "Attempts", width: "84px", optional: true, value: (row) => row.Attempts },
     { title: "Since", width: "130px", optional: true, cell: (row) => <Time at={row.CreatedAt} /> },
-    { title: "Error", wrap: true, value: (row) => row.Error },
+    { title: "Error", width: "40%", wrap: true, value: (row) => row.Error },
   ];
 }
 

@@ -9,7 +9,7 @@ const CLASSES: Record<string, string> = {
   medium: "warn",
   low: "busy",
 };
-const COUNTS_SHOWN_MAX = 4;
+const COUNTS_SHOWN_MAX = 3;
 
 const classOf = (severity: string) => CLASSES[severity] ?? "plain";
 
@@ -22,7 +22,7 @@ export function SeverityCounts({ findings }: { findings: readonly Finding[] }) {
   const counts = countsOf(findings);
   const text = counts.map(([severity, count]) => `${count} ${severity}`).join(", ");
   return (
-    <span class="severity-counts" role="img" aria-label={text} title={text}>
+    <span class="badges" role="img" aria-label={text} title={text}>
       {counts.slice(0, COUNTS_SHOWN_MAX).map(([severity, count]) => (
         <span key={severity} class={`badge ${classOf(severity)}`}>
           {count} {severity.charAt(0).toUpperCase()}

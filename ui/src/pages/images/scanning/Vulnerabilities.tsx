@@ -14,7 +14,7 @@ import { navigate, queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
-import { allowFetching } from "../image/scan";
+import { allowFetching } from "../image/request";
 import { ImageLinks, ServiceLinks } from "../parts";
 import { Advisories } from "./Advisories";
 import { findingColumns, SEVERITY_FILTER, STATE_FILTER } from "./columns";

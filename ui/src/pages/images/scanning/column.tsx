@@ -4,6 +4,8 @@ import { useReport } from "./data";
 import { summariesByImage } from "./findings";
 import { SeverityCounts } from "./Severity";
 
+const WHOLE_IMAGE = "the whole image";
+
 /** A column with the findings of each row's image, from one request. An empty name has none. */
 export function useFindingsColumn<T>(nameOf: (row: T) => string): Column<T> {
   const { data: report, error } = useReport({});
@@ -19,7 +21,10 @@ export function useFindingsColumn<T>(nameOf: (row: T) => string): Column<T> {
     if (report.Database.AgeSeconds === null) return note("No advisories");
     const summary = summaries?.get(nameOf(row));
     if (summary?.findings.length) return <SeverityCounts findings={summary.findings} />;
-    return summary ? note("Not fully scanned", summary.gaps.join("\n")) : note("None");
+    if (!summary) return note("None");
+    const reasons = summary.gaps.map(({ Subject, Reason }) => `${Subject}: ${Reason}`).join("\n");
+    const isUnread = summary.gaps.some(({ Subject }) => Subject === WHOLE_IMAGE);
+    return note(isUnread ? "Not scanned" : "Partly covered", reasons);
   };
-  return { title: "Findings", width: "190px", cell };
+  return { title: "Findings", width: "160px", cell };
 }

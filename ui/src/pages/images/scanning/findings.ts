@@ -1,7 +1,8 @@
 // Counting and merging of findings. Pure.
 
+import { plural } from "@/lib/format";
 import { groupBy } from "@/lib/lists";
-import type { Affected, Database, Finding, Report } from "./types";
+import type { Affected, Database, Finding, Gap, Report } from "./types";
 
 /** The worst first. */
 export const SEVERITIES = ["critical", "high", "medium", "low", "negligible", "unknown"];
@@ -40,7 +41,7 @@ export function merged(rows: readonly Affected[]): Affected[] {
 export interface Summary {
   findings: Finding[];
   /** Why the findings may be incomplete. */
-  gaps: string[];
+  gaps: Gap[];
 }
 
 export function summariesByImage({ Findings, NotCovered }: Report): Map<string, Summary> {
@@ -52,8 +53,7 @@ export function summariesByImage({ Findings, NotCovered }: Report): Map<string, 
   };
   for (const { Finding, Images } of Findings)
     for (const image of Images) of(image).findings.push(Finding);
-  for (const { Gap, Images } of NotCovered)
-    for (const image of Images) of(image).gaps.push(`${Gap.Subject}: ${Gap.Reason}`);
+  for (const { Gap, Images } of NotCovered) for (const image of Images) of(image).gaps.push(Gap);
   return summaries;
 }
 
@@ -61,7 +61,8 @@ export function databaseWarnings({ AgeSeconds, Error: failure }: Database): stri
   const days = Math.floor((AgeSeconds ?? 0) / DAY_SECONDS);
   return [
     AgeSeconds === null && "There are no advisories yet, so no vulnerability can be found.",
-    (AgeSeconds ?? 0) > STALE_DAYS * DAY_SECONDS && `The advisories are ${days} days old.`,
+    (AgeSeconds ?? 0) > STALE_DAYS * DAY_SECONDS &&
+      `The advisories are ${plural(days, "day")} old.`,
     failure && `The last download of advisories failed: ${failure}`,
   ].filter((warning): warning is string => Boolean(warning));
 }
