@@ -12,6 +12,11 @@ ROOT = Path(__file__).parents[2]
 AXE = ROOT / "ui/node_modules/axe-core/axe.min.js"
 DEADLINE_MS = 90_000
 DESKTOP, PHONE = {"width": 1360, "height": 850}, {"width": 390, "height": 800}
+_PASTE = """(element, text) => {
+  const clipboardData = new DataTransfer();
+  clipboardData.setData("text/plain", text);
+  element.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+}"""
 _FLAGS = [
     "--disable-gpu",
     "--disable-quic",
@@ -127,10 +132,10 @@ class Tab:
         return self.submit()
 
     def write_compose(self, text):
-        """Replace the text of the compose editor."""
-        self.page.get_by_role("textbox", name="Compose file").click()
-        self.page.keyboard.press("Control+a")
-        self.page.keyboard.insert_text(text)
+        """Paste a text over that of the compose editor."""
+        editor = self.page.get_by_role("textbox", name="Compose file")
+        editor.press("Control+a")
+        editor.evaluate(_PASTE, text)
 
     def violations(self):
         """Return the serious and critical violations that axe finds on the page."""

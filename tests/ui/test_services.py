@@ -159,7 +159,8 @@ def test_stack_with_files_is_deployed_pruned_and_removed(site, admin):
 
     admin.link("Edit").click()
     expect(admin.main.get_by_role("textbox", name="Compose file")).to_contain_text("$TAG")
-    admin.write_compose("services:\n  spare:\n    image: web:1\n")
+    admin.write_compose("services:\n  spare:")
+    admin.page.keyboard.type("\nimage: web:1")  # The editor indents it.
     admin.main.get_by_label("Remove services").check()
     admin.button("Review plan").click()
     expect(admin.dialog).to_contain_text(re.compile(r"Remove\s*service site_web"))

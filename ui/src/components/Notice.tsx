@@ -1,6 +1,7 @@
 import { CircleAlert, CircleCheck, Info, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import type { Resource } from "@/api/resource";
+import { capitalize } from "@/lib/format";
 import type { Tone } from "./Badge";
 
 const ICONS = { good: CircleCheck, warn: TriangleAlert, bad: CircleAlert, busy: Info, plain: Info };
@@ -40,7 +41,7 @@ export function Loaded<T>(props: { of: Resource<T>; children: (data: T) => Compo
   const { data, error } = props.of;
   return (
     <>
-      {error && <Notice tone={data === undefined ? "bad" : "warn"}>{error}</Notice>}
+      {error && <Notice tone={data === undefined ? "bad" : "warn"}>{capitalize(error)}</Notice>}
       {data !== undefined ? props.children(data) : !error && <Loading />}
     </>
   );

@@ -1,4 +1,5 @@
 import { Activity, Boxes, type LucideIcon, Server, ShieldCheck } from "lucide-preact";
+import type { ClusterNode } from "@/api/types";
 import type { Status } from "@/components/Badge";
 import { grouped, plural } from "@/lib/format";
 import { sum } from "@/lib/lists";
@@ -37,8 +38,11 @@ function quorumStatus(spare: number): Status {
   return { tone: "good", label: `Quorum, ${spare} to spare` };
 }
 
+const isUp = (node: ClusterNode) =>
+  node.Status.State === "ready" && node.ManagerStatus?.Reachability !== "unreachable";
+
 function nodesStatus(): Status {
-  const down = nodes.value.filter((node) => node.Status.State !== "ready").length;
+  const down = nodes.value.filter((node) => !isUp(node)).length;
   const closed = nodes.value.filter((node) => node.Spec.Availability !== "active").length;
   if (down) return { tone: "bad", label: `${down} not ready` };
   if (closed) return { tone: "warn", label: `${closed} drained or paused` };
@@ -81,7 +85,7 @@ export function Summary() {
           title="Nodes"
           icon={Server}
           href="/ui/nodes"
-          value={nodes.value.filter((node) => node.Status.State === "ready").length}
+          value={nodes.value.filter(isUp).length}
           of={nodes.value.length}
           status={nodesStatus()}
         />

@@ -16,11 +16,6 @@ const TONES: Record<Change["Action"], Tone> = {
 export function Changes({ changes, warnings = [] }: { changes: Change[]; warnings?: string[] }) {
   return (
     <>
-      {warnings.map((warning) => (
-        <Notice key={warning} tone="warn">
-          {capitalize(warning)}
-        </Notice>
-      ))}
       {changes.length ? (
         <ul class="items changes" aria-label="Changes">
           {changes.map(({ Kind, Name, Action, ReplacesTasks, NewContents = [], Details = [] }) => {
@@ -45,6 +40,7 @@ export function Changes({ changes, warnings = [] }: { changes: Change[]; warning
       ) : (
         <Notice>No changes.</Notice>
       )}
+      {warnings.length > 0 && <Notice tone="warn">{warnings.map(capitalize).join("\n")}</Notice>}
     </>
   );
 }

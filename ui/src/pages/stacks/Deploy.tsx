@@ -68,7 +68,7 @@ function DeployForm({ stack, stored }: { stack: string; stored: Record<string, s
     try {
       found = await convert(draft, true, leaving.signal);
       setFindings({ draft, problems: found.Problems, warnings: found.Warnings });
-      if (found.Deployment) await showPlan(draft, found.Deployment, () => drafts.delete(stack));
+      if (found.Deployment) await showPlan(draft, found, () => drafts.delete(stack));
     } catch (error) {
       const problems = problemsOf(messageOf(error), found?.Lines ?? {});
       setFindings({ draft, problems, warnings: found?.Warnings ?? [] });
@@ -130,18 +130,21 @@ function DeployForm({ stack, stored }: { stack: string; stored: Record<string, s
   );
 }
 
-async function showPlan(draft: Draft, deployment: object, onDeployed: () => void) {
+async function showPlan(draft: Draft, found: Conversion, onDeployed: () => void) {
   const { name, collection } = draft;
   const send = (dryRun: boolean) =>
-    post<Plan>(path`/stacks/v1/${name}/deploy`, deployment, { query: { dryRun, collection } });
+    post<Plan>(path`/stacks/v1/${name}/deploy`, found.Deployment, {
+      query: { dryRun, collection },
+    });
   const plan = await send(true);
+  const warnings = [...found.Warnings.map(({ Message }) => Message), ...plan.Warnings];
   openAction({
     title: `Deploy ${name}`,
     verb: "Deploy",
     wide: true,
     danger: plan.Changes.some((change) => change.Action === "remove"),
     description: "These changes are applied together, or not at all.",
-    preview: () => <Changes changes={plan.Changes} warnings={plan.Warnings} />,
+    preview: () => <Changes changes={plan.Changes} warnings={warnings} />,
     command: () => deployCommand(draft),
     run: async () => {
       const { Revision } = await send(false);

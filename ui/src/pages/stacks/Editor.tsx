@@ -3,7 +3,7 @@
 
 import { defaultKeymap, history, historyKeymap, indentWithTab } from "@codemirror/commands";
 import { yaml } from "@codemirror/lang-yaml";
-import { HighlightStyle, syntaxHighlighting } from "@codemirror/language";
+import { HighlightStyle, indentService, syntaxHighlighting } from "@codemirror/language";
 import { type Diagnostic, lintGutter, setDiagnostics } from "@codemirror/lint";
 import type { Text } from "@codemirror/state";
 import {
@@ -48,6 +48,13 @@ const colours = HighlightStyle.define([
   { tag: [tags.comment, tags.punctuation], color: "var(--muted)" },
 ]);
 
+// The YAML grammar does not indent below a key that has no value yet.
+const indentBelowKey = indentService.of((context, position) => {
+  const above = context.lineAt(position, -1);
+  const [, lead] = /^([ -]*)[^#]*:\s*$/.exec(above.text) ?? [];
+  return lead === undefined || above.from === position ? undefined : lead.length + context.unit;
+});
+
 function diagnostics(text: Text, problems: Problem[], severity: "error" | "warning"): Diagnostic[] {
   return problems.filter(isInEditor).map(({ Line = 1, Column, Message }) => {
     const line = text.line(Math.min(Line, text.lines));
@@ -74,7 +81,7 @@ export function Editor({ initial, findings, cursor, onChange }: Props) {
       parent: host.current?.attachShadow({ mode: "open" }),
       extensions: [
         [lintGutter(), lineNumbers(), highlightActiveLine(), placeholder(EXAMPLE), look],
-        [yaml(), syntaxHighlighting(colours), history()],
+        [yaml(), indentBelowKey, syntaxHighlighting(colours), history()],
         keymap.of([...defaultKeymap, ...historyKeymap, indentWithTab]),
         EditorView.contentAttributes.of({ "aria-label": "Compose file", tabindex: "0" }),
         EditorView.updateListener.of(({ docChanged, state }) => {

@@ -32,6 +32,7 @@ export function Usage({ scope, task, denied }: Props) {
     return past.current.points;
   }, [data, task]);
   if (denied) return null;
+  const suffix = "node" in scope ? " of tasks" : "";
   const limit = points.at(-1)?.memoryLimit;
   return (
     <>
@@ -39,7 +40,7 @@ export function Usage({ scope, task, denied }: Props) {
       <UnreachableNodes ids={data?.UnreachableNodes} />
       <div class="columns">
         <Chart
-          title="CPU"
+          title={`CPU${suffix}`}
           note="100% is one core"
           tone="busy"
           least={10}
@@ -47,7 +48,7 @@ export function Usage({ scope, task, denied }: Props) {
           points={points.flatMap(({ timeMs, cpu }) => (cpu === undefined ? [] : [[timeMs, cpu]]))}
         />
         <Chart
-          title="Memory"
+          title={`Memory${suffix}`}
           note={limit ? `limit ${bytes(limit)}` : "no limit"}
           tone="outdated"
           least={2 ** 20}
