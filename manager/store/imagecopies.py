@@ -28,13 +28,11 @@ class ReplicaPlan(NamedTuple):
         report: what the replicated state has wrong about them; None if it is right.
         fetch: the images of which blobs are missing, those with the fewest copies first.
         delete: the digests of blobs that no image has.
-        cached: those of blobs that only images in the bucket have.
     """
 
     report: CopyReport | None
     fetch: list[ClusterImage]
     delete: list[str]
-    cached: frozenset[str] = frozenset()
 
 
 def managers_of(view: View) -> frozenset[NodeID]:
@@ -101,15 +99,12 @@ def plan_replica(
         has_bucket: whether images belong in a bucket.
     """
     needed: set[str] = set()
-    cached: set[str] = set()
     held: list[str] = []
     lacking: dict[str, str] = {}
     fetch = []
     for image in sorted(images, key=lambda image: (len(image.holders), image.id)):
+        needed.update(blob.digest for blob in image.blobs)
         has_room = len(held) + len(lacking) < REPORTED_MAX
-        # A holder keeps the blobs until the state says otherwise: a move back would count on it.
-        is_cached = has_bucket and image.is_in_bucket and me not in image.holders
-        (cached if is_cached else needed).update(blob.digest for blob in image.blobs)
         if has_bucket and image.is_in_bucket:
             if (me in image.holders or me in image.problems) and has_room:
                 lacking[image.id] = ""
@@ -125,8 +120,19 @@ def plan_replica(
         if (me in image.holders or image.problems.get(me, "") != problem) and has_room:
             lacking[image.id] = problem
     report = CopyReport(tuple(held), lacking) if held or lacking else None
-    spare = sizes.keys() - needed - set(leased)
-    return ReplicaPlan(report, fetch, sorted(spare - cached), frozenset(spare & cached))
+    delete = sorted(digest for digest in sizes if digest not in needed and digest not in leased)
+    return ReplicaPlan(report, fetch, delete)
+
+
+def cached_blobs(images: Iterable[ClusterImage], me: NodeID) -> set[str]:
+    """Return the digests of the blobs that a manager's disk has only as a cache of the bucket."""
+    needed: set[str] = set()
+    cached: set[str] = set()
+    for image in images:
+        # A holder keeps the blobs until the state says otherwise: a move back would count on it.
+        is_cached = image.is_in_bucket and me not in image.holders
+        (cached if is_cached else needed).update(blob.digest for blob in image.blobs)
+    return cached - needed
 
 
 def evicted(

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import structlog
 
 from manager.store.bucket import active_storage, images_with
-from manager.store.imagecopies import ReplicaPlan, evicted, plan_replica
+from manager.store.imagecopies import ReplicaPlan, cached_blobs, evicted, plan_replica
 from node.images.copies import Copies
 from node.images.peers import Peers
 from proto.clock import Clock
@@ -109,7 +109,7 @@ class Replica:
                     await self._peers.tell_leader(self._manager, plan.report)
                 if plan.delete:
                     await self._delete_unused()
-                if self._evictions(plan):
+                if self._evictions():
                     await self._evict()
             except (SwarmError, TimeoutError) as error:
                 log.info("image_copies_not_reconciled", error=reason_of(error))
@@ -143,15 +143,17 @@ class Replica:
                     await self._directory.remove(digest)
                 self._copies.verified.pop(digest, None)
 
-    def _evictions(self, plan: ReplicaPlan) -> list[str]:
+    def _evictions(self) -> list[str]:
         """Return the blobs beyond the cache's limit, if the bucket is known to have them."""
-        directory, now = self._directory, self._clock.monotonic()
+        view, directory, now = self._manager.store.view(), self._directory, self._clock.monotonic()
+        settings = active_storage(view)
+        cached = set() if settings is None else cached_blobs(view.images, self._peers.me.node_id)
+        cached -= {*directory.leased, *(upload.digest for upload in view.uploads)}
         self._used_at = {
             digest: now if digest in directory.touched else self._used_at.get(digest, now)
-            for digest in plan.cached & directory.sizes.keys()
+            for digest in cached & directory.sizes.keys()
         }
         directory.touched.clear()
-        settings = active_storage(self._manager.store.view())
         if settings is None or not settings.is_checked or not self._used_at:
             return []
         sizes = {digest: directory.sizes[digest] for digest in self._used_at}
@@ -162,7 +164,7 @@ class Replica:
         store = self._manager.store
         async with asyncio.timeout(_BARRIER_SECONDS_MAX):
             await store.read_barrier()
-        for digest in self._evictions(self._plan()):
+        for digest in self._evictions():
             view, lock = store.view(), self._directory.lock(digest)
             if active_storage(view) is None:
                 return

@@ -162,7 +162,8 @@ class World:
         with contextlib.suppress(EngineRefusedError):  # Its name is taken.
             self.post(f"/registry/v1/repositories{at}", {"Name": f"{word}-repo"})
         self.post(f"/v2/{word}-repo/blobs/uploads/?digest={BLOB}", {})
-        self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", ARTIFACT)
+        artifact = ARTIFACT | {"annotations": {"of": word}}  # One digest would have both names.
+        self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", artifact)
         self.post(f"/scans/v1/scan?name={word}-image:1")
         self.post(f"/scans/v1/dismissals{at}", dismissal_of(f"{word}-vuln"))
         self.cluster.docker("m2", "rm", "-f", f"{word}-container")

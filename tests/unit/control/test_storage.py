@@ -9,7 +9,7 @@ from manager.control.storage import bucket, cache
 from manager.control.storage.cache import Admission
 from manager.doctor.images import image_checks
 from manager.store.bucket import StoredObject, generation_of, key_of, object_at, storage_of
-from manager.store.imagecopies import awaited_images, evicted, plan_replica
+from manager.store.imagecopies import awaited_images, cached_blobs, evicted, plan_replica
 from proto.bucket import BucketChange, ImageStored, ObjectLost
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.imageaccess import FULL_ACCESS, ImageAccess
@@ -202,13 +202,13 @@ def test_a_disk_is_a_cache_only_for_images_in_the_bucket():
     sizes, stored = {digest(1): 10, SHARED: 100}, image(1, generations=(1, 1))
 
     def plan(*images):
-        return plan_replica(images, "m", sizes, has_bucket=True)
+        return plan_replica(images, "m", sizes, has_bucket=True), cached_blobs(images, "m")
 
-    assert plan(stored) == (None, [], [], frozenset(sizes))
-    assert plan(stored, image(2, leased_until=1)) == (None, [], [], {digest(1)})
-    assert plan(stored, image(2)).fetch == [image(2)]
+    assert plan(stored) == ((None, [], []), set(sizes))
+    assert plan(stored, image(2, leased_until=1)) == ((None, [], []), {digest(1)})
+    assert plan(stored, image(2))[0].fetch == [image(2)]
     held = replace(stored, holders=("m",))
-    assert plan(held) == (CopyReport(lacking={stored.id: ""}), [], [], frozenset())
+    assert plan(held) == ((CopyReport(lacking={stored.id: ""}), [], []), set())
     assert plan_replica([stored], "m", sizes).report == CopyReport(held=(stored.id,))
     assert awaited_images([held], "m", ["n"], ["m", "n"]) == []
 
