@@ -12,7 +12,7 @@ from engine.convert.compose import WireCompose
 from engine.ui.pasted import converted
 
 MEMORY_BYTES_MAX = 1 << 30
-_NICENESS = 10
+_NICENESS = 5
 _Job = tuple[str, WireCompose, list[str], frozenset[str]]
 
 

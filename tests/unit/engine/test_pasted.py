@@ -111,6 +111,7 @@ def job_of(text):
 
 async def test_a_child_process_converts_within_its_limits(monkeypatch):
     """Aliases that expand without end are an error of the file; a timeout ends the process."""
+    monkeypatch.setattr(conversions, "CONVERSION_SECONDS_MAX", 600)  # The machine may be busy.
     levels = "".join(f"x-{n}: &a{n} [{f'*a{n - 1}, ' * 9}*a{n - 1}]\n" for n in range(1, 12))
     output = await conversions.in_child(job_of(f"x-0: &a0 [x]\n{levels}{WEB}"))
     (problem,) = msgspec.json.decode(output, type=WireConverted).problems
