@@ -194,6 +194,7 @@ def test_findings_lead_from_a_layer_to_a_dismissal(site, new_tab):
     expect(alice.row("libcurl4")).to_contain_text("acme/shop:2")
 
 
+@pytest.mark.usefixtures("shop")
 def test_each_platform_has_its_findings(site, registry, admin):
     """The SBOM is that of the chosen platform."""
     site.post(REPOSITORIES, {"Name": "acme/multi", "Collection": SHOP})
@@ -202,6 +203,8 @@ def test_each_platform_has_its_findings(site, registry, admin):
         image = registry.push("acme/multi", image_of(tar_of({name: b""}), architecture=name))
         entries.append(image.entry(platform={"os": "linux", "architecture": name}))
     registry.push("acme/multi", index_of(entries), "1")
+    admin.go("Builds")
+    expect(admin.row("acme/multi:1")).to_contain_text("Not scanned")
     admin.go("Vulnerabilities")
     admin.act("Scan image", {"Image": "acme/multi:1"})
     admin.main.get_by_label("Platform").select_option("linux/arm64")

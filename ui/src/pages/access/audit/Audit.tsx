@@ -11,7 +11,7 @@ import { Loading, Notice } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { type Column, Table } from "@/components/Table";
 import { cli, flag } from "@/lib/command";
-import { capitalize } from "@/lib/format";
+import { capitalize, grouped } from "@/lib/format";
 import { queryParam, setQueryParam } from "@/router/location";
 import { useAuditLog } from "./follow";
 import { type AuditRecord, detailsOf, keyOf, objectOf, RECORDS_MAX, toneOf } from "./records";
@@ -135,8 +135,8 @@ export function Audit() {
       ) : null}
       {log.isTruncated && (
         <Notice>
-          Only the newest {RECORDS_MAX.toLocaleString("en")} records are shown and searched. The
-          command below prints all.
+          Only the newest {grouped(RECORDS_MAX)} records are shown and searched. The command below
+          prints all.
         </Notice>
       )}
       {(records || !error) && (

@@ -4,7 +4,7 @@ import { Card, Facts } from "@/components/Card";
 import { Loaded } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import { Time } from "@/components/Time";
-import { bytes } from "@/lib/format";
+import { bytes, grouped } from "@/lib/format";
 import { durationText } from "@/lib/units";
 import { adminOnly } from "@/session/rights";
 import { useDatabase } from "./data";
@@ -43,7 +43,7 @@ function Status({ database }: { database: Database }) {
     >
       <Facts
         of={{
-          Advisories: `${database.Advisories.toLocaleString("en")} (${bytes(database.Size)})`,
+          Advisories: `${grouped(database.Advisories)} (${bytes(database.Size)})`,
           Imported: <Time at={database.UpdatedAt} />,
           "Newest advisory": <Time at={database.NewestAdvisoryAt} />,
           Downloads: IntervalSeconds ? `Every ${durationText(IntervalSeconds)}` : "Not scheduled",
@@ -73,7 +73,7 @@ export function Advisories() {
                 {
                   title: "Advisories",
                   value: ([, count]) => count,
-                  cell: ([, count]) => count.toLocaleString("en"),
+                  cell: ([, count]) => grouped(count),
                 },
               ]}
               empty={null}

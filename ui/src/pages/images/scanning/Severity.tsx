@@ -1,5 +1,5 @@
 import { Badge } from "@/components/Badge";
-import { capitalize } from "@/lib/format";
+import { capitalize, grouped } from "@/lib/format";
 import { countsOf } from "./findings";
 import type { Finding } from "./types";
 
@@ -59,7 +59,7 @@ export function SeveritySummary({
       <div class="row">
         {counts.map(([severity, count]) => (
           <span key={severity} class={`badge ${classOf(severity)}`}>
-            {count.toLocaleString("en")} {severity}
+            {grouped(count)} {severity}
           </span>
         ))}
       </div>

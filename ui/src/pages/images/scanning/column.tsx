@@ -4,7 +4,7 @@ import { useReport } from "./data";
 import { summariesByImage } from "./findings";
 import { SeverityCounts } from "./Severity";
 
-const WHOLE_IMAGE = "the whole image";
+const UNSCANNED = "it has not been scanned yet";
 
 /** A column with the findings of each row's image, from one request. An empty name has none. */
 export function useFindingsColumn<T>(nameOf: (row: T) => string): Column<T> {
@@ -23,8 +23,8 @@ export function useFindingsColumn<T>(nameOf: (row: T) => string): Column<T> {
     if (summary?.findings.length) return <SeverityCounts findings={summary.findings} />;
     if (!summary) return note("None");
     const reasons = summary.gaps.map(({ Subject, Reason }) => `${Subject}: ${Reason}`).join("\n");
-    const isUnread = summary.gaps.some(({ Subject }) => Subject === WHOLE_IMAGE);
-    return note(isUnread ? "Not scanned" : "Partly covered", reasons);
+    const isUnread = summary.gaps.some(({ Reason }) => Reason === UNSCANNED);
+    return note(isUnread ? "Not scanned" : "Not fully covered", reasons);
   };
   return { title: "Findings", width: "160px", cell };
 }
