@@ -40,7 +40,8 @@ PARTS = os.environ.get("ONLY", "paint,event,requests,script,logs").split(",")
 FIRST = "app000_web0"
 PAGES = (
     *("/", "/stacks", "/stacks/app000", "/services", f"/services/{FIRST}", "/nodes"),
-    *("/networks", "/volumes", "/containers", "/secrets", "/configs"),
+    *("/networks", "/volumes", "/containers", "/secrets", "/configs", "/repositories", "/builds"),
+    *("/vulnerabilities", "/users", "/teams", "/collections", "/grants", "/audit"),
 )
 # Sets `window.shownAt` to the time of the frame after the one in which an element has a text.
 OBSERVE = """([selector, text]) => {
