@@ -3,13 +3,18 @@
 import asyncio
 import base64
 import socket
+import sys
 import zlib
+from pathlib import Path
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
+from engine.app import ROUTES
+from engine.gate.call import CALL, Call
 from engine.reach import exchange
-from engine.reach.mandate import header_of, mandate_for, mandate_in
+from engine.reach.mandate import Mandate, header_of, mandate_for, mandate_in
+from engine.reach.receiving import accept_mandate
 from manager.access.rights import Rights
 from proto.errors import DeniedError, UnavailableError
 
@@ -87,3 +92,30 @@ def test_a_node_rejects_a_mandate_that_it_does_not_understand(text):
     """It could otherwise ignore a restriction of a later version."""
     with pytest.raises(DeniedError, match="upgrade swarmd"):
         mandate_in(base64.b64encode(zlib.compress(text)).decode())
+
+
+def test_a_mandate_opens_only_the_routes_that_reach_nodes():
+    """Not, for example, that by which a node leaves the cluster."""
+    request = make_mocked_request("POST", "/swarm/leave")
+    request[CALL] = Call(next(route for route in ROUTES if route.path == "/swarm/leave"))
+    with pytest.raises(DeniedError, match="does not serve this request"):
+        accept_mandate(request, header_of(Mandate(is_admin=True)))
+
+
+async def test_the_command_line_sends_no_node_to_a_daemon_that_would_ignore_it(tmp_path):
+    """That daemon would remove its own volume."""
+    requests = []
+
+    async def respond(reader, writer):
+        requests.append((await reader.readuntil(b"\r\n\r\n")).split()[0])
+        writer.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}")
+        writer.close()
+
+    async with await asyncio.start_unix_server(respond, tmp_path / "s"):
+        program = Path(sys.executable).with_name("swarm")
+        command = ("-H", f"unix://{tmp_path}/s", "volume", "rm", "--node", "w1", "data")
+        process = await asyncio.create_subprocess_exec(
+            program, *command, stderr=asyncio.subprocess.PIPE
+        )
+        _, error = await process.communicate()
+    assert (requests, b"upgrade swarmd" in error) == ([b"GET"], True)
