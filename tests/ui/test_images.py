@@ -12,6 +12,9 @@ from playwright.sync_api import expect
 from proto.signatures.keys import public_pem, short_fingerprint
 from tests.integration.registry.site import image_of, index_of, small_image, tar_of
 from tests.integration.registry.test_scanning import serving
+from tests.registries import running_registry
+from tests.relays import Relay
+from tests.storagelab import release
 from tests.ui.callers import signed_in, token_client
 from tests.ui.images import HOSTILE, archives, shop_image
 from tests.ui.test_pages import faults_of
@@ -128,7 +131,7 @@ def test_a_user_manages_a_repository(site, registry, new_tab):
     expect(stranger.main.get_by_role("alert")).to_be_visible()
 
 
-def test_webhooks_and_the_cache_are_configured(site, registry, admin):
+def test_webhooks_are_allowed_added_and_removed(site, registry, admin):
     """A failing call is listed, and the secret is not in the command."""
     with serving(site, {}) as port:  # It hangs up on a POST.
         url = f"http://127.0.0.1:{port}/hooks"
@@ -147,12 +150,23 @@ def test_webhooks_and_the_cache_are_configured(site, registry, admin):
     admin.open("/repositories/-/settings")
     admin.act(f"Remove {url}")
     assert site.get("/registry/v1/webhook-targets")["Targets"] == []
+
+
+def test_the_cache_is_configured_and_emptied(site, admin, tmp_path):
+    """It lists what a manager pulls from a cached registry."""
+    admin.open("/repositories/-/settings")
     values = {"Registries to add": "127.0.0.1:5000", "Keep unused images for": "2d"}
     command = admin.act("Enable cache", values)
     assert command == "swarm registry cache enable --expiry 48h 127.0.0.1:5000"
     admin.act("Configure", {"Maximum size": "1G"})
     cache = site.get("/registry/v1/cache")
     assert (cache["ExpirySeconds"], cache["MaxSize"]) == (2 * 86_400, 1 << 30)
+    with running_registry(tmp_path / "registry") as upstream:
+        release("outside", f"{upstream.address}/web:1")
+        with Relay([site.cluster.host("m1")], 5000, int(upstream.address.partition(":")[2])):
+            site.swarm("image", "pull", "127.0.0.1:5000/web:1")
+    admin.act("Remove 127.0.0.1:5000/web:1")
+    expect(admin.row("127.0.0.1:5000/web:1")).to_have_count(0)
     admin.act("Disable")
     assert not site.get("/registry/v1/cache")["Enabled"]
 

@@ -2,6 +2,7 @@
 
 import { get } from "@/api/client";
 import { type Resource, useResource } from "@/api/resource";
+import { denied } from "@/session/rights";
 import type { Collection, Grant, Group, Role, User } from "./types";
 
 export const ACCESS = "/access/v1";
@@ -16,6 +17,12 @@ export const useRoles = () => useAccess<Role[]>("/roles");
 export const useGrants = () => useAccess<Grant[]>("/grants");
 export const useCollections = () => useAccess<Collection[]>("/collections");
 export const readGrants = () => get<Grant[]>(`${ACCESS}/grants`);
+
+/** The paths of the collections on which the user has an action. */
+export async function collectionsWith(action: string): Promise<string[]> {
+  const paths = (await get<Collection[]>(`${ACCESS}/collections`)).map(({ Path }) => Path);
+  return paths.filter((Collection) => !denied(action, { Collection }));
+}
 
 /** Two lists as one, once both are there. */
 function useBoth<T, R>(first: string, second: string, join: (a: T[], b: T[]) => R): Resource<R> {

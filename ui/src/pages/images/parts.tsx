@@ -2,8 +2,7 @@
 
 import type { FieldSpec } from "@/components/Field";
 import { href } from "@/router/match";
-import { denied } from "@/session/rights";
-import { useCollections } from "../access/data";
+import { collectionsWith } from "../access/data";
 import { shortName } from "./names";
 
 export function ImageLink({ name, text }: { name: string; text?: string }) {
@@ -35,10 +34,7 @@ export function ServiceLinks({ names }: { names: readonly string[] }) {
 }
 
 /** A field for a collection in which the user has an action. With `automatic`, it may be empty. */
-export function useCollectionChoice(action: string, automatic?: string): FieldSpec {
-  const paths = (useCollections().data ?? []).map(({ Path }) => Path);
-  const options = paths
-    .filter((Collection) => !denied(action, { Collection }))
-    .map((path) => [path, path] as const);
+export async function collectionChoice(action: string, automatic?: string): Promise<FieldSpec> {
+  const options = (await collectionsWith(action)).map((path) => [path, path] as const);
   return { label: "Collection", options: automatic ? [["", automatic], ...options] : options };
 }

@@ -4,11 +4,11 @@ import { Notice } from "@/components/Notice";
 import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { path } from "@/router/match";
-import { adminOnly, denied } from "@/session/rights";
+import { adminOnly } from "@/session/rights";
 import { account } from "@/session/session";
-import { ACCESS } from "../data";
+import { ACCESS, collectionsWith } from "../data";
 import { describeGrant } from "../rules";
-import type { Collection, Grant, Group, Role } from "../types";
+import type { Grant, Group, Role } from "../types";
 import { HostAccessWarning } from "./HostAccessWarning";
 
 export interface Preset {
@@ -20,11 +20,6 @@ export interface Preset {
 async function namesIn(...lists: string[]): Promise<string[]> {
   const rows = await Promise.all(lists.map((list) => get<{ Name: string }[]>(`${ACCESS}/${list}`)));
   return rows.flat().map(({ Name }) => Name);
-}
-
-async function collectionsWith(action: string): Promise<string[]> {
-  const paths = (await get<Collection[]>(`${ACCESS}/collections`)).map(({ Path }) => Path);
-  return paths.filter((Collection) => !denied(action, { Collection }));
 }
 
 export const create = reportFailure(async (preset: Preset) => {

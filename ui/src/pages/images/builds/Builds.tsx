@@ -11,7 +11,7 @@ import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../../common";
 import { isAttachment, repositoryOf } from "../names";
-import { ImageLink, ServiceLinks, useCollectionChoice } from "../parts";
+import { ImageLink, ServiceLinks } from "../parts";
 import { useFindingsColumn } from "../scanning/column";
 import { copiesOf, type StoredImage, useStore } from "../store";
 import { publish, unpublish } from "./actions";
@@ -120,27 +120,16 @@ function StoredImages() {
 }
 
 export function Builds({ params: { tab } }: PageProps) {
-  const forBuild = useCollectionChoice("build.create", "That of the repository, or your default");
-  const forPublish = useCollectionChoice("image.publish", "That of the image, or your default");
   return (
     <Page
       title="Builds"
       subtitle="The cluster’s image store, with everything that was built, published or pushed."
       actions={
         <>
-          <Button
-            icon={Upload}
-            denied={denied("image.publish")}
-            onClick={() => publish(forPublish)}
-          >
+          <Button icon={Upload} denied={denied("image.publish")} onClick={publish}>
             Publish
           </Button>
-          <Button
-            kind="primary"
-            icon={Hammer}
-            denied={denied("build.create")}
-            onClick={() => build(forBuild)}
-          >
+          <Button kind="primary" icon={Hammer} denied={denied("build.create")} onClick={build}>
             Build image
           </Button>
         </>

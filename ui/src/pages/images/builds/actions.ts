@@ -1,13 +1,15 @@
 import { del, post } from "@/api/client";
 import { openAction } from "@/components/action";
-import type { FieldSpec } from "@/components/Field";
+import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { nodeName, nodes } from "@/live/store";
 import { path } from "@/router/match";
 import { nodeReference } from "../../common";
+import { collectionChoice } from "../parts";
 import { type StoredImage, usersOf } from "../store";
 
-export function publish(collection: FieldSpec): void {
+export const publish = reportFailure(async () => {
+  const collection = await collectionChoice("image.publish", "That of the image, or your default");
   openAction({
     title: "Publish an image",
     verb: "Publish",
@@ -36,7 +38,7 @@ export function publish(collection: FieldSpec): void {
       return `Published ${query.name}.`;
     },
   });
-}
+});
 
 export function unpublish(name: string, image: StoredImage): void {
   openAction({

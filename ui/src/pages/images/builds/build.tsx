@@ -4,9 +4,10 @@ import { type Signal, signal } from "@preact/signals";
 import { request } from "@/api/client";
 import { jsonLines } from "@/api/lines";
 import { openAction } from "@/components/action";
-import type { FieldSpec } from "@/components/Field";
 import { Notice } from "@/components/Notice";
+import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
+import { collectionChoice } from "../parts";
 import { tarOf } from "./tar";
 
 const OUTPUT_CHARACTERS_MAX = 200_000;
@@ -41,7 +42,11 @@ async function follow(response: Response, output: Signal<string>): Promise<void>
   if (!isBuilt) throw new Error("The connection was lost before the build ended.");
 }
 
-export function build(collection: FieldSpec): void {
+export const build = reportFailure(async () => {
+  const collection = await collectionChoice(
+    "build.create",
+    "That of the repository, or your default",
+  );
   const output = signal("");
   openAction({
     title: "Build an image",
@@ -79,4 +84,4 @@ export function build(collection: FieldSpec): void {
       );
     },
   });
-}
+});

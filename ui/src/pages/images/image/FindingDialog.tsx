@@ -10,7 +10,6 @@ import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { Chips } from "../../access/parts";
 import { repositoryOf } from "../names";
-import { useCollectionChoice } from "../parts";
 import { dismiss, undismiss } from "../scanning/dismissing";
 import { Severity } from "../scanning/Severity";
 import type { Finding, PlatformScan } from "../scanning/types";
@@ -29,7 +28,6 @@ export function FindingDialog({
   finding,
 }: Subject & { finding: Finding }) {
   const { ID, Dismissal, Score } = finding;
-  const collection = useCollectionChoice("vuln.dismiss", "That of the image, or your default");
   const layer = scan.Layers.findIndex(({ Digest }) => Digest === finding.Layer);
   const showAll = () => {
     closeDialog();
@@ -77,9 +75,7 @@ export function FindingDialog({
           <Button
             icon={EyeOff}
             denied={dismissDenied}
-            onClick={() =>
-              dismiss(ID, collection, { image: repositoryOf(image), package: finding.Package })
-            }
+            onClick={() => dismiss(ID, { image: repositoryOf(image), package: finding.Package })}
           >
             Dismiss
           </Button>

@@ -6,7 +6,7 @@ import { Button } from "@/components/Button";
 import { download } from "@/components/download";
 import { type Link, Page } from "@/components/Page";
 import { cli, flag } from "@/lib/command";
-import { queryParam } from "@/router/location";
+import { pathname, queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { repositoryOf, shortName } from "../names";
@@ -54,7 +54,8 @@ export function ImagePage({ params: { name = "", tab } }: PageProps) {
       title={shortName(name)}
       crumbs={crumbs}
       tabs={[
-        ["Findings", href`/images/${name}`],
+        // A typed address may have the name unescaped.
+        ["Findings", tab ? href`/images/${name}` : `/ui${pathname.value}`],
         hasSignatures && ["Signatures", href`/images/${name}/-/signatures`],
       ]}
       actions={

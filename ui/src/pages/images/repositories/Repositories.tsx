@@ -11,7 +11,6 @@ import type { PageProps } from "@/router/Routes";
 import { adminOnly, denied } from "@/session/rights";
 import { CreateButton } from "../../access/parts";
 import { RemoveButton } from "../../common";
-import { useCollectionChoice } from "../parts";
 import { RegistrySettings } from "../registry/RegistrySettings";
 import { create, remove, repositoryDenied } from "./actions";
 import { REPOSITORIES, type Repository } from "./types";
@@ -79,17 +78,10 @@ function List() {
 }
 
 export function Repositories({ params: { tab } }: PageProps) {
-  const collection = useCollectionChoice("repo.create", "That of the owner");
   return (
     <Page
       title="Repositories"
-      actions={
-        <CreateButton
-          noun="repository"
-          denied={denied("repo.create")}
-          onClick={() => create(collection)}
-        />
-      }
+      actions={<CreateButton noun="repository" denied={denied("repo.create")} onClick={create} />}
       tabs={
         adminOnly()
           ? undefined

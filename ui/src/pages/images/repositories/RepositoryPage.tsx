@@ -13,7 +13,6 @@ import type { PageProps } from "@/router/Routes";
 import { Chips, CollectionLink } from "../../access/parts";
 import { RemoveButton } from "../../common";
 import { ObjectPage } from "../../ObjectPage";
-import { useCollectionChoice } from "../parts";
 import { edit, remove, repositoryDenied } from "./actions";
 import { sizeOf, Visibility } from "./Repositories";
 import { describeRule } from "./settings";
@@ -73,7 +72,6 @@ function Settings({ repository }: { repository: Repository }) {
 
 export function RepositoryPage({ params: { name = "", tab } }: PageProps) {
   const found = useResource<Repository>(addressOf(name), { on: ["image"] });
-  const collections = useCollectionChoice("repo.create");
   const mayUpdate = found.data && !repositoryDenied("repo.update", found.data);
   return (
     <ObjectPage
@@ -89,7 +87,7 @@ export function RepositoryPage({ params: { name = "", tab } }: PageProps) {
           <Button
             icon={SettingsIcon}
             denied={repositoryDenied("repo.update", repository)}
-            onClick={() => edit(repository, collections)}
+            onClick={() => edit(repository)}
           >
             Settings
           </Button>

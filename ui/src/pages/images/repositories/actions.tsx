@@ -12,6 +12,7 @@ import { denied } from "@/session/rights";
 import { account } from "@/session/session";
 import { leaveTo } from "../../common";
 import { isAttachment, shortName } from "../names";
+import { collectionChoice } from "../parts";
 import { type StoredImage, usersOf } from "../store";
 import { bodyOf, flagsOf, type Values, valuesOf } from "./settings";
 import { addressOf, REPOSITORIES, type Repository, type Tag } from "./types";
@@ -52,7 +53,8 @@ export function referenceOf({ Name }: Repository, { Tag, Digest }: Tag): string 
   return Tag ? `${Name}:${Tag}` : `${Name}@${Digest}`;
 }
 
-export function create(collection: FieldSpec): void {
+export const create = reportFailure(async () => {
+  const collection = await collectionChoice("repo.create", "That of the owner");
   const empty = { description: "", isPublic: "", scanOnPush: "", collection: "" };
   openAction({
     title: "Create a repository",
@@ -75,9 +77,10 @@ export function create(collection: FieldSpec): void {
       return `Created ${created.Name} in ${created.Collection}.`;
     },
   });
-}
+});
 
-export function edit(repository: Repository, collections: FieldSpec): void {
+export const edit = reportFailure(async (repository: Repository) => {
+  const collections = await collectionChoice("repo.create");
   const { Name, Collection } = repository;
   const before = valuesOf(repository);
   const others = collections.options?.filter(([option]) => option !== Collection) ?? [];
@@ -101,7 +104,7 @@ export function edit(repository: Repository, collections: FieldSpec): void {
       return `Updated ${Name}.`;
     },
   });
-}
+});
 
 export const remove = reportFailure(async (repository: Repository) => {
   const { Name } = repository;

@@ -9,7 +9,6 @@ const CLASSES: Record<string, string> = {
   medium: "warn",
   low: "busy",
 };
-const COUNTS_SHOWN_MAX = 3;
 
 const classOf = (severity: string) => CLASSES[severity] ?? "plain";
 
@@ -17,13 +16,13 @@ export function Severity({ of }: { of: string }) {
   return <span class={`badge ${classOf(of)}`}>{capitalize(of)}</span>;
 }
 
-/** The worst severities with their counts, for a narrow place. */
-export function SeverityCounts({ findings }: { findings: readonly Finding[] }) {
+/** The counts by severity, for a narrow place. With `max`, only the worst severities. */
+export function SeverityCounts({ findings, max }: { findings: readonly Finding[]; max?: number }) {
   const counts = countsOf(findings);
   const text = counts.map(([severity, count]) => `${count} ${severity}`).join(", ");
   return (
     <span class="badges" role="img" aria-label={text} title={text}>
-      {counts.slice(0, COUNTS_SHOWN_MAX).map(([severity, count]) => (
+      {counts.slice(0, max).map(([severity, count]) => (
         <span key={severity} class={`badge ${classOf(severity)}`}>
           {count} {severity.charAt(0).toUpperCase()}
         </span>

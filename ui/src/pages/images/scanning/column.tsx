@@ -20,7 +20,7 @@ export function useFindingsColumn<T>(nameOf: (row: T) => string): Column<T> {
     if (!report) return error ? note("Unknown", error) : note("…");
     if (report.Database.AgeSeconds === null) return note("No advisories");
     const summary = summaries?.get(nameOf(row));
-    if (summary?.findings.length) return <SeverityCounts findings={summary.findings} />;
+    if (summary?.findings.length) return <SeverityCounts findings={summary.findings} max={3} />;
     if (!summary) return note("None");
     const reasons = summary.gaps.map(({ Subject, Reason }) => `${Subject}: ${Reason}`).join("\n");
     const isUnread = summary.gaps.some(({ Reason }) => Reason === UNSCANNED);

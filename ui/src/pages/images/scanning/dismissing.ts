@@ -1,9 +1,10 @@
 import { del, post } from "@/api/client";
 import { openAction } from "@/components/action";
-import type { FieldSpec } from "@/components/Field";
+import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { parseDuration } from "@/lib/units";
 import { path } from "@/router/match";
+import { collectionChoice } from "../parts";
 import { type Dismissal, SCANS } from "./types";
 
 interface Scope {
@@ -11,7 +12,8 @@ interface Scope {
   package?: string;
 }
 
-export function dismiss(id: string, collection: FieldSpec, scope: Scope = {}): void {
+export const dismiss = reportFailure(async (id: string, scope: Scope) => {
+  const collection = await collectionChoice("vuln.dismiss", "That of the image, or your default");
   openAction({
     title: `Dismiss ${id}`,
     verb: "Dismiss",
@@ -43,7 +45,7 @@ export function dismiss(id: string, collection: FieldSpec, scope: Scope = {}): v
       return `Dismissed ${id} in ${created.Collection}.`;
     },
   });
-}
+});
 
 export function scopeOf({ Repository, Package, Collection }: Dismissal): string {
   return `${Package ? `${Package} in ` : ""}${Repository || "all images"}, in ${Collection}`;

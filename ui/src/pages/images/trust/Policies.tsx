@@ -8,7 +8,6 @@ import { type Column, Table } from "@/components/Table";
 import { Time } from "@/components/Time";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../../common";
-import { useCollectionChoice } from "../parts";
 import { describePolicy, edit, limitSeverity, remove, requireSignature } from "./actions";
 import { type Policy, usePolicies } from "./types";
 
@@ -52,24 +51,21 @@ const COLUMNS: Column<Policy>[] = [
 ];
 
 export function Policies() {
-  const collection = useCollectionChoice("trust.update");
-  const reason =
-    denied("trust.update") ??
-    (collection.options?.length ? undefined : "The collections are not loaded yet.");
+  const reason = denied("trust.update");
   return (
     <Page
       title="Policies"
       subtitle="Which images may run. An image must satisfy the policies of its collection and of all above it."
       actions={
         <>
-          <Button icon={Bug} denied={reason} onClick={() => limitSeverity(collection)}>
+          <Button icon={Bug} denied={reason} onClick={() => limitSeverity()}>
             Limit severity
           </Button>
           <Button
             kind="primary"
             icon={Signature}
             denied={reason}
-            onClick={() => requireSignature(collection)}
+            onClick={() => requireSignature()}
           >
             Require signature
           </Button>

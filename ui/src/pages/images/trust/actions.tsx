@@ -2,9 +2,11 @@ import { del, post } from "@/api/client";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { Notice } from "@/components/Notice";
+import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { checked } from "@/lib/edits";
 import { capitalize, shortId } from "@/lib/format";
+import { collectionChoice } from "../parts";
 import { POLICIES, type Policy } from "./types";
 
 const SEVERITIES = ["high", "medium", "low", "negligible", "critical"];
@@ -15,6 +17,11 @@ const PEM = /-----BEGIN PUBLIC KEY-----[^-]+-----END PUBLIC KEY-----/g;
 export function describePolicy({ Kind, Keys, MaxSeverity }: Policy): string {
   if (Kind === "severity") return `No finding above ${MaxSeverity}`;
   return `Signed by ${Keys.map(({ Fingerprint }) => shortId(Fingerprint)).join(" or ")}`;
+}
+
+async function collectionField(policy?: Policy): Promise<FieldSpec> {
+  if (!policy) return collectionChoice("trust.update");
+  return { label: "Collection", options: [[policy.Collection, policy.Collection]] };
 }
 
 function warnField(policy?: Policy): FieldSpec {
@@ -41,7 +48,8 @@ async function save(collection: string, spec: object) {
   );
 }
 
-export function requireSignature(collection: FieldSpec, policy?: Policy): void {
+export const requireSignature = reportFailure(async (policy?: Policy) => {
+  const collection = await collectionField(policy);
   const initial = policy?.Keys.map((key) => key.PEM.trim()).join("\n");
   const hint =
     "In PEM format, as in cosign.pub. With several, one is enough. They replace the former keys.";
@@ -69,9 +77,10 @@ export function requireSignature(collection: FieldSpec, policy?: Policy): void {
       return save(collection, { Keys: keys.match(PEM) ?? [], WarnOnly: Boolean(warn) });
     },
   });
-}
+});
 
-export function limitSeverity(collection: FieldSpec, policy?: Policy): void {
+export const limitSeverity = reportFailure(async (policy?: Policy) => {
+  const collection = await collectionField(policy);
   openAction({
     title: "Limit the severity of findings",
     verb: "Require",
@@ -95,14 +104,10 @@ export function limitSeverity(collection: FieldSpec, policy?: Policy): void {
     run: ({ collection, severity, warn }) =>
       save(collection, { MaxSeverity: severity, WarnOnly: Boolean(warn) }),
   });
-}
+});
 
 export function edit(policy: Policy): void {
-  const collection: FieldSpec = {
-    label: "Collection",
-    options: [[policy.Collection, policy.Collection]],
-  };
-  (policy.Kind === "signature" ? requireSignature : limitSeverity)(collection, policy);
+  (policy.Kind === "signature" ? requireSignature : limitSeverity)(policy);
 }
 
 export function remove(policy: Policy): void {
