@@ -108,3 +108,18 @@ def test_wrong_password_and_signing_out(site, new_tab):
     tab.page.get_by_role("button", name="Sign out").click()
     tab.wait_for("Sign in")
     assert tab.context.cookies() == []
+
+
+def test_user_without_grants_deploys_into_the_private_collection(site, new_tab):
+    """The user sees neither the nodes nor the other services."""
+    site.add_user("newcomer")
+    tab = new_tab()
+    tab.sign_in("newcomer", PASSWORD)
+    expect(tab.main).to_contain_text("No tasks yet")
+    tab.link("Deploy stack").click()
+    tab.main.get_by_label("Stack name").fill("mine")
+    tab.write_compose("services: {web: {image: 'web:1', deploy: {replicas: 0}}}")
+    tab.act("Review plan")
+    expect(tab.main.locator(".page-header")).to_contain_text("/Shared/Private/newcomer")
+    tab.go("Services")
+    expect(tab.main.locator("tbody tr")).to_have_count(1)

@@ -19,6 +19,7 @@ import { Terminal } from "../terminal/Terminal";
 import { containerCommand, containerStatus, control, isUp, remove, type Target } from "./actions";
 
 interface Container {
+  Id: string;
   Name: string;
   Created: string;
   Path: string;
@@ -128,7 +129,7 @@ function Details({ container, target }: { container: Container; target: Target }
           Labels: <Labels of={Config.Labels} />,
           Created: <Time at={container.Created} />,
           Started: <Time at={State.StartedAt} />,
-          ID: <code>{shortId(target.id)}</code>,
+          ID: <code>{shortId(container.Id)}</code>,
         }}
       />
     </Card>
