@@ -111,11 +111,11 @@ def test_wrong_password_and_signing_out(site, new_tab):
 
 
 def test_user_without_grants_deploys_into_the_private_collection(site, new_tab):
-    """The user sees neither the nodes nor the other services."""
+    """The user does not see the other services."""
     site.add_user("newcomer")
     tab = new_tab()
     tab.sign_in("newcomer", PASSWORD)
-    expect(tab.main).to_contain_text("No tasks yet")
+    expect(tab.main).to_contain_text("None yet")
     tab.link("Deploy stack").click()
     tab.main.get_by_label("Stack name").fill("mine")
     tab.write_compose("services: {web: {image: 'web:1', deploy: {replicas: 0}}}")

@@ -1,14 +1,18 @@
+// A form field for the collection of a new object. Its empty value is the user's default.
+
+import { get } from "@/api/client";
 import { useResource } from "@/api/resource";
 import { denied } from "@/session/rights";
 import { account } from "@/session/session";
 import type { FieldSpec } from "./Field";
+import { reportFailure } from "./Toasts";
 
-/** A form field for the collection of a new object. The empty value is the user's default. */
-export function useCollectionField(action: string): FieldSpec {
-  const { data = [] } = useResource<{ Path: string }[]>("/access/v1/collections", {
-    on: ["access"],
-  });
-  const usable = data.filter(({ Path }) => !denied(action, { Collection: Path }));
+const COLLECTIONS = "/access/v1/collections";
+
+type Listed = { Path: string }[];
+
+function fieldOf(collections: Listed, action: string): FieldSpec {
+  const usable = collections.filter(({ Path }) => !denied(action, { Collection: Path }));
   return {
     label: "Collection",
     options: [
@@ -16,4 +20,14 @@ export function useCollectionField(action: string): FieldSpec {
       ...usable.map(({ Path }) => [Path, Path] as const),
     ],
   };
+}
+
+/** For a form on a page. */
+export function useCollectionField(action: string): FieldSpec {
+  return fieldOf(useResource<Listed>(COLLECTIONS, { on: ["access"] }).data ?? [], action);
+}
+
+/** For a dialog, whose fields are fixed when it opens. Returns the handler of its button. */
+export function withCollectionField(action: string, open: (field: FieldSpec) => void): () => void {
+  return reportFailure(async () => open(fieldOf(await get<Listed>(COLLECTIONS), action)));
 }

@@ -2,14 +2,19 @@
 
 import type { FieldSpec } from "@/components/Field";
 import { SelectFilter } from "@/components/Filters";
-import { managerId, nodeName, nodes, tasksByNode } from "@/live/store";
+import { managerId, nodeName, nodes, nodesById, tasksByNode } from "@/live/store";
 import { queryParam } from "@/router/location";
+import { denied } from "@/session/rights";
 
 /** The stream of changes does not cover these objects. */
 export const POLL_MS = 4000;
 
 /** The value of `node` for a list: the node in the page's address, or all. */
 export const listedNodes = () => queryParam("node") || "*";
+
+export function cannotCreate(action: string): string | undefined {
+  return denied(action) ?? (nodesById.value ? undefined : "The nodes are still loading.");
+}
 
 export function NodeFilter() {
   if (!nodes.value.length) return null;

@@ -2,7 +2,7 @@ import { Box, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
-import { useCollectionField } from "@/components/collections";
+import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { Page } from "@/components/Page";
@@ -14,7 +14,7 @@ import { queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { NodeLink, RemoveButton, UnreachableNodes } from "../common";
-import { listedNodes, NodeFilter, POLL_MS } from "../local";
+import { cannotCreate, listedNodes, NodeFilter, POLL_MS } from "../local";
 import { containerStatus, remove, run } from "./actions";
 
 interface Listed {
@@ -40,7 +40,6 @@ export function Containers() {
     query: { node: listedNodes(), all: true, filters: { "is-task": ["false"] } },
     everyMs: POLL_MS,
   });
-  const collection = useCollectionField("container.create");
   return (
     <Page
       title="Containers"
@@ -51,8 +50,8 @@ export function Containers() {
           <Button
             kind="primary"
             icon={Plus}
-            denied={denied("container.create")}
-            onClick={() => run(collection)}
+            denied={cannotCreate("container.create")}
+            onClick={withCollectionField("container.create", run)}
           >
             Run container
           </Button>

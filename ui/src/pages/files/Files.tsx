@@ -2,7 +2,7 @@ import { FileCog, KeyRound, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import { STACK_LABEL } from "@/api/types";
 import { Button } from "@/components/Button";
-import { useCollectionField } from "@/components/collections";
+import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { Page } from "@/components/Page";
@@ -23,7 +23,6 @@ const INTRODUCTIONS = {
 export const fileList = (kind: FileKind) =>
   function Files() {
     const files = useResource<StoredFile[]>(`/${kind}s`, { on: [kind] });
-    const collection = useCollectionField(`${kind}.create`);
     return (
       <Page
         title={capitalize(`${kind}s`)}
@@ -32,7 +31,7 @@ export const fileList = (kind: FileKind) =>
             kind="primary"
             icon={Plus}
             denied={denied(`${kind}.create`)}
-            onClick={() => create(kind, collection)}
+            onClick={withCollectionField(`${kind}.create`, (field) => create(kind, field))}
           >
             Create {kind}
           </Button>

@@ -1,7 +1,7 @@
 import { Network as NetworkIcon, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import { Button } from "@/components/Button";
-import { useCollectionField } from "@/components/collections";
+import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { Page } from "@/components/Page";
@@ -18,7 +18,6 @@ export const scopeOf = (network: Network) =>
 
 export function Networks() {
   const networks = useResource<Network[]>("/networks", { on: ["network"] });
-  const collection = useCollectionField("network.create");
   return (
     <Page
       title="Networks"
@@ -27,7 +26,7 @@ export function Networks() {
           kind="primary"
           icon={Plus}
           denied={denied("network.create")}
-          onClick={() => create(collection)}
+          onClick={withCollectionField("network.create", create)}
         >
           Create network
         </Button>

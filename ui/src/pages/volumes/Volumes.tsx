@@ -2,7 +2,7 @@ import { Database, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import { STACK_LABEL } from "@/api/types";
 import { Button } from "@/components/Button";
-import { useCollectionField } from "@/components/collections";
+import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { Page } from "@/components/Page";
@@ -14,7 +14,7 @@ import { queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { NodeLink, RemoveButton, UnreachableNodes } from "../common";
-import { listedNodes, NodeFilter, POLL_MS } from "../local";
+import { cannotCreate, listedNodes, NodeFilter, POLL_MS } from "../local";
 import { create, remove, type Volume } from "./volume";
 
 type Row = Volume & { NodeID?: string };
@@ -26,7 +26,6 @@ export function Volumes() {
     query: { node: listedNodes() },
     everyMs: POLL_MS,
   });
-  const collection = useCollectionField("volume.create");
   return (
     <Page
       title="Volumes"
@@ -36,8 +35,8 @@ export function Volumes() {
           <Button
             kind="primary"
             icon={Plus}
-            denied={denied("volume.create")}
-            onClick={() => create(collection)}
+            denied={cannotCreate("volume.create")}
+            onClick={withCollectionField("volume.create", create)}
           >
             Create volume
           </Button>
