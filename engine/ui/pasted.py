@@ -135,8 +135,8 @@ def _needs_of_a_client(manifest: Manifest) -> Iterator[str]:
         for volume in service.get("volumes", ()):
             if volume.get("type") == "bind" and volume.get("source", "").startswith(_ROOT):
                 yield (
-                    f"service {name}: the source of the bind mount {volume.get('target')} is "
-                    "relative, but a pasted file has no directory: use an absolute path on the node"
+                    f"service {name}: the bind mount at {volume.get('target')} has a relative "
+                    "source, but a pasted file has no directory: use an absolute path on the node"
                 )
 
 

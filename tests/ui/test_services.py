@@ -186,3 +186,25 @@ def test_rejected_plan_marks_the_line_of_its_service(site, admin):
     problems = admin.main.get_by_role("list", name="Problems")
     expect(problems).to_contain_text(re.compile("Line 4.*8099"))
     expect(admin.main.locator(".cm-lintRange-error").first).to_contain_text("b")
+
+
+def test_a_plan_is_not_applied_after_somebody_elses_deployment(site, admin):
+    """Variables are read as a .env file is, and the next plan warns of the other revision."""
+    compose = "services: {web: {image: web:1, environment: {PW: $PW}, deploy: {replicas: 0}}}"
+    admin.open("/stacks")
+    admin.link("Deploy stack").click()
+    admin.main.get_by_label("Stack name").fill("shared")
+    admin.main.get_by_label("Variables").fill('PW="a b" # a comment')
+    admin.write_compose(compose)
+    admin.button("Review plan").click()
+    expect(admin.dialog).to_contain_text(re.compile(r"Create\s*service shared_web"))
+    theirs = compose.replace("$PW", "theirs")
+    site.cluster.swarm("m1", "stack", "deploy", "-d", "-c", "-", "shared", data=theirs)
+    admin.dialog.locator("button[type=submit]").click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text("has changed since this plan")
+    admin.page.keyboard.press("Escape")
+    admin.button("Review plan").click()
+    expect(admin.dialog).to_contain_text("The stack shared exists already")
+    admin.submit()
+    container = site.get("/services/shared_web")["Spec"]["TaskTemplate"]["ContainerSpec"]
+    assert container["Env"] == ["PW=a b"]

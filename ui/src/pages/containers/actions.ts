@@ -49,7 +49,7 @@ export function run(collection: FieldSpec): void {
       name: { label: "Name", required: true },
       image: { label: "Image", required: true, placeholder: "nginx" },
       node: nodeField(),
-      command: { label: "Command", placeholder: "That of the image" },
+      command: { label: "Command", placeholder: "That of the image", hint: "It is run by sh -c." },
       ports: { label: "Ports", placeholder: "8080:80" },
       volumes: { label: "Volumes", placeholder: "data:/var/lib/data" },
       env: { label: "Environment", kind: "lines", hint: "One NAME=value on each line." },
@@ -82,9 +82,15 @@ export function run(collection: FieldSpec): void {
         await pull(node, spec.Image);
         return create();
       });
-      await post(path`/containers/${Id}/start`, undefined, { query: { node } }).catch((error) => {
-        throw new Error(`${name} was created, but did not start: ${messageOf(error)}`);
-      });
+      await post(path`/containers/${Id}/start`, undefined, { query: { node } }).catch(
+        async (error) => {
+          // Otherwise the corrected form would find its name taken.
+          await del(path`/containers/${Id}`, { query: { node, v: true } }).catch(() => {
+            throw new Error(`${name} was created, but did not start: ${messageOf(error)}`);
+          });
+          throw new Error(`${name} did not start, and was removed: ${messageOf(error)}`);
+        },
+      );
       return `Started ${name} on ${nodeName(node)}.`;
     },
   });

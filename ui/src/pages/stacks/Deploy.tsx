@@ -1,6 +1,6 @@
 import { ListChecks } from "lucide-preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { post } from "@/api/client";
+import { ApiError, get, post } from "@/api/client";
 import { useResource } from "@/api/resource";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
@@ -15,7 +15,7 @@ import { denied } from "@/session/rights";
 import { Changes } from "./Changes";
 import { convert, useFindings } from "./check";
 import { DeployOptions } from "./DeployOptions";
-import { type Draft, deployCommand, problemsOf } from "./draft";
+import { type Draft, deployCommand, othersWork, problemsOf } from "./draft";
 import { Problems } from "./Problems";
 import type { Conversion, Plan, Revision, RevisionDetails } from "./types";
 
@@ -43,10 +43,17 @@ export function Deploy({ params: { name = "" } }: PageProps) {
       </Page>
     );
   }
-  return <DeployForm stack={name} stored={details.data?.ComposeFiles ?? {}} />;
+  return <DeployForm stack={name} base={latest ?? 0} stored={details.data?.ComposeFiles ?? {}} />;
 }
 
-function DeployForm({ stack, stored }: { stack: string; stored: Record<string, string> }) {
+interface FormProps {
+  stack: string;
+  /** The revision whose files are `stored`; 0 for a new stack. */
+  base: number;
+  stored: Record<string, string>;
+}
+
+function DeployForm({ stack, base, stored }: FormProps) {
   const names = Object.keys(stored);
   const blank = { variables: "", profiles: "", files: {}, collection: "", prune: false };
   const original: Draft = { ...blank, name: stack, compose: Object.values(stored)[0] ?? "" };
@@ -68,7 +75,7 @@ function DeployForm({ stack, stored }: { stack: string; stored: Record<string, s
     try {
       found = await convert(draft, true, leaving.signal);
       setFindings({ draft, problems: found.Problems, warnings: found.Warnings });
-      if (found.Deployment) await showPlan(draft, found, () => drafts.delete(stack));
+      if (found.Deployment) await showPlan(draft, base, found, () => drafts.delete(stack));
     } catch (error) {
       const problems = problemsOf(messageOf(error), found?.Lines ?? {});
       setFindings({ draft, problems, warnings: found?.Warnings ?? [] });
@@ -130,14 +137,24 @@ function DeployForm({ stack, stored }: { stack: string; stored: Record<string, s
   );
 }
 
-async function showPlan(draft: Draft, found: Conversion, onDeployed: () => void) {
+async function newestRevision(name: string): Promise<Revision | undefined> {
+  try {
+    return (await get<Revision[]>(path`/stacks/v1/${name}/revisions`))[0];
+  } catch (error) {
+    if (error instanceof ApiError && [403, 404].includes(error.status)) return undefined;
+    throw error;
+  }
+}
+
+async function showPlan(draft: Draft, base: number, found: Conversion, onDeployed: () => void) {
   const { name, collection } = draft;
   const send = (dryRun: boolean) =>
     post<Plan>(path`/stacks/v1/${name}/deploy`, found.Deployment, {
       query: { dryRun, collection },
     });
   const plan = await send(true);
-  const warnings = [...found.Warnings.map(({ Message }) => Message), ...plan.Warnings];
+  const others = othersWork(name, base, await newestRevision(name));
+  const warnings = [...others, ...found.Warnings.map(({ Message }) => Message), ...plan.Warnings];
   openAction({
     title: `Deploy ${name}`,
     verb: "Deploy",
@@ -147,6 +164,8 @@ async function showPlan(draft: Draft, found: Conversion, onDeployed: () => void)
     preview: () => <Changes changes={plan.Changes} warnings={warnings} />,
     command: () => deployCommand(draft),
     run: async () => {
+      if (JSON.stringify((await send(true)).Changes) !== JSON.stringify(plan.Changes))
+        throw new Error("The stack has changed since this plan. Close it, and review the new one.");
       const { Revision } = await send(false);
       onDeployed();
       navigate(href`/stacks/${name}`);

@@ -28,7 +28,7 @@ export function DeployOptions({ draft, isNew, onChange }: Props) {
           label="Variables"
           kind="lines"
           placeholder="TAG=1.2"
-          hint="Values for $NAME in the file. They are not kept for the next deployment."
+          hint="Values for $NAME, written as in a .env file. Enter them again for each deployment."
           {...bind("variables")}
         />
         <Field label="Profiles" {...bind("profiles")} />

@@ -1,15 +1,15 @@
 // What a user has entered in the compose editor, and the problems that the server finds. Pure.
 
 import { cli, flag } from "@/lib/command";
-import { lines, parsePairs } from "@/lib/pairs";
-import type { Problem } from "./types";
+import { lines } from "@/lib/pairs";
+import type { Problem, Revision } from "./types";
 
 export const MAIN_FILE = "compose.yaml";
 
 export interface Draft {
   name: string;
   compose: string;
-  /** Lines of NAME=value. */
+  /** Lines of a .env file. */
   variables: string;
   profiles: string;
   /** Further files that the compose file names, by their relative paths. */
@@ -21,10 +21,11 @@ export interface Draft {
 const profilesOf = (draft: Draft) => lines(draft.profiles.replace(/[\s,]+/g, "\n"));
 
 export function conversionRequest(draft: Draft) {
+  // The server reads them as the CLI reads the file of --env-file.
+  const dotenv = [draft.files[".env"], draft.variables].filter((text) => text?.trim()).join("\n");
   return {
     Compose: draft.compose,
-    Variables: parsePairs(draft.variables),
-    Files: draft.files,
+    Files: dotenv ? { ...draft.files, ".env": dotenv } : draft.files,
     Profiles: profilesOf(draft),
     Prune: draft.prune,
   };
@@ -40,6 +41,15 @@ export function deployCommand(draft: Draft): string {
     draft.prune && "--prune",
     draft.name,
   );
+}
+
+/** Warns if a stack's newest revision is not the one on which a draft is based; 0 is none. */
+export function othersWork(name: string, base: number, newest?: Revision): string[] {
+  if (!newest || newest.Revision === base) return [];
+  const latest = `${newest.User || "Somebody"} has deployed revision ${newest.Revision}`;
+  return base
+    ? [`${latest} since you opened the editor. This plan may undo it.`]
+    : [`The stack ${name} exists already: ${latest}. This plan changes that stack.`];
 }
 
 /** Splits the error of a deployment into problems, each at the line of the object that it names. */
