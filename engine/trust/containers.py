@@ -1,7 +1,7 @@
 """Applies the image policies to a standalone container.
 
 Its image is on this node already, and the container is created from that very image. A signature
-counts if it is for a manifest by which the image was pulled or pushed, or for one in the cluster's
+counts if it is for a manifest by which the image was pulled or pushed, or one in the cluster's
 store with the same configuration. Docker's clients send credentials only with the pull, so the
 signatures are read then, too, and kept in memory for a registry that refuses the later request.
 """

@@ -235,10 +235,10 @@ async def test_credentials_are_not_seen(
     seen: list[list[str]] = []
     call = skopeo_module._call
 
-    async def spy(words: list[str], on_line: Any, given: bytes) -> bytes:
+    async def spy(words: list[str], on_line: Any, given: bytes, *more: Any) -> bytes:
         assert pair in given
         seen.append(list(words))
-        output = await call(words, on_line, given)
+        output = await call(words, on_line, given, *more)
         files = [path for path in (tmp_path / "images").rglob("*") if path.is_file()]
         assert not [path for path in files if pair in path.read_bytes()]
         return output

@@ -37,7 +37,7 @@ export async function loadAccount(): Promise<void> {
   }
 }
 
-/** Loads the page anew, so that nothing of this user stays in memory for the next one. */
+/** Reloads the page, so that nothing of this user stays in memory for the next one. */
 function endSession(url: string): void {
   setCsrfToken("");
   if (!account.value) {
