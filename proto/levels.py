@@ -41,6 +41,9 @@ FIRST_LEVEL = 1
 RESTORE_LEVEL = MACHINE_CHECKS_LEVEL = 2
 """From this level on a log may begin with a restored state, and nodes check their machines."""
 
+PROXY_LEVEL = 9
+"""From this level on a cluster has the HTTPS proxy, and a node can run it and its tasks."""
+
 LEFT_DATA_LEVEL = 3
 """From this level on a cluster remembers where removed services have left their volumes."""
 
@@ -110,6 +113,14 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("StorageSettings", "CacheSettings", "CachedImage", "Bucket"),
             "ClusterImage.generations",
             *("WebSettings.setup_digest", "WebSettings.setup_expires_at"),
+        ),
+        worker_level_min=1,
+    ),
+    9: FeatureLevel(
+        additions=(
+            # Routes.
+            "ProxySettings",
+            "DomainAssignment",
         ),
         worker_level_min=1,
     ),

@@ -39,6 +39,7 @@ from proto.objects import (
     Config,
     Delivery,
     Dismissal,
+    DomainAssignment,
     File,
     FileVersion,
     Grant,
@@ -51,6 +52,7 @@ from proto.objects import (
     Node,
     NodeRole,
     Object,
+    ProxySettings,
     RegistrySettings,
     Repository,
     RepositoryManifest,
@@ -446,6 +448,8 @@ TRUST_POLICIES = TableSpec(32, "trust_policies", "image policy", TrustPolicy)
 STORAGE_SETTINGS = TableSpec(33, "storage_settings", "storage settings", StorageSettings)
 CACHE_SETTINGS = TableSpec(34, "cache_settings", "cache settings", CacheSettings)
 CACHED_IMAGES = TableSpec(35, "cached_images", "cached image", CachedImage, (_IMAGES,))
+PROXY_SETTINGS = TableSpec(36, "proxy_settings", "proxy settings", ProxySettings)
+DOMAINS = TableSpec(37, "domains", "domain", DomainAssignment)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -455,6 +459,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(REPOSITORIES, MANIFESTS, UPLOADS, DELIVERIES, REGISTRY_SETTINGS),
     *(SCAN_REPORTS, DISMISSALS, VULN_DATABASES, TRUST_POLICIES),
     *(STORAGE_SETTINGS, CACHE_SETTINGS, CACHED_IMAGES),
+    *(PROXY_SETTINGS, DOMAINS),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

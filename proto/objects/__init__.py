@@ -79,6 +79,7 @@ from proto.objects.network import (
     NetworkSpec,
     SubnetConfig,
 )
+from proto.objects.proxy import DomainAssignment, ProxySettings
 from proto.objects.registry import (
     Delivery,
     RegistrySettings,
@@ -197,6 +198,7 @@ __all__ = [
     "DeviceRequest",
     "DeviceWeight",
     "Dismissal",
+    "DomainAssignment",
     "Driver",
     "DriverRequest",
     "EndpointMode",
@@ -248,6 +250,7 @@ __all__ = [
     "PortConfig",
     "PortMode",
     "Privileges",
+    "ProxySettings",
     "Quota",
     "Reachability",
     "Rebalance",

@@ -34,6 +34,7 @@ from proto.objects.network import (
     NetworkAddresses,
 )
 from proto.objects.notes import At
+from proto.objects.proxy import DomainAssignment, ProxySettings
 from proto.objects.registry import (
     Delivery,
     RegistrySettings,
@@ -639,6 +640,8 @@ Object = (
     | StorageSettings
     | CacheSettings
     | CachedImage
+    | ProxySettings
+    | DomainAssignment
 )
 
 ObservedObject = Cluster | Node | Service

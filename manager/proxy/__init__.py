@@ -1,0 +1,1 @@
+"""What the managers decide about the HTTPS proxy: routes, domains and certificates."""

@@ -1,0 +1,225 @@
+"""Decides which routes in the services' labels the proxies serve. Pure.
+
+Requests are checked by the same rules (`manager.control.routes`), but the state can change after
+that, and labels can be older than the rules. So the table judges every route again, and a route
+that it rejects affects no other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from manager.proxy import domains
+from manager.proxy.htpasswd import read_users
+from manager.store import View
+from manager.store.watch import Change
+from proto.collections import is_within
+from proto.errors import InvalidError
+from proto.ids import ServiceID
+from proto.names import NAMESPACE_LABEL
+from proto.objects import (
+    DomainAssignment,
+    ProxySettings,
+    Secret,
+    Service,
+    ServiceSpec,
+    file_version_id,
+    ownership_of,
+)
+from proto.objects.proxy import PROXY_SETTINGS_ID
+from proto.proxy import Backend, ProxyRoute
+from proto.routes import WEIGHT_DEFAULT, Route, RouteOptions, read_routes, route_labels
+from proto.text import quoted
+
+KINDS = (Service, Secret, DomainAssignment, ProxySettings)
+"""The rows on whose changes the table depends; `affects_table` is more exact."""
+_CERTIFICATE_FIELDS = frozenset({"certificate", "key", "issuer"})
+
+
+class Claim(msgspec.Struct, frozen=True, kw_only=True):
+    """A route of one service, and the verdict on it.
+
+    Attributes:
+        route: None for a label that cannot be read.
+        error: why the route is not served; "" if it is.
+        is_closed: whether a secret of it is unusable. Its requests then get 503: they must not fall
+            through to a route without its password.
+        secrets: the secrets that its options name, by these names.
+    """
+
+    service_id: ServiceID
+    service_name: str
+    route: Route | None
+    error: str = ""
+    is_closed: bool = False
+    secrets: Mapping[str, Secret] = {}
+    users: tuple[tuple[str, str], ...] = ()
+
+
+class RouteTable(msgspec.Struct, frozen=True, kw_only=True):
+    """All routes of a cluster.
+
+    Attributes:
+        claims: of all services, the oldest first; also the rejected ones.
+        routes: those that are served, by name. Their options name secrets by ID.
+    """
+
+    claims: tuple[Claim, ...] = ()
+    routes: Mapping[str, ProxyRoute] = {}
+
+
+def proxy_settings(view: View) -> ProxySettings | None:
+    """Return the proxy's settings; None if it is off."""
+    return view.table(ProxySettings).get(PROXY_SETTINGS_ID)
+
+
+def route_table(view: View) -> RouteTable:
+    """Return the routes of all services, whether or not the proxy is on."""
+    routed = (service for service in view.services if route_labels(service.spec.labels))
+    claims: list[Claim] = []
+    sharing: dict[str, list[Claim]] = {}
+    for service in sorted(routed, key=lambda service: (service.created_at, service.id)):
+        for found in claims_of(view, service.id, service.spec):
+            claim = found
+            if claim.route is not None and not claim.error:
+                others = sharing.setdefault(claim.route.name, [])
+                if error := conflict(claim.route, (other.route for other in others)):
+                    claim = msgspec.structs.replace(claim, error=error)
+                else:
+                    others.append(claim)
+            claims.append(claim)
+    routes = {name: _served(sharing[name]) for name in sorted(sharing)}
+    for route in (claim.route for claim in claims if claim.route and claim.is_closed):
+        routes[route.name] = ProxyRoute(host=route.host, path=route.path)
+    return RouteTable(claims=tuple(claims), routes=routes)
+
+
+def affects_table(change: Change) -> bool:
+    """Tell whether the table may differ after a change."""
+    old, new = change.old, change.new
+    if isinstance(old, Service) and isinstance(new, Service) and old.spec == new.spec:
+        return False
+    return any(
+        bool(route_labels(row.spec.labels)) if isinstance(row, Service) else isinstance(row, KINDS)
+        for row in (old, new)
+    )
+
+
+def claims_of(view: View, service_id: ServiceID, spec: ServiceSpec) -> list[Claim]:
+    """Judge the routes of one spec, apart from conflicts with other services."""
+    routes, errors = read_routes(spec.labels)
+    blank = Claim(service_id=service_id, service_name=spec.name, route=None)
+    claims = [msgspec.structs.replace(blank, error=error) for error in errors]
+    for route in routes:
+        claim = msgspec.structs.replace(blank, route=route, error=_refusal(view, spec, route))
+        try:
+            claims.append(claim if claim.error else _with_secrets(view, spec, route, claim))
+        except InvalidError as error:
+            claims.append(msgspec.structs.replace(claim, error=error.message, is_closed=True))
+    return claims
+
+
+def conflict(route: Route, others: Iterable[Route | None]) -> str:
+    """Return why a route cannot join those with its host and path; "" if it can."""
+    if route.weight is None and any(other and other.weight is None for other in others):
+        return "another service has this route: add the option weight=N to share it"
+    return ""
+
+
+def secret_of(view: View, spec: ServiceSpec, name: str) -> Secret | None:
+    """Return the secret that a route names: that of the service's stack, or else the cluster's."""
+    collection, stack = ownership_of(spec.task).collection, spec.labels.get(NAMESPACE_LABEL)
+    for secret in view.secrets.find("name", f"{stack}_{name}") if stack else ():
+        if secret.spec.labels.get(NAMESPACE_LABEL) == stack and secret.collection == collection:
+            return secret
+    for secret in view.secrets.find("name", name):
+        if is_within(secret.collection, collection) or is_within(collection, secret.collection):
+            return secret
+    return None
+
+
+def content_of(view: View, secret_id: str) -> bytes:
+    """Return the present content of a secret; empty if the cluster has none."""
+    secret = view.secrets.get(secret_id)
+    row = secret and view.file_versions.get(file_version_id(secret.id, secret.content))
+    return row.data if row else b""
+
+
+def container_port(route_port: int, name: str, task_spec: ServiceSpec) -> int:
+    """Return the port for a route on a task whose template is about to be replaced.
+
+    Its container listens on the port that its own version of the spec gave the route.
+    """
+    routes, _ = read_routes(task_spec.labels)
+    return next((route.port for route in routes if route.name == name), route_port)
+
+
+def _refusal(view: View, spec: ServiceSpec, route: Route) -> str:
+    if not route.is_internal and _is_internal(view, spec):
+        return "all networks of the service are internal: add the option internal to route it"
+    return domains.refusal(view, route.host, ownership_of(spec.task))
+
+
+def _with_secrets(view: View, spec: ServiceSpec, route: Route, claim: Claim) -> Claim:
+    secrets: dict[str, Secret] = {}
+    for name in route.options.secrets:
+        if (secret := secret_of(view, spec, name)) is None:
+            raise InvalidError(f"secret {quoted(name)} not found")
+        secrets[name] = secret
+    users: tuple[tuple[str, str], ...] = ()
+    if name := route.options.auth:
+        try:
+            users = read_users(content_of(view, secrets[name].id))
+        except InvalidError as error:
+            raise InvalidError(f"secret {quoted(name)}: {error.message}") from None
+    return msgspec.structs.replace(claim, secrets=secrets, users=users)
+
+
+def _is_internal(view: View, spec: ServiceSpec) -> bool:
+    networks = [
+        view.networks.get(place.target) or next(view.networks.find("name", place.target), None)
+        for place in spec.task.networks
+    ]
+    return bool(networks) and all(network and network.spec.is_internal for network in networks)
+
+
+def _served(claims: list[Claim]) -> ProxyRoute:
+    """Merge the claims to one route. Each option is that of the oldest service which sets it."""
+    fields: dict[str, object] = {}
+    backends: list[Backend] = []
+    has_certificate = False
+    for claim in claims:
+        route = claim.route
+        assert route is not None
+        for field, value in _options_by_id(claim, route.options).items():
+            # A key is of no use with another service's certificate.
+            is_taken = field in _CERTIFICATE_FIELDS and has_certificate
+            if value and field not in fields and not is_taken:
+                fields[field] = value
+        has_certificate = not _CERTIFICATE_FIELDS.isdisjoint(fields)
+        backends.append(
+            Backend(
+                service_id=claim.service_id,
+                service_name=claim.service_name,
+                port=route.port,
+                weight=WEIGHT_DEFAULT if route.weight is None else route.weight,
+                protocol=route.protocol,
+            )
+        )
+    first = claims[0].route
+    assert first is not None
+    return ProxyRoute(
+        host=first.host,
+        path=first.path,
+        options=msgspec.structs.replace(RouteOptions(), **fields),
+        backends=tuple(backends),
+        users=next((claim.users for claim in claims if claim.users), ()),
+    )
+
+
+def _options_by_id(claim: Claim, options: RouteOptions) -> dict[str, object]:
+    fields = msgspec.structs.asdict(options)
+    named = (field for field in ("auth", "certificate", "key") if fields[field])
+    return fields | {field: claim.secrets[fields[field]].id for field in named}
