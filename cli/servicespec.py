@@ -20,6 +20,7 @@ from cli.parse_values import (
     hosts_line,
     merged_environment,
 )
+from cli.routes import apply_routes
 from proto.choices import (
     AFFINITY,
     CANARY,
@@ -280,6 +281,7 @@ def create_spec(
     apply_policies(spec, flags)
     apply_choices(spec, flags)
     apply_autoscale(spec, flags)
+    apply_routes(spec, flags)
     if is_job and ("UpdateConfig" in spec or "RollbackConfig" in spec):
         raise InvalidError("update and rollback configuration is not supported for jobs")
     spec["EndpointSpec"]["Mode"] = spec["EndpointSpec"]["Mode"].lower()

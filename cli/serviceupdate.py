@@ -19,6 +19,7 @@ from cli.parse_values import (
     hosts_line,
     merged_environment,
 )
+from cli.routes import apply_routes
 from cli.servicespec import (
     HEALTH_FIELDS,
     References,
@@ -63,6 +64,7 @@ def update_spec(spec: Spec, flags: Flags, references: References) -> Spec:
     _mappings(new, container, flags)
     apply_choices(new, flags)
     apply_autoscale(new, flags)
+    apply_routes(new, flags)
     _lists(new, container, flags)
     _networks(new, flags, references)
     _files(container, flags, references)

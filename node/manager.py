@@ -36,6 +36,7 @@ from manager.doctor.checkup import check_cluster
 from manager.doctor.networks import NetworkDoctor
 from manager.logbroker.collector import Collector
 from manager.logbroker.connector import Connector
+from manager.orchestrator.errorwatch import watch_error_rates
 from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.scaler import Autoscaler
@@ -92,6 +93,7 @@ LEADER_LOOPS = (
     "newcomers",
     "open nodes",
     "autoscaler",
+    "error rates",
     "feature level",
 )
 
@@ -179,6 +181,7 @@ class Manager:
             observe_managers=self.manager_statuses,
             seal=self.seal,
             scaling=self.scaling,
+            traffic=self._usage.traffic,
         )
 
     # ------------------------------------------------------------------ life
@@ -262,6 +265,7 @@ class Manager:
             "feature level": lambda: raise_level(self.store, self.dispatcher.has_session),
             "networks": NetworkKeeper(self.store, self._rng).run,
             "autoscaler": Autoscaler(self.store, self._usage, self.scaling, self._clock).run,
+            "error rates": lambda: watch_error_rates(self.store, self._usage.traffic, self._clock),
             "newcomers": NewcomerLoop(self.store, self.control.services, self._clock).run,
             "open nodes": lambda: mark_open_nodes(self.store),
         }

@@ -17,6 +17,7 @@ from proto.examination import ExaminationAnswer
 from proto.ids import NodeID
 from proto.logs import LogRecord, LogRequest
 from proto.objects import AttachmentRequest, NodeDescription
+from proto.proxy import RouteCounters
 from proto.usage import TaskUsage
 
 if TYPE_CHECKING:
@@ -60,6 +61,9 @@ class OpenSession(Protocol):
 
     def used(self, usages: Sequence[TaskUsage]) -> None:
         """Record what tasks of the node use."""
+
+    def counted(self, counters: Sequence[RouteCounters]) -> None:
+        """Record the requests that the node's proxy has counted."""
 
     async def attach(self, wanted: Sequence[AttachmentRequest]) -> None:
         """Give the node's stand-alone containers places on networks of the cluster."""

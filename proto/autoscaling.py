@@ -37,6 +37,8 @@ class ScalingRule(NamedTuple):
         memory: the same of its memory.
         up_seconds: for how long more replicas must have been needed before there are more.
         down_seconds: the same for fewer.
+        requests: how many requests per second of its routes a task is to get; 0 if they do not
+            count.
     """
 
     least: int
@@ -45,6 +47,7 @@ class ScalingRule(NamedTuple):
     memory: float = 0.0
     up_seconds: float = UP_SECONDS
     down_seconds: float = DOWN_SECONDS
+    requests: int = 0
 
     def within(self, replicas: int) -> int:
         """Return the number between the limits that is nearest to this one."""
@@ -66,7 +69,7 @@ def scaling_rule(labels: Mapping[str, str]) -> ScalingRule | None:
         if key in parts:
             raise _invalid(text, f"{key} is specified twice")
         parts[key] = value
-    if unknown := parts.keys() - {"min", "max", "cpu", "memory", "up", "down"}:
+    if unknown := parts.keys() - {"min", "max", "cpu", "memory", "rps", "up", "down"}:
         raise _invalid(text, f"unknown key {quoted(min(unknown))}")
     least = whole_number(parts.get("min", "1"))
     most = whole_number(parts.get("max", ""))
@@ -79,9 +82,12 @@ def scaling_rule(labels: Mapping[str, str]) -> ScalingRule | None:
         _share(text, parts, "memory"),
         _seconds(text, parts, "up", UP_SECONDS),
         _seconds(text, parts, "down", DOWN_SECONDS),
+        whole_number(parts.get("rps", "0")) or 0,
     )
-    if not rule.cpu and not rule.memory:
-        raise _invalid(text, "a cpu or memory target is required")
+    if "rps" in parts and not rule.requests:
+        raise _invalid(text, "rps must be a number of requests per second and task, at least 1")
+    if not rule.cpu and not rule.memory and not rule.requests:
+        raise _invalid(text, "a cpu or memory target is required, or rps")
     return rule
 
 

@@ -100,6 +100,35 @@ class Count(NamedTuple):
             )
 
 
+class Percentage(NamedTuple):
+    """A label with a percentage such as `5%`, its default, and its meaning."""
+
+    label: str
+    default_percent: float
+    meaning: str
+
+    def of(self, labels: Mapping[str, str]) -> float:
+        """Return the share from 0 to 1 in a service's labels, or the default."""
+        percent = self._read(labels)
+        return (self.default_percent if percent is None else percent) / 100
+
+    def check(self, labels: Mapping[str, str]) -> None:
+        """Refuse a label that is not a percentage.
+
+        Raises:
+            InvalidError: the message has an example.
+        """
+        if self.label in labels and self._read(labels) is None:
+            raise InvalidError(
+                f"the service label {self.label} is {labels[self.label][:60]!r}: use a percentage "
+                f"from 0% to 100% ({self.meaning})"
+            )
+
+    def _read(self, labels: Mapping[str, str]) -> float | None:
+        match = re.fullmatch(r"(100|[0-9]{1,2}(?:\.[0-9]{1,3})?)%", labels.get(self.label, ""))
+        return float(match[1]) if match else None
+
+
 class SignalName(NamedTuple):
     """A label with the name of a signal, which is "" by default, and its meaning."""
 
@@ -220,6 +249,11 @@ PREEMPTION = Choice(
     "whether pending tasks may preempt tasks of lower-priority services",
 )
 """This is a label of the cluster."""
+MAX_ERROR_RISE = Percentage(
+    "swarm.update.max-error-rise",
+    5.0,
+    "by how much the share of failed requests may rise with a new version of a routed service",
+)
 FILE_SIGNAL = SignalName(
     "swarm.file.signal",
     "signal sent to a container's main process after its secrets or configs are swapped",
@@ -346,4 +380,5 @@ def check_choices(labels: Mapping[str, str]) -> None:
     FILE_SIGNAL.check(labels)
     STOPPED.check(labels)
     PRIORITY.check(labels)
+    MAX_ERROR_RISE.check(labels)
     PUBLISH_ADDRESS.check(labels)

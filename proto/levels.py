@@ -121,6 +121,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Routes.
             "ProxySettings",
             "DomainAssignment",
+            "UpdateStatus.failure",
         ),
         worker_level_min=1,
     ),

@@ -229,6 +229,23 @@ def with_routes(
     return changed
 
 
+def option_words(route: Route) -> tuple[str, ...]:
+    """Return the options of a route that differ from the defaults, as a label has them."""
+    default = Route(host=route.host, port=route.port)
+    words = [f"allow={network}" for network in route.options.allowed]
+    for name, (field, _) in _OPTIONS.items():
+        is_own = field in Route.__struct_fields__
+        value, usual = (getattr(r if is_own else r.options, field) for r in (route, default))
+        if name == "timeout":
+            value = f"{value:g}s" if value else usual
+        elif name == "rate" and value:
+            units = {seconds: unit for unit, seconds in RATE_PERIODS.items()}
+            value = f"{value}/{units[route.options.rate_seconds]}"
+        if value != usual:
+            words.append(name if value is True else f"{name}={value}")
+    return tuple(sorted(words))
+
+
 def _name_of(text: str) -> str:
     """Return the host and path of a route that may be invalid, or lack its port."""
     host, slash, path = re.sub(r":[0-9]+", "", text.partition(",")[0]).partition("/")

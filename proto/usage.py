@@ -10,6 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from proto.ids import TaskID
+from proto.traffic import TrafficLog
 
 MEASURED_SECONDS = 5.0
 """How often a node reports it."""
@@ -28,10 +29,11 @@ class TaskUsage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LatestUsage:
-    """The newest report about each task."""
+    """The newest report about each task, and in `traffic` the recent requests to services."""
 
     def __init__(self) -> None:
         """Begin without any."""
+        self.traffic = TrafficLog()
         self._found: dict[TaskID, tuple[float, TaskUsage]] = {}
 
     def note(self, usages: Iterable[TaskUsage], now: float) -> None:

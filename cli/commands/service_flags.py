@@ -65,6 +65,7 @@ def _swap(text: str) -> int:
     return -1 if text == "-1" else parse_bytes(text)
 
 
+_ROUTE = "HOST[/PATH]:PORT[,OPTION...]"
 _HEALTH = "(ms|s|m|h)"
 
 COMMON: tuple[Flag, ...] = (
@@ -73,7 +74,7 @@ COMMON: tuple[Flag, ...] = (
     Flag(
         "autoscale",
         "string",
-        "Autoscale the service on resource usage, such as min=2,max=10,cpu=70% (or off)",
+        "Autoscale on usage or requests (rps=N), such as min=2,max=10,cpu=70% (or off)",
     ),
     Flag("cap-add", "list", "Add Linux capabilities", many=True),
     Flag("cap-drop", "list", "Drop Linux capabilities", many=True),
@@ -286,6 +287,7 @@ COMMON: tuple[Flag, ...] = (
 )
 
 CREATE: tuple[Flag, ...] = (
+    Flag("route", "route", f"Route HTTPS requests to the service ({_ROUTE})", many=True),
     *COMMON,
     Flag(
         "config",
@@ -355,6 +357,8 @@ def _rm(flag: str, text: str, **parse: object) -> Flag:
 
 
 UPDATE: tuple[Flag, ...] = (
+    Flag("route-add", "route", f"Add or replace an HTTPS route ({_ROUTE})", many=True),
+    Flag("route-rm", "list", "Remove an HTTPS route by its HOST[/PATH]", many=True),
     *COMMON,
     Flag("args", "command", "Service command args", "", command_words),
     Flag("force", "", "Force update even if no changes require it"),

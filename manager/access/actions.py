@@ -34,6 +34,7 @@ OPEN = _actions(
     grant="inspect",
     session="prepare create setup",
     vulndb="inspect",
+    domain="list",
 )
 """Every authenticated caller has these. Their handlers show only what the caller may see."""
 
@@ -66,6 +67,8 @@ ADMIN_ONLY = _actions(
     web="inspect enable disable",
     registry="configure",
     vulndb="update",
+    proxy="inspect enable disable",
+    domain="assign remove",
 )
 """No role can have these, because they give control of the cluster or show all of it."""
 

@@ -19,6 +19,7 @@ from manager.access.resolve import rights_of_account
 from manager.access.rights import Rights, denial
 from manager.access.servicelist import CLUSTER_OBJECTS
 from manager.allocator.endpoints import network_of
+from manager.control import routes
 from manager.control.admission import collection_of_changed, collection_of_new
 from manager.control.file_references import with_file_ids
 from manager.control.images.access import check_image_use
@@ -59,6 +60,7 @@ def authored(
     is_rollback: bool = False,
     review: Review | None = None,
     auth_for: Callable[[ServiceSpec], RegistryAuth | None] = lambda _spec: None,
+    defers_conflicts: bool = False,
 ) -> ServiceSpec:
     """Return a spec with the ownership that it gets from the transaction's caller.
 
@@ -71,6 +73,7 @@ def authored(
         is_rollback: whether `spec` is a stored one; its labels then move nothing.
         review: the checks of the request's images. Without it, no policy admits a new image.
         auth_for: returns the registry credentials that the service has with a spec.
+        defers_conflicts: whether the caller checks later that no other service has its routes.
 
     Raises:
         DeniedError: the caller lacks a permission, or a policy does not admit the image.
@@ -78,6 +81,9 @@ def authored(
         InvalidError: the same for a secret, config or service account.
     """
     owned = _owned(view, spec, former, is_rollback=is_rollback)
+    routes.admit_routes(view, owned, former)
+    if not defers_conflicts:
+        routes.refuse_conflicts(view, owned, former)
     if not len(view.table(TrustPolicy)):
         return owned
     from manager.trust.review import Review  # noqa: PLC0415 -- only with policies

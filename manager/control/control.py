@@ -28,6 +28,7 @@ from pki.identity import CredentialsSource
 from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
 from proto.objects import Config, Secret
+from proto.traffic import Traffic, TrafficLog
 
 if TYPE_CHECKING:
     from manager.control.images.control import ImageControl
@@ -61,6 +62,7 @@ class Control:
         observe_managers: ObserveManagers | None = None,
         seal: Callable[[], Awaitable[None]] | None = None,
         scaling: Mapping[ServiceID, str] = {},
+        traffic: TrafficLog | None = None,
     ) -> None:
         """Create the classes for all kinds of objects.
 
@@ -76,8 +78,10 @@ class Control:
                 the answer.
             scaling: why services that are scaled by themselves have as many tasks as they have, on
                 the leader.
+            traffic: what the proxies have reported, on the leader.
         """
         self.scaling = scaling
+        self._traffic = traffic or TrafficLog()
         self._store = store
         self._clock = clock
         self.cluster = ClusterControl(store, clock, rng, credentials=credentials, seal=seal)
@@ -97,7 +101,12 @@ class Control:
             observe_managers=observe_managers,
             seal=seal,
             scaling=scaling,
+            traffic=traffic,
         )
+
+    def recent_traffic(self, service_id: ServiceID) -> dict[str, Traffic]:
+        """Return the recent requests to a service, by route; only the leader knows of any."""
+        return self._traffic.recent(service_id, self._clock.monotonic())
 
     def acting_for(self, caller: Caller) -> Control:
         """Return a control API that hides what a caller may not see, and checks its changes."""

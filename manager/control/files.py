@@ -23,6 +23,7 @@ from manager.control.contents import (
     set_content,
 )
 from manager.control.references import find_file, names_of
+from manager.control.routes import routes_using
 from manager.control.validation import check_version
 from manager.store import (
     TRANSACTION_BYTES_MAX,
@@ -273,7 +274,9 @@ class FileControl(Generic[F]):
 
         def change(tx: Transaction) -> None:
             row = find_file(tx, self._row, ref)
-            users = names_of(tx, (user for user in tx.services if row.id in contents_of(user.spec)))
+            using = {user.id: user for user in tx.services if row.id in contents_of(user.spec)}
+            using |= {user.id: user for user, _ in routes_using(tx, row)}
+            users = names_of(tx, using.values())
             if users:
                 raise PreconditionError(
                     f"{self._kind.noun} '{row.spec.name}' is in use by the following "

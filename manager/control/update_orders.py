@@ -48,6 +48,7 @@ def ordered(service: Service, order: UpdateOrder, *, now: float) -> Service:
             state=UpdateState.ROLLBACK_STARTED if is_rollback else UpdateState.UPDATING,
             started_at=now,
             message="rollback resumed by a user" if is_rollback else UPDATE_RESUMED,
+            failure="",
         )
     else:
         is_paused = status is not None and status.state.is_paused

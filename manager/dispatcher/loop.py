@@ -67,6 +67,7 @@ from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.writer import Writer
 from manager.dispatcher.writes import operations_of
+from manager.proxy.reports import note_report
 from manager.store.store import Store
 from manager.store.watch import Watch
 from nodeport.claims import checked_text
@@ -96,6 +97,7 @@ from proto.objects import (
     Task,
 )
 from proto.pacing import Breaks
+from proto.proxy import RouteCounters
 from proto.states import TaskState
 from proto.usage import REPORTED_MAX, LatestUsage, TaskUsage
 from proto.waiting import until_first
@@ -380,6 +382,11 @@ class _Leadership:
         ]
         self._usage.note(own, self._clock.monotonic())
 
+    def note_traffic(self, node_id: NodeID, counters: Sequence[RouteCounters]) -> None:
+        """Remember the requests that a node's proxy has counted."""
+        now = self._clock.monotonic()
+        note_report(self._usage.traffic, self.facts.view, node_id, counters, now)
+
     async def follow(self, watch: Watch) -> None:
         """Pass changes of the store to the machine."""
         changes = 0
@@ -564,6 +571,10 @@ class OpenSession:
     def used(self, usages: Sequence[TaskUsage]) -> None:
         """Record what tasks of the node use; this is never stored."""
         self._leadership.note_usage(self.node_id, usages)
+
+    def counted(self, counters: Sequence[RouteCounters]) -> None:
+        """Record the requests that the node's proxy has counted; this is never stored."""
+        self._leadership.note_traffic(self.node_id, counters)
 
     def has_published_ports(self) -> bool:
         """Tell whether any service of the cluster publishes a port."""

@@ -25,6 +25,7 @@ from proto.examination import ExaminationAnswer, ExaminationRequest
 from proto.ids import NodeID
 from proto.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
+from proto.proxy import RouteCounters
 from proto.usage import TaskUsage
 
 if TYPE_CHECKING:
@@ -53,6 +54,9 @@ class Client(Protocol):
 
     async def report_usage(self, node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         """Report what tasks use."""
+
+    async def report_traffic(self, counters: Sequence[RouteCounters]) -> None:
+        """Report the requests that the node's proxy has counted."""
 
     async def attach(self, wanted: Sequence[AttachmentRequest]) -> None:
         """Ask for places of the node's stand-alone containers on networks of the cluster."""
@@ -133,6 +137,9 @@ class _Local:
 
     async def report_usage(self, _node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         self._session.used(usages)
+
+    async def report_traffic(self, counters: Sequence[RouteCounters]) -> None:
+        self._session.counted(counters)
 
     async def attach(self, wanted: Sequence[AttachmentRequest]) -> None:
         await self._session.attach(wanted)
@@ -254,6 +261,10 @@ class DispatcherSwitch:
     async def report_usage(self, node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         """Report what tasks use."""
         await self._session().report_usage(node_id, usages)
+
+    async def report_traffic(self, counters: Sequence[RouteCounters]) -> None:
+        """Report the requests that the node's proxy has counted."""
+        await self._session().report_traffic(counters)
 
     async def attach(self, wanted: Sequence[AttachmentRequest]) -> None:
         """Ask for places of the node's stand-alone containers on networks of the cluster.

@@ -21,6 +21,7 @@ from proto.errors import InvalidError, SwarmError
 from proto.ids import ServiceID
 from proto.objects import ReplicatedMode, Service, ServiceSpec, Task
 from proto.states import TaskState
+from proto.traffic import RATE_SECONDS
 from proto.usage import MEASURED_SECONDS, LatestUsage
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -94,10 +95,17 @@ class Autoscaler:
         if window is None or window.rule != rule:
             window = self._windows[service.id] = ScalingWindow(rule)
         shares: list[float | None] = []
-        for task in _running(view, service):
+        tasks, resources = list(_running(view, service)), service.spec.task.resources
+        load = 0.0
+        if rule.requests and tasks:
+            # The proxies spread requests evenly, so a task that has just started has its part too.
+            served = self._usage.traffic.since(
+                service.id, RATE_SECONDS, now, lambda source: source.spec_version != 0
+            )
+            load = served.requests / RATE_SECONDS / len(tasks) / rule.requests
+        for task in tasks:
             usage = self._usage.of(task.id, now)
-            resources = service.spec.task.resources
-            shares.append(None if usage is None else share_of(usage, rule, resources))
+            shares.append(None if usage is None else max(share_of(usage, rule, resources), load))
         return window.judge(replicas, shares, now)
 
 

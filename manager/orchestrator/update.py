@@ -428,14 +428,17 @@ def _has_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_count:
     service = draft.service
     assert service is not None
     config = config_of(service)
-    if not (failed or stuck) or config.failure_action == "continue":
+    failure = service.update_status.failure if service.update_status else ""
+    if not (failed or stuck or failure) or config.failure_action == "continue":
         return False
     slots = set(map(slot_of, (*failed, *stuck)))
-    if len(slots) / max(slot_count, 1) <= config.max_failure_ratio:
+    if not failure and len(slots) / max(slot_count, 1) <= config.max_failure_ratio:
         return False
     is_rollback = _state(service) is UpdateState.ROLLBACK_STARTED
     verb = "rollback" if is_rollback else "update"
-    if failed:
+    if failure:
+        cause = f"because {failure}"
+    elif failed:
         cause = f"due to failure or early termination of task {failed[0].id}"
     else:
         first = min(stuck, key=lambda task: (task.created_at, task.id))

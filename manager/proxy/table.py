@@ -77,7 +77,7 @@ def proxy_settings(view: View) -> ProxySettings | None:
 
 def route_table(view: View) -> RouteTable:
     """Return the routes of all services, whether or not the proxy is on."""
-    routed = (service for service in view.services if route_labels(service.spec.labels))
+    routed = view.services.find("routed", True)
     claims: list[Claim] = []
     sharing: dict[str, list[Claim]] = {}
     for service in sorted(routed, key=lambda service: (service.created_at, service.id)):

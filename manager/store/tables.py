@@ -71,6 +71,7 @@ from proto.objects import (
     WebSettings,
     spec_version_id,
 )
+from proto.routes import read_routes, route_labels
 from proto.states import TaskState
 
 T = TypeVar("T", bound=Object)
@@ -282,6 +283,11 @@ SERVICES = TableSpec(
         Index(
             "on_push",
             lambda service: (True,) if UPDATE_ON_PUSH.label in service.spec.labels else (),
+        ),
+        Index("routed", lambda service: (True,) if route_labels(service.spec.labels) else ()),
+        Index(
+            "route",
+            lambda service: tuple(route.name for route in read_routes(service.spec.labels)[0]),
         ),
     ),
 )

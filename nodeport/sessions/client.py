@@ -34,6 +34,7 @@ from proto.examination import ExaminationAnswer, ExaminationRequest
 from proto.ids import ClusterID, NodeID, new_id
 from proto.managers import ManagerPeer
 from proto.objects import AttachmentRequest, Node, NodeDescription
+from proto.proxy import RouteCounters
 from proto.usage import TaskUsage
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
@@ -306,6 +307,12 @@ class DispatcherClient:
             raise UnavailableError("there is no session with a manager")
         await self._session.report_usage(usages)
 
+    async def report_traffic(self, counters: Sequence[RouteCounters]) -> None:
+        """Report the requests that the proxy has counted, with a heartbeat."""
+        if self._session is None:
+            raise UnavailableError("there is no session with a manager")
+        await self._session.report_traffic(counters)
+
     async def attach(self, wanted: Sequence[AttachmentRequest]) -> None:
         """Ask for places of this node's stand-alone containers on networks of the cluster.
 
@@ -443,6 +450,10 @@ class _ClientSession:
     async def report_usage(self, usages: Sequence[TaskUsage]) -> None:
         """Send a heartbeat that says what tasks use."""
         await self._write(wire.heartbeat_with(usages))
+
+    async def report_traffic(self, counters: Sequence[RouteCounters]) -> None:
+        """Send a heartbeat with the requests that the proxy has counted."""
+        await self._write(wire.heartbeat_with_traffic(counters))
 
     async def attach(self, wanted: Sequence[AttachmentRequest]) -> None:
         """Ask for places of stand-alone containers; the next `SessionInfo` has the answer."""

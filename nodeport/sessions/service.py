@@ -129,6 +129,8 @@ class _Reader:
                     heartbeat()
                     if message.heartbeat.usage:
                         self._session.used(wire.usages_of(message.heartbeat.usage))
+                    if message.heartbeat.traffic:
+                        self._session.counted(wire.counters_of(message.heartbeat.traffic))
                 elif message.HasField("goodbye"):
                     self._session.said_goodbye = True
                     return

@@ -31,12 +31,14 @@ from proto.ids import NodeID
 from proto.managers import ManagerPeer
 from proto.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
+from proto.proxy import RouteCounters
 from proto.usage import TaskUsage
 from proto.v1 import dispatcher_pb2 as pb
 
 T = TypeVar("T")
 
 _encoder = msgspec.msgpack.Encoder()
+_counters = msgspec.msgpack.Decoder(list[RouteCounters])
 _usages = msgspec.msgpack.Decoder(list[TaskUsage])
 _nodes = msgspec.msgpack.Decoder(Node)
 _descriptions = msgspec.msgpack.Decoder(NodeDescription)
@@ -57,6 +59,20 @@ HEARTBEAT = pb.FromAgent(heartbeat=pb.Heartbeat())
 def heartbeat_with(usages: Sequence[TaskUsage]) -> pb.FromAgent:
     """Return a heartbeat that says what tasks use."""
     return pb.FromAgent(heartbeat=pb.Heartbeat(usage=_encoder.encode(list(usages))))
+
+
+def heartbeat_with_traffic(counters: Sequence[RouteCounters]) -> pb.FromAgent:
+    """Return a heartbeat with the requests that the node's proxy has counted."""
+    return pb.FromAgent(heartbeat=pb.Heartbeat(traffic=_encoder.encode(list(counters))))
+
+
+def counters_of(data: bytes) -> list[RouteCounters]:
+    """Decode the requests that a proxy has counted.
+
+    Raises:
+        InvalidError: the data cannot be read.
+    """
+    return _decoded(_counters, data)
 
 
 def usages_of(data: bytes) -> list[TaskUsage]:

@@ -281,6 +281,7 @@ class UpdateStatus(Stored, frozen=True):
         late_nodes: the host names of nodes that did not confirm in time that they send no more
             clients to a task that was to be stopped.
         step: how many steps the update has passed (`proto/updatesteps.py`).
+        failure: why the leader has found the new version failing although its tasks run.
     """
 
     state: UpdateState
@@ -290,6 +291,7 @@ class UpdateStatus(Stored, frozen=True):
     is_first_batch: bool = False
     late_nodes: tuple[str, ...] = ()
     step: int = 0
+    failure: str = ""
 
 
 class ServiceEndpoint(Stored, frozen=True):

@@ -180,16 +180,20 @@ class Heartbeat(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     USAGE_FIELD_NUMBER: _builtins.int
+    TRAFFIC_FIELD_NUMBER: _builtins.int
     usage: _builtins.bytes
     """msgpack of a list of proto.usage.TaskUsage, in some heartbeats if the manager wants it."""
+    traffic: _builtins.bytes
+    """msgpack of a list of proto.proxy.RouteCounters, from a node whose proxy has had requests."""
     def __init__(
         self,
         *,
         usage: _builtins.bytes = ...,
+        traffic: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["traffic", b"traffic", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

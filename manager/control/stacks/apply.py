@@ -30,6 +30,7 @@ from manager.control.files import KINDS, check_file_spec
 from manager.control.images.pinning import pinned, source_notes
 from manager.control.networks import check_network_spec, note_on
 from manager.control.registry_auth import AuthSource
+from manager.control.routes import refuse_conflicts
 from manager.control.services import delete_service, write_update
 from manager.control.stacks import obstacles
 from manager.control.stacks.request import Deployment, WantedService, refuse
@@ -107,6 +108,7 @@ class _Application:
         self._failed: set[tuple[str, str]] = set()
         self._contents: dict[str, int] = {}
         self._changed_files: list[File] = []
+        self._routed: list[tuple[ServiceSpec, ServiceSpec | None]] = []
         self._is_denied = False
 
     def run(self) -> Applied:
@@ -132,6 +134,9 @@ class _Application:
         self._release_moving_ports(specs)
         for wanted in sorted(deployment.services, key=_has_dynamic_port):
             self._attempt("service", wanted.spec.name, self._put_service, wanted)
+        # Only now, since a route may move from one service of the stack to another.
+        for spec, former in self._routed:
+            self._attempt("service", spec.name, self._check_routes, spec, former)
         followers = self._update_other_users(names)
         refuse(self._stack, self._problems, is_denied=self._is_denied)
         return Applied(followers, self._warnings)
@@ -163,6 +168,10 @@ class _Application:
             refuse(self._stack, [*self._problems, error.message])
         except InvalidError:
             return  # A service has an invalid constraint, which its own validation reports.
+
+    def _check_routes(self, spec: ServiceSpec, former: ServiceSpec | None) -> str:
+        refuse_conflicts(self._tx, spec, former)
+        return ""
 
     def _check_external(self, name: str) -> str:
         if shown_network(self._tx, name) is None:
@@ -270,7 +279,9 @@ class _Application:
             is_rollback=bool(self._deployment.restores and former),
             review=self._review,
             auth_for=partial(service_changes.auth_after, service, wanted.registry_auth),
+            defers_conflicts=True,
         )
+        self._routed.append((spec, former))
         self._warnings += warnings_about(spec)
         if service is None:
             self._create_service(spec, wanted)

@@ -1,0 +1,92 @@
+"""The commands of `swarm route`, and the addresses that a deployment prints."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from cli.commands import common
+from cli.commands.service import fetch
+from cli.flags import Flags
+from cli.program import Console, Spec
+from cli.routes import traffic_texts
+from cli.views import Listing, Row
+from proto.proxywire import ROUTES_PATH
+
+_HEADERS = {
+    "ID": "ID",
+    "Route": "ROUTE",
+    "Host": "HOST",
+    "Path": "PATH",
+    "URL": "URL",
+    "Service": "SERVICE",
+    "Port": "PORT",
+    "Options": "OPTIONS",
+    "Tasks": "HEALTHY",
+    "Certificate": "CERTIFICATE",
+    "Expires": "EXPIRES",
+    "Error": "ERROR",
+    "Rate": "REQ/S",
+    "Errors": "ERRORS",
+    "Latency": "LATENCY",
+}
+_LIST = Listing(
+    headers=_HEADERS,
+    columns=("Route", "Service", "Port", "Tasks", "Certificate", "Expires", "Error"),
+)
+_STATS = Listing(
+    headers=_HEADERS, columns=("Route", "Service", "Tasks", "Rate", "Errors", "Latency")
+)
+
+
+def _row(route: Any) -> Row:
+    rate, errors, latency = traffic_texts(route)
+    return {
+        "ID": route["Host"] + route["Path"],
+        "Route": route["Host"] + route["Path"],
+        "Host": route["Host"],
+        "Path": route["Path"],
+        "URL": route["URL"],
+        "Service": route["ServiceName"],
+        "Port": str(route["Port"] or ""),
+        "Options": ",".join(route["Options"]),
+        "Tasks": f"{route['HealthyTasks']}/{route['DesiredTasks']}",
+        "Certificate": "",
+        "Expires": "",
+        "Error": route["Error"],
+        "Rate": rate,
+        "Errors": errors,
+        "Latency": latency,
+    }
+
+
+def _rows(console: Console, services: list[str]) -> list[Row]:
+    ids = {fetch(console, name)["ID"] for name in services}
+    routes = console.engine.get(ROUTES_PATH)
+    return [_row(route) for route in routes if not ids or route["ServiceID"] in ids]
+
+
+def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
+    common.show(console, flags, _LIST, _rows(console, arguments))
+
+
+def _stats(console: Console, flags: Flags, arguments: list[str]) -> None:
+    common.show(console, flags, _STATS, _rows(console, arguments))
+
+
+def print_addresses(console: Console, services: Collection[str]) -> None:
+    """Print where the services with these names or IDs answer."""
+    for route in console.engine.get(ROUTES_PATH):
+        if route["ServiceName"] not in services and route["ServiceID"] not in services:
+            continue
+        if route["Error"]:
+            what = f"route {route['Host']}{route['Path']}" if route["Host"] else "a route"
+            console.warn(
+                f"WARNING: {what} of {route['ServiceName']} is not served: {route['Error']}"
+            )
+        else:
+            console.line(f"Service {route['ServiceName']} is available at {route['URL']}")
+
+
+LIST = Spec(_list, (common.FORMAT,), "[OPTIONS] [SERVICE...]", most=None)
+STATS = Spec(_stats, (common.FORMAT,), "[OPTIONS] [SERVICE...]", most=None)

@@ -1,0 +1,82 @@
+"""The handler that lists the services' routes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+
+from aiohttp import web
+
+from engine.gate.targets import resource_of
+from engine.gate.visibility import visibility_of
+from engine.requests import backend_of, json_response
+from manager.control.service_changes import status_of
+from manager.dispatcher.mesh import is_serving
+from manager.proxy.table import Claim, proxy_settings, route_table
+from manager.store import View
+from proto.ids import ServiceID
+from proto.objects import ProxySettings
+from proto.proxywire import WireRoute, WireTraffic
+from proto.routes import Route, option_words
+from proto.traffic import RATE_SECONDS, Traffic
+
+_DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"
+
+
+def _url(route: Route, settings: ProxySettings | None) -> str:
+    is_default = settings is None or settings.https_port == ProxySettings().https_port
+    port = "" if settings is None or is_default else f":{settings.https_port}"
+    return f"https://{route.host}{port}{route.path}"
+
+
+def _traffic_to_json(traffic: Traffic) -> WireTraffic:
+    return WireTraffic(
+        requests_per_second=traffic.requests / RATE_SECONDS,
+        error_ratio=traffic.error_ratio,
+        latency_seconds=traffic.latency_seconds,
+    )
+
+
+def _rows(view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]]) -> Iterator[WireRoute]:
+    """Describe the routes of the services that are keys of `traffic`."""
+    settings, table = proxy_settings(view), route_table(view)
+    claims: dict[ServiceID, list[Claim]] = {}
+    for claim in table.claims:
+        claims.setdefault(claim.service_id, []).append(claim)
+    for service in filter(None, map(view.services.get, traffic)):
+        healthy = sum(is_serving(view, task) for task in view.tasks.find("service_id", service.id))
+        desired = status_of(view, service).desired_tasks
+        for claim in claims.get(service.id, ()):
+            route, error = claim.route, claim.error or ("" if settings else _DISABLED)
+            if route is None:
+                yield WireRoute(service_id=service.id, service_name=service.spec.name, error=error)
+                continue
+            yield WireRoute(
+                host=route.host,
+                path=route.path,
+                url=_url(route, settings),
+                service_id=service.id,
+                service_name=service.spec.name,
+                port=route.port,
+                options=option_words(route),
+                healthy_tasks=healthy,
+                desired_tasks=desired,
+                error=error,
+                traffic=_traffic_to_json(traffic[service.id].get(route.name, Traffic())),
+            )
+
+
+async def list_routes(request: web.Request) -> web.StreamResponse:
+    """List the routes of the services that the caller may see."""
+    control = backend_of(request).control()
+    view, names = control.view(), set(request.query.getall("service", []))
+    services = visibility_of(request).rows(
+        view.services.find("routed", True), lambda service: resource_of("service", service)
+    )
+    traffic = {
+        service.id: control.recent_traffic(service.id)
+        for service in services
+        if not names or not names.isdisjoint((service.id, service.spec.name))
+    }
+    rows = await asyncio.to_thread(list, _rows(view, traffic))
+    return json_response(sorted(rows, key=lambda row: (row.host, row.path, row.service_name)))

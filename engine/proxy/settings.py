@@ -1,0 +1,95 @@
+"""The handlers for the proxy's settings and for domains."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from engine.gate.rights import rights_of
+from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
+from engine.routes.access.common import transact, view_of
+from manager.control import proxy
+from manager.proxy.table import proxy_settings
+from manager.store import View
+from proto.collections import is_within
+from proto.errors import NotFoundError
+from proto.objects import DomainAssignment, Node, NodeState, ProxySettings
+from proto.proxywire import ProxySpec, WireDomain, WireProxy, WireProxyNode
+
+
+def _node_to_json(node: Node) -> WireProxyNode:
+    state, error = "running", ""
+    if node.status.state is NodeState.DOWN:
+        state = "down"
+    return WireProxyNode(
+        node_id=node.id,
+        name=node.description.hostname,
+        address=node.status.addr,
+        state=state,
+        error=error,
+    )
+
+
+def _to_json(view: View) -> WireProxy:
+    stored = proxy_settings(view)
+    settings = stored or ProxySettings()
+    nodes = [node for node in view.nodes if stored and stored.selects(node.spec.labels)]
+    return WireProxy(
+        enabled=stored is not None,
+        node_label=settings.node_label,
+        http_port=settings.http_port,
+        https_port=settings.https_port,
+        trusted_proxies=settings.trusted,
+        access_log=settings.has_access_log,
+        nodes=tuple(sorted(map(_node_to_json, nodes), key=lambda node: node.name)),
+    )
+
+
+async def inspect(request: web.Request) -> web.StreamResponse:
+    """Describe the proxy."""
+    return json_response(_to_json(backend_of(request).control().view()))
+
+
+async def enable(request: web.Request) -> web.StreamResponse:
+    """Turn the proxy on, or change its settings."""
+    spec = await body_decoder(ProxySpec)(request)
+    await transact(request, lambda tx: proxy.enable(tx, spec))
+    return await inspect(request)
+
+
+async def disable(request: web.Request) -> web.StreamResponse:
+    """Turn the proxy off."""
+    await transact(request, proxy.disable)
+    return web.Response(status=204)
+
+
+async def list_domains(request: web.Request) -> web.StreamResponse:
+    """List the domains of the collections in which the caller sees services."""
+    rights = rights_of(request)
+    own = rights.collections("service.list")
+    rows = [
+        WireDomain(domain=row.id, collection=row.collection)
+        for row in view_of(request).table(DomainAssignment)
+        if rights.allows("service.list", row.collection)
+        or any(is_within(path, row.collection) for path in own)
+    ]
+    return json_response(sorted(rows, key=lambda row: row.domain))
+
+
+async def assign_domain(request: web.Request) -> web.StreamResponse:
+    """Give a domain to a collection."""
+    asked, force = await body_decoder(WireDomain)(request), flag(request, "force")
+    await transact(
+        request, lambda tx: proxy.assign_domain(tx, asked.domain, asked.collection, force=force)
+    )
+    return web.Response(status=204)
+
+
+async def remove_domain(request: web.Request) -> web.StreamResponse:
+    """Take a domain from its collection."""
+    domain, force = request.query.get("domain", ""), flag(request, "force")
+    try:
+        await transact(request, lambda tx: proxy.remove_domain(tx, domain, force=force))
+    except NotFoundError:
+        if not attempt_of(request).is_repeat:
+            raise
+    return web.Response(status=204)

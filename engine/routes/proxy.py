@@ -1,0 +1,91 @@
+"""The API's routes for the HTTPS proxy. `engine.proxy` has their handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from aiohttp import web
+
+from engine.attempts import Kind
+from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.targets import SWARM, listed
+from engine.requests import body_decoder
+from engine.routes.lazy import lazy
+from proto.proxywire import (
+    DOMAINS_PATH,
+    PROXY_PATH,
+    ROUTES_PATH,
+    ProxySpec,
+    WireDomain,
+    WireProxy,
+    WireRoute,
+)
+
+_SETTINGS = "engine.proxy.settings"
+_BODY_BYTES_MAX = 256 * 1024
+_FORCE = {"force": "Also if routes stop being served because of it."}
+
+
+def _domain_details(_request: web.Request, asked: WireDomain) -> Mapping[str, str]:
+    return {"domain": asked.domain, "collection": asked.collection}
+
+
+ROUTES = (
+    Route(
+        *("GET", PROXY_PATH, lazy(_SETTINGS, "inspect"), "proxy.inspect", SWARM),
+        consistency=Consistency.FRESH,
+        doc=Doc("Describe the HTTPS proxy and its nodes.", response=WireProxy),
+    ),
+    Route(
+        *("POST", PROXY_PATH, lazy(_SETTINGS, "enable"), "proxy.enable", SWARM),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(ProxySpec), _BODY_BYTES_MAX),
+        doc=Doc(
+            "Enable the HTTPS proxy, or change its settings.", request=ProxySpec, response=WireProxy
+        ),
+    ),
+    Route(
+        *("DELETE", PROXY_PATH, lazy(_SETTINGS, "disable"), "proxy.disable", SWARM),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        doc=Doc("Disable the HTTPS proxy.", status=204),
+    ),
+    Route(
+        *("GET", ROUTES_PATH, lazy("engine.proxy.listing", "list_routes")),
+        *("service.list", listed("service")),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        doc=Doc(
+            "List the HTTP routes of services, with their certificates and recent traffic.",
+            query={"service": "Only the routes of the service with this name or ID; repeatable."},
+            response=list[WireRoute],
+        ),
+    ),
+    Route(
+        *("GET", DOMAINS_PATH, lazy(_SETTINGS, "list_domains"), "domain.list", listed("domain")),
+        consistency=Consistency.FRESH,
+        doc=Doc("List the domains of the caller's collections.", response=list[WireDomain]),
+    ),
+    Route(
+        *("POST", DOMAINS_PATH, lazy(_SETTINGS, "assign_domain"), "domain.assign", SWARM),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(WireDomain), _BODY_BYTES_MAX),
+        audit_details=_domain_details,
+        audited_query=("force",),
+        doc=Doc("Assign a domain to a collection.", query=_FORCE, request=WireDomain, status=204),
+    ),
+    Route(
+        *("DELETE", DOMAINS_PATH, lazy(_SETTINGS, "remove_domain"), "domain.remove", SWARM),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audited_query=("domain", "force"),
+        doc=Doc(
+            "Remove the assignment of a domain.",
+            query={"domain": "The domain."} | _FORCE,
+            status=204,
+        ),
+    ),
+)

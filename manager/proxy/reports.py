@@ -1,0 +1,33 @@
+"""Attributes the requests that a node's proxy has counted to services. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from manager.proxy.table import proxy_settings
+from manager.store import View
+from proto.ids import NodeID
+from proto.proxy import RouteCounters
+from proto.traffic import Source, Traffic, TrafficLog
+from proto.usage import REPORTED_MAX
+
+
+def note_report(
+    log: TrafficLog, view: View, node_id: NodeID, counters: Sequence[RouteCounters], now: float
+) -> None:
+    """Add a node's report to the log. Only proxy nodes count, and only routes that exist."""
+    settings, node = proxy_settings(view), view.nodes.get(node_id)
+    if settings is None or node is None or not settings.selects(node.spec.labels):
+        return
+    for counted in counters[:REPORTED_MAX]:
+        if not (0 <= counted.errors <= counted.requests and 0 <= counted.seconds < math.inf):
+            continue
+        traffic = Traffic(counted.requests, counted.errors, counted.seconds)
+        services = sorted(view.services.find_ids("route", counted.route))
+        task = view.tasks.get(counted.task_id)
+        if task is not None and task.service_id in services:
+            log.add(task.service_id, Source(counted.route, task.spec_version), traffic, now)
+        elif services and (service := view.services.get(services[0])) is not None:
+            # The proxy has answered itself, or the task is gone.
+            log.add(service.id, Source(counted.route, 0), traffic, now)
