@@ -12,6 +12,7 @@ from proto.objects import (
     CacheSettings,
     Delivery,
     Object,
+    PrivateCA,
     Repository,
     ScanReport,
     StorageSettings,
@@ -25,6 +26,7 @@ LOOPS: Mapping[str, tuple[type[Object], ...]] = {
     "node.registry.loop": (Repository, Delivery),
     "node.scanning.loop": (Repository, ScanReport, VulnDatabase),
     "node.blobstore.loop": (StorageSettings, CacheSettings, CachedImage),
+    "node.tls.loop": (PrivateCA,),
 }
 """The modules with a function `run(parts, manager, clock)`, and the rows that they work on."""
 

@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 
 from proto.errors import InvalidError
 
@@ -154,6 +155,17 @@ def load_signing_key(key_pem: bytes, what: str) -> SigningKey:
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= RSA_BITS_MIN:
         return key
     raise InvalidError(f"{what} is neither an ECDSA key nor an RSA key of {RSA_BITS_MIN} bits")
+
+
+def new_key() -> ec.EllipticCurvePrivateKey:
+    """Generate an ECDSA key on P-256."""
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def key_to_pem(key: PrivateKeyTypes) -> str:
+    """Write a private key as unencrypted PKCS #8."""
+    form = serialization.PrivateFormat.PKCS8
+    return key.private_bytes(_Pem, form, serialization.NoEncryption()).decode("ascii")
 
 
 def check_key(certificate: x509.Certificate, key_pem: bytes, what: str) -> None:

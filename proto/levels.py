@@ -118,6 +118,9 @@ LEVELS: Mapping[int, FeatureLevel] = {
     ),
     9: FeatureLevel(
         additions=(
+            # Certificates of routes.
+            *("IssuerSettings", "DnsSettings", "AcmeAccount", "AcmeOrder", "AcmeRetry"),
+            *("PrivateCA", "ManagedCertificate", "WebSettings.certificate_host"),
             # Routes.
             "ProxySettings",
             "DomainAssignment",

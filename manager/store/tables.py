@@ -28,6 +28,7 @@ from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     AccessSettings,
     Account,
+    AcmeAccount,
     ApiToken,
     AttachedContainer,
     CachedImage,
@@ -46,12 +47,15 @@ from proto.objects import (
     Group,
     IdentityProvider,
     ImageTag,
+    IssuerSettings,
+    ManagedCertificate,
     Membership,
     Network,
     NetworkAddresses,
     Node,
     NodeRole,
     Object,
+    PrivateCA,
     ProxySettings,
     RegistrySettings,
     Repository,
@@ -456,6 +460,10 @@ CACHE_SETTINGS = TableSpec(34, "cache_settings", "cache settings", CacheSettings
 CACHED_IMAGES = TableSpec(35, "cached_images", "cached image", CachedImage, (_IMAGES,))
 PROXY_SETTINGS = TableSpec(36, "proxy_settings", "proxy settings", ProxySettings)
 DOMAINS = TableSpec(37, "domains", "domain", DomainAssignment)
+ISSUER_SETTINGS = TableSpec(38, "issuer_settings", "issuer settings", IssuerSettings)
+ACME_ACCOUNTS = TableSpec(39, "acme_accounts", "ACME account", AcmeAccount)
+PRIVATE_CAS = TableSpec(40, "private_cas", "private CA", PrivateCA)
+CERTIFICATES = TableSpec(41, "certificates", "certificate", ManagedCertificate)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -466,6 +474,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(SCAN_REPORTS, DISMISSALS, VULN_DATABASES, TRUST_POLICIES),
     *(STORAGE_SETTINGS, CACHE_SETTINGS, CACHED_IMAGES),
     *(PROXY_SETTINGS, DOMAINS),
+    *(ISSUER_SETTINGS, ACME_ACCOUNTS, PRIVATE_CAS, CERTIFICATES),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

@@ -153,6 +153,7 @@ from proto.objects.standalone import (
     are_addresses_apart,
 )
 from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
+from proto.objects.tls import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.trust import TrustPolicy
 
 __all__ = [
@@ -177,6 +178,7 @@ __all__ = [
     "Absence",
     "AccessSettings",
     "Account",
+    "AcmeAccount",
     "ApiToken",
     "AttachedContainer",
     "AttachmentRequest",
@@ -219,11 +221,13 @@ __all__ = [
     "IdentityProvider",
     "ImageBlob",
     "ImageTag",
+    "IssuerSettings",
     "JobRun",
     "JobSchedule",
     "JoinTokens",
     "LeftData",
     "Listener",
+    "ManagedCertificate",
     "ManagerStatus",
     "Membership",
     "Mount",
@@ -249,6 +253,7 @@ __all__ = [
     "PortBinding",
     "PortConfig",
     "PortMode",
+    "PrivateCA",
     "Privileges",
     "ProxySettings",
     "Quota",

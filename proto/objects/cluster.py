@@ -57,6 +57,7 @@ from proto.objects.spec import (
 )
 from proto.objects.stacks import StackRevision
 from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
+from proto.objects.tls import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.trust import TrustPolicy
 from proto.states import TaskState
 
@@ -644,6 +645,10 @@ Object = (
     | CachedImage
     | ProxySettings
     | DomainAssignment
+    | IssuerSettings
+    | AcmeAccount
+    | PrivateCA
+    | ManagedCertificate
 )
 
 ObservedObject = Cluster | Node | Service

@@ -90,6 +90,7 @@ class WebSettings(Stored, frozen=True):
         hosts: the names and addresses by which clients reach it, besides the managers' own.
         certificate_pem: the operator's certificate and its issuers; "" to use the cluster's CA.
         setup_digest: the SHA-256 of the secret in the link that creates the first administrator.
+        certificate_host: a name for which the proxy's issuer provides the certificate.
     """
 
     id: str = WEB_SETTINGS_ID
@@ -102,6 +103,7 @@ class WebSettings(Stored, frozen=True):
     key_pem: str = ""
     setup_digest: str = ""
     setup_expires_at: float = 0.0
+    certificate_host: str = ""
 
     @override
     def __repr__(self) -> str:

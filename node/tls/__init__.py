@@ -1,0 +1,1 @@
+"""Issues and renews the certificates of routes, on the leader."""

@@ -1,0 +1,74 @@
+"""The API's objects for the certificates of routes and their issuer. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+from typing_extensions import override
+
+ACME, CLUSTER, SUPPLIED = "acme", "cluster", "secret"
+"""Where a certificate comes from: an ACME server, the private CA, or a user's secret."""
+
+LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+
+CERTIFICATES_PATH = "/proxy/v1/certificates"
+CA_PATH = "/proxy/v1/ca"
+
+
+class DnsChange(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """New settings for DNS-01. What is left out stays as it is.
+
+    Attributes:
+        server: the `HOST[:PORT]` that accepts RFC 2136 updates; it replaces a hook.
+        key: the TSIG key, as `tsig-keygen` prints it or as `[ALGORITHM:]NAME:SECRET`.
+        hook: the path of a program on the managers; it replaces a server.
+        wait_seconds: how long a record takes to reach all name servers of its zone.
+    """
+
+    server: str | None = None
+    key: str | None = None
+    hook: str | None = None
+    wait_seconds: float | None = None
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the key."""
+        return f"DnsChange(server={self.server!r}, hook={self.hook!r})"
+
+
+class IssuerChange(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """New settings of the issuer. What is left out stays as it is.
+
+    Attributes:
+        default: `acme` or `cluster`. The first email address or directory implies `acme`.
+        directory: the URL of the ACME server; Let's Encrypt's if there is only an email address.
+        certificate_authority: the CAs of that server, as PEM; "" for the managers' own.
+        challenge: `http` or `dns`, for hosts other than wildcards.
+        external_account: `KEY_ID:HMAC_KEY`, which some CAs require.
+    """
+
+    default: str | None = None
+    email: str | None = None
+    directory: str | None = None
+    certificate_authority: str | None = None
+    challenge: str | None = None
+    external_account: str | None = None
+    dns: DnsChange | None = None
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the keys."""
+        return f"IssuerChange(default={self.default!r}, directory={self.directory!r})"
+
+
+class IssuerInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """The settings of the issuer, without their secrets."""
+
+    default: str = CLUSTER
+    email: str = ""
+    directory: str = ""
+    challenge: str = ""
+    account: str = ""
+    dns_server: str = ""
+    dns_key_name: str = ""
+    dns_hook: str = ""
+    dns_wait_seconds: float = 0.0
