@@ -20,9 +20,9 @@ def apply_routes(spec: dict[str, Any], flags: Flags) -> None:
         spec["Labels"] = with_routes(spec.get("Labels") or {}, added, flags.many("route-rm"))
 
 
-def has_routes(service: Any) -> bool:
-    """Tell whether a service may have routes, so that it is worth asking for them."""
-    return any(name.startswith("swarm.route") for name in service["Spec"].get("Labels") or ())
+def has_routes(spec: Any) -> bool:
+    """Tell whether a service's spec may have routes, so that it is worth asking for them."""
+    return any(name.startswith("swarm.route") for name in spec.get("Labels") or ())
 
 
 def traffic_texts(route: Any) -> tuple[str, str, str]:

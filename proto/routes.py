@@ -172,7 +172,7 @@ def parse_host(text: str) -> str:
     name = text.lower().removesuffix(".")
     prefix = "*." if name.startswith("*.") else ""
     labels = name.removeprefix(prefix).split(".")
-    if not name.isascii():
+    if not text.isascii():
         raise InvalidError(f"host {quoted(text)} is not ASCII: write it in Punycode (xn--)")
     if len(name) > HOST_CHARACTERS_MAX or not all(map(_DNS_LABEL.fullmatch, labels)):
         raise InvalidError(

@@ -46,6 +46,14 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     console.line(answer["ID"])
     if not flags.is_on("detach"):
         common.wait_for(console, answer["ID"], quiet=flags.is_on("quiet"))
+        _print_addresses(console, flags, answer["ID"])
+
+
+def _print_addresses(console: Console, flags: Flags, service_id: str) -> None:
+    if flags.has_any("route", "route-add") and not flags.is_on("quiet"):
+        from cli.commands.route import print_addresses  # noqa: PLC0415 -- only with routes
+
+        print_addresses(console, {service_id})
 
 
 def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -80,6 +88,7 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
     console.line(reference)
     if not flags.is_on("detach"):
         common.wait_for(console, reference, quiet=flags.is_on("quiet"))
+        _print_addresses(console, flags, service["ID"])
 
 
 def _refuse_without_update(service: Any) -> None:

@@ -14,6 +14,7 @@ from cli.errors import CommandError
 from cli.failures import Failures, rollback_reason
 from cli.program import Console
 from cli.progress import ProgressDisplay
+from cli.routes import has_routes
 
 
 class _Watch:
@@ -25,10 +26,12 @@ class _Watch:
         self._convergence = Convergence(name)
         self._failures = Failures()
         self.step = ProgressStep([])
+        self.has_routes = False
 
     def observe(self, view: ServiceSnapshot, now: float) -> None:
         if self.step.is_done:
             return
+        self.has_routes = has_routes(view.service["Spec"])
         advice = f"Use `swarm service ps --no-trunc {self._name}` to see its tasks."
         reason = self._failures.observe(view)
         if reason:
@@ -75,6 +78,10 @@ def await_stack(console: Console, stack: str, services: Mapping[str, str], *, qu
                     break
                 lines = []
                 time.sleep(common.POLL_SECONDS)
+        if routed := {name for name, watch in watches.items() if watch.has_routes}:
+            from cli.commands.route import print_addresses  # noqa: PLC0415 -- only with routes
+
+            print_addresses(console, routed)
     except KeyboardInterrupt:
         if not quiet:
             console.line("Operation continuing in background.")

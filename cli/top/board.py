@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from cli.format_node import node_rows
 from cli.format_service import ID_WIDTH, natural_key, service_rows
 from cli.format_task import task_name, task_rows
+from cli.routes import has_routes, traffic_texts
 from proto.text import printable
 
 PERIOD_SECONDS = 1.0
@@ -62,6 +63,7 @@ class Answers(NamedTuple):
     tasks: Sequence[Object]
     warning: str = ""
     seconds: float = 0.0
+    routes: Sequence[Object] = ()
 
 
 class Cell(NamedTuple):
@@ -94,6 +96,7 @@ class Board:
         self._names: dict[str, str] = {}
         self._nodes: dict[str, Object] = {}
         self._tasks: Sequence[Object] = ()
+        self._routes: Sequence[Object] = ()
         self._shown: tuple[str, ...] = ()
         self._last_seconds = 0.0
         self._changed: set[str] = set()
@@ -130,6 +133,11 @@ class Board:
         self._are_services_outdated = self._are_nodes_outdated = False
         return Questions(None if has_many else wanted, not self._has_all_nodes, self.selection)
 
+    def routed(self) -> tuple[str, ...]:
+        """Return the IDs of the services on the screen that have routes."""
+        shown = filter(None, map(self._services.get, self._shown))
+        return tuple(service["ID"] for service in shown if has_routes(service["Spec"]))
+
     def answer(self, questions: Questions, answers: Answers, now: float) -> None:
         """Take over what the daemon has answered.
 
@@ -138,7 +146,7 @@ class Board:
             answers: the answers.
             now: when the last answer was there.
         """
-        self.warning = answers.warning
+        self.warning, self._routes = answers.warning, answers.routes
         if answers.services is not None:
             asked = self._services if questions.services is None else questions.services
             found = {service["ID"]: service for service in answers.services}
@@ -192,6 +200,17 @@ class Board:
         fields = ("Name", "Replicas", "Image", "Ports")
         found = [key for key, name in self._names.items() if part in name][:ROWS_MAX]
         return [_row(key, service_rows([self._services[key]])[0], fields) for key in found]
+
+    def route_table(self) -> Rows:
+        """Return the rows of the routes of the services on the screen."""
+        fields = ("Route", "Service", "Rate", "Errors", "Latency")
+        rows: Rows = []
+        for route in [route for route in self._routes if route["Host"]][:ROWS_MAX]:
+            name = route["Host"] + route["Path"]
+            texts = (name, route["ServiceName"], *traffic_texts(route))
+            key = f"{route['ServiceID']} {name}"
+            rows.append(_row(key, dict(zip(fields, texts, strict=True)), fields))
+        return rows
 
     def node_table(self) -> Rows:
         """Return the rows of the nodes, sorted by name."""

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Any, NamedTuple
 
+from cli.errors import DaemonError
 from cli.logstream import FrameReader, parse_line
 from cli.program import Console
 from cli.top.board import Answers, Questions, Selection
 from cli.transport import DuplexStream, filters
 from proto.errors import SwarmError
 from proto.marks import override
+from proto.proxywire import ROUTES_PATH
 from proto.text import printable
 
 LINES_MAX = 1_000
@@ -38,19 +42,21 @@ class TaskLine(NamedTuple):
     text: str
 
 
-def ask(console: QuietConsole, questions: Questions) -> Answers:
+def ask(console: QuietConsole, questions: Questions, routed: Sequence[str] = ()) -> Answers:
     """Ask the daemon on a new connection, which is closed afterwards.
+
+    `routed` are the IDs of the services whose routes are wanted too.
 
     Raises:
         SwarmError: a request was refused or got no answer.
     """
     try:
-        return _ask(console, questions)
+        return _ask(console, questions, routed)
     finally:
         console.engine.close()
 
 
-def _ask(console: QuietConsole, questions: Questions) -> Answers:
+def _ask(console: QuietConsole, questions: Questions, routed: Sequence[str]) -> Answers:
     get, services = console.engine.get, questions.services
     # Where nothing else is asked, this tells whether the daemon is there. The wait for one that is
     # starting is none of its work.
@@ -61,7 +67,17 @@ def _ask(console: QuietConsole, questions: Questions) -> Answers:
     nodes = get("/nodes") if questions.nodes else None
     kind, identifier = questions.tasks
     tasks = get("/tasks", {"filters": filters({kind: [identifier]})}) if kind else ()
-    return Answers(found, nodes, tasks, console.warning, console.monotonic - begin)
+    routes = _routes(console, routed) if routed and not console.warning else ()
+    return Answers(found, nodes, tasks, console.warning, console.monotonic - begin, routes)
+
+
+def _routes(console: QuietConsole, services: Sequence[str]) -> Any:
+    try:
+        return console.engine.get(ROUTES_PATH, {"service": ",".join(services)})
+    except DaemonError as error:
+        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
+            raise
+        return ()  # The daemon is older than routes.
 
 
 def open_log(console: Console, target: Selection) -> DuplexStream:

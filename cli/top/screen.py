@@ -119,7 +119,7 @@ class TopScreen(App[None]):
     CSS = """
     #status { height: 1; background: $primary-darken-2; }
     #left, #right { width: 1fr; }
-    #services { height: 2fr; } #nodes { height: 1fr; }
+    #services { height: 2fr; } #nodes { height: 1fr; } #routes { height: 1fr; display: none; }
     #tasks { height: 1fr; } #logs { height: 1fr; border-top: solid $primary; }
     DataTable:focus { background-tint: $foreground 8%; }
     Question { align: center middle; }
@@ -163,6 +163,7 @@ class TopScreen(App[None]):
         with Horizontal():
             with Vertical(id="left"):
                 yield Table("services", ("SERVICE", "REPLICAS", "IMAGE", "PORTS"))
+                yield Table("routes", ("ROUTE", "SERVICE", "REQ/S", "ERRORS", "LATENCY"))
                 yield Table("nodes", ("NODE", "STATUS", "AVAILABILITY", "MANAGER"))
             with Vertical(id="right"):
                 yield Table("tasks", ("TASK", "NODE", "STATE", "ERROR"))
@@ -199,7 +200,7 @@ class TopScreen(App[None]):
         while True:
             questions, self._asked_at = board.questions(), clock.monotonic
             try:
-                answers = await self._in_thread(ask, self._connect(), questions)
+                answers = await self._in_thread(ask, self._connect(), questions, board.routed())
             except SwarmError as error:
                 self._problem = error.message
                 board.fail(clock.monotonic)
@@ -238,6 +239,9 @@ class TopScreen(App[None]):
         if self._is_ending:
             return
         self._table("services").show(self._board.service_table(self._part))
+        routes = self._board.route_table()
+        self._table("routes").show(routes)
+        self._table("routes").display = bool(routes)
         self._table("nodes").show(self._board.node_table())
         self._table("tasks").show(self._board.task_table(self._clock.now))
         self._write_status()

@@ -69,7 +69,7 @@ def _rows(view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]]) -> Ite
 async def list_routes(request: web.Request) -> web.StreamResponse:
     """List the routes of the services that the caller may see."""
     control = backend_of(request).control()
-    view, names = control.view(), set(request.query.getall("service", []))
+    view, names = control.view(), set(request.query.get("service", "").split(",")) - {""}
     services = visibility_of(request).rows(
         view.services.find("routed", True), lambda service: resource_of("service", service)
     )

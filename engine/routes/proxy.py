@@ -59,7 +59,7 @@ ROUTES = (
         consistency=Consistency.STRICT,
         doc=Doc(
             "List the HTTP routes of services, with their certificates and recent traffic.",
-            query={"service": "Only the routes of the service with this name or ID; repeatable."},
+            query={"service": "Only the routes of these services: names or IDs, with commas."},
             response=list[WireRoute],
         ),
     ),

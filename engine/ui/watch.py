@@ -65,6 +65,7 @@ _ANNOUNCED: dict[type[Object], str] = {
     objects.Secret: "secret",
     objects.Config: "config",
     objects.StackRevision: "stack",
+    objects.DomainAssignment: "domain",
     **dict.fromkeys(
         (objects.Account, objects.Group, objects.Membership, objects.Collection, objects.Role),
         "access",

@@ -16,6 +16,7 @@ import msgspec
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights, denial
 from proto.choices import PRIORITY
+from proto.routes import ROUTE_LABEL
 from proto.text import printable
 
 LABEL_PREFIX = "swarm."
@@ -131,7 +132,8 @@ LABELS: Mapping[str, Rule] = {
         "swarm.image.store swarm.ip swarm.ip6 swarm.job.deadline swarm.job.overlap "
         "swarm.job.schedule swarm.job.zone swarm.placement.strategy swarm.publish.address "
         "swarm.publish.source swarm.stopped swarm.update.canary swarm.update.steps "
-        "swarm.update.timeout swarm.versions.kept swarm.volume.stay swarm.volume.writers"
+        "swarm.update.timeout swarm.versions.kept swarm.volume.stay swarm.volume.writers "
+        "swarm.route swarm.update.max-error-rise"
     ),
     "swarm.privileged": Only("privileged mode", _words("", "false")),
     "swarm.devices": Only("devices", _words("")),
@@ -159,7 +161,8 @@ def label_violations(labels: Mapping[str, str]) -> Iterator[str]:
     """Describe the labels that need host access; an unknown one with the prefix `swarm.` does."""
     for label, value in labels.items():
         if label.startswith(LABEL_PREFIX):
-            rule = LABELS.get(label) or Only(f"the unknown label {printable(label, 100)}")
+            known = ROUTE_LABEL if label.startswith(f"{ROUTE_LABEL}.") else label
+            rule = LABELS.get(known) or Only(f"the unknown label {printable(label, 100)}")
             if isinstance(rule, Only) and not rule.test(value):
                 yield rule.what
 

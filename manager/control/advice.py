@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from proto.objects import NANOSECONDS, ServiceSpec
+from proto.routes import ROUTE_LABEL, route_labels
 from proto.selinux import LABEL_WARNING, selinux_label
 
 
 def warnings_about(spec: ServiceSpec) -> list[str]:
     """Return what is to be said to the user who creates or changes a service."""
     has_label = bool(selinux_label(spec.task.container.privileges))
-    return [*_restart_warnings(spec), *([LABEL_WARNING] if has_label else [])]
+    warnings = [*_restart_warnings(spec), *([LABEL_WARNING] if has_label else [])]
+    if route_labels(spec.task.container.labels) and not route_labels(spec.labels):
+        warnings.append(
+            f"service {spec.name} has no route: {ROUTE_LABEL} is a label of its containers, but "
+            "has to be one of the service (deploy.labels in a compose file)"
+        )
+    return warnings
 
 
 def _restart_warnings(spec: ServiceSpec) -> list[str]:

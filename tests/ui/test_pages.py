@@ -36,6 +36,7 @@ def pages_of(site):
         "service-settings": ("/services/shop_api/settings", "dd"),
         "service-inspect": ("/services/shop_api/inspect", "pre"),
         "task": (f"/tasks/{task}", "dd"),
+        "routes": ("/routes", ".empty"),
         "containers": ("/containers", "td"),
         "container": (f"/containers/{node}/debug", "dd"),
         "nodes": ("/nodes", "td"),

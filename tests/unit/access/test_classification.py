@@ -61,7 +61,7 @@ def test_each_swarm_label_is_classified():
     """Add a rule to `LABELS` in `manager/access/allowlist.py`."""
     sources = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
     texts = (path.read_text() for path in sources if "allowlist" not in path.name)
-    found = {label for text in texts for label in re.findall(r'"(swarm\.[a-z][a-z0-9.]*)"', text)}
+    found = {label for text in texts for label in re.findall(r'"(swarm\.[a-z][a-z0-9.-]*)"', text)}
     not_labels = {*actions.ADMIN_ONLY, *actions.OPEN, "swarm.engine"}  # The last is a logger.
     assert sorted(found - not_labels - LABELS.keys()) == []
 

@@ -153,3 +153,20 @@ def test_an_answer_from_before_a_restart_of_the_events_is_not_final():
     assert board.questions() == asked
     board.answer(asked, Answers([], [], []), 3.0)
     assert board.questions() != asked
+
+
+def test_routes_are_asked_for_only_if_a_shown_service_has_any() -> None:
+    """Their traffic is shown as text."""
+    routed = service(2)
+    routed["Spec"]["Labels"] = {"swarm.route": "a.test:80"}
+    board = board_with(service(1), routed)
+    board.look(["s1"], Selection(), now=1.0)
+    assert board.routed() == ()
+    board.look(["s1", "s2"], Selection(), now=1.0)
+    asked = board.questions()
+    assert board.routed() == ("s2",)
+    traffic = {"RequestsPerSecond": 12.5, "ErrorRatio": 0.02, "LatencySeconds": 0.031}
+    route = {"Host": "a.test", "Path": "", "ServiceID": "s2", "ServiceName": "web2"}
+    board.answer(asked, Answers(None, None, (), routes=[route | {"Traffic": traffic}]), now=2.0)
+    [(_, cells)] = board.route_table()
+    assert [cell.text for cell in cells] == ["a.test", "web2", "12.5", "2.0%", "31 ms"]

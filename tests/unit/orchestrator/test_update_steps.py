@@ -111,3 +111,18 @@ def test_a_rollback_has_no_steps(make_world):
     world.live(1, lifetimes={})
 
     assert (_new(world), len(world.running())) == (0, 10)
+
+
+@pytest.mark.parametrize(
+    ("action", "state", "new"), [("pause", "paused", 1), ("rollback", "rollback_completed", 0)]
+)
+def test_failed_requests_fail_the_canary(make_world, action, state, new):
+    """Its task runs, but the leader has marked the update."""
+    world = make_world(replicas=10, nodes=3)
+    _begin(world, "1", update=UpdateConfig(parallelism=0, failure_action=action))
+    world.live(1, lifetimes={})
+    status = msgspec.structs.replace(world.service.update_status, failure="the error rate rose")
+    world.service = msgspec.structs.replace(world.service, update_status=status)
+    world.live(60, lifetimes={})
+    assert (world.service.update_status.state, _new(world)) == (state, new)
+    assert world.service.update_status.failure == ""

@@ -1,3 +1,4 @@
+import { lazy } from "@/router/lazy";
 import type { Route } from "@/router/Routes";
 import { routes as accessRoutes } from "./access";
 import { ContainerPage } from "./containers/ContainerPage";
@@ -34,6 +35,7 @@ export const routes: readonly Route[] = [
   { path: "/services", page: Services },
   ...withTabs("/services/:name", ServicePage),
   ...withTabs("/tasks/:id", TaskPage),
+  { path: "/routes", page: lazy(async () => (await import("./proxy/Routes")).Routes) },
   { path: "/containers", page: Containers },
   ...withTabs("/containers/:node/:id", ContainerPage),
   { path: "/nodes", page: Nodes },

@@ -5,6 +5,7 @@ import {
   Boxes,
   Database,
   FileCog,
+  Globe,
   KeyRound,
   Layers,
   LayoutDashboard,
@@ -32,6 +33,7 @@ const GROUPS: [title: string, entries: readonly Entry[]][] = [
     [
       { label: "Stacks", path: "/stacks", icon: Layers },
       { label: "Services", path: "/services", icon: Boxes },
+      { label: "Routes", path: "/routes", icon: Globe },
       { label: "Containers", path: "/containers", icon: Box },
     ],
   ],

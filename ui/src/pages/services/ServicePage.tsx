@@ -15,6 +15,7 @@ import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
 import { Missing, RemoveButton } from "../common";
 import { Logs } from "../logs/Logs";
+import { RouteTable } from "../proxy/RouteTable";
 import { TaskTable } from "../tasks/TaskTable";
 import { TaskTerminal } from "../terminal/TaskTerminal";
 import { Usage } from "../usage/Usage";
@@ -32,6 +33,8 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
   const base = href`/services/${name}`;
   const tasks = tasksOf(row);
   const facts = [shortImage(row.Image), row.Mode];
+  const labels = Object.keys(details.data?.Spec.Labels ?? {});
+  const hasRoutes = labels.some((label) => /^swarm\.route(\.|$)/.test(label));
   if (!isJob(row)) facts.push(`${row.Running ?? 0} of ${row.Desired ?? 0} running`);
   return (
     <Page
@@ -63,6 +66,7 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
           {Boolean(row.Running) && (
             <Usage scope={{ service: row.ID }} denied={denied("container.stats", row)} />
           )}
+          {hasRoutes && <RouteTable service={row.ID} />}
           <TaskTable tasks={tasks} />
         </>
       )}
