@@ -25,6 +25,7 @@ from manager.control.file_references import with_file_ids
 from manager.control.images.access import check_image_use
 from manager.control.service_changes import completed_spec
 from manager.store import View
+from proto.choices import UPDATE_ON_PUSH
 from proto.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import (
@@ -111,7 +112,10 @@ def _owned(
     if former is not None and collection == ownership_of(former.task).collection:
         unchanged = with_ownership(spec, kept)
         is_relabelled = not rights.is_admin and spec.labels != former.labels
-        if unchanged.task == former.task and not (is_relabelled and _reads_labels(view, former)):
+        # Whoever makes a service follow its tag can then choose its code with a push.
+        follows = UPDATE_ON_PUSH.of(spec.labels) == "true" != UPDATE_ON_PUSH.of(former.labels)
+        changes_code = is_relabelled and (follows or _reads_labels(view, former))
+        if unchanged.task == former.task and not changes_code:
             labels = dict(spec.labels.items() - former.labels.items())
             require_host_access(rights, collection, sorted(label_violations(labels)))
             return unchanged

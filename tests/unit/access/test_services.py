@@ -366,3 +366,12 @@ async def test_users_and_collections_need_the_feature_level():
         with pytest.raises(PreconditionError, match="requires feature level 7"):
             await attempt()
     await world.control.services.create(spec_of())
+
+
+async def test_a_user_may_follow_pushes_only_with_a_template_that_they_could_write(world):
+    """With a push they would otherwise run their code with an administrator's mounts."""
+    labels = {"swarm.update.on-push": "true"}
+    await world.as_("alice").services.create(spec_of("own", labels=labels))
+    await world.as_("", SHOP).services.create(spec_of(mounts=(Mount("bind", "/", "/host"),)))
+    with pytest.raises(DeniedError, match=r"host\.access"):
+        await world.update("alice", change=lambda spec: replace(spec, labels=labels))
