@@ -17,14 +17,17 @@ import structlog
 from engine.backend import NodeInfo
 from node import families
 from pki.credentials import NodeCredentials
+from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
 from proto.metrics import Family
+from proto.objects import PrivateCA
 from worker.networking import ContainerNetworks, NetworkFigures
 from worker.runtime.api import ResourceUsage
 from worker.summary import ContainerSummary
 
 if TYPE_CHECKING:
+    from manager.store import View
     from node.manager import Manager
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -63,7 +66,16 @@ async def figures_of(
         )
         found += families.latencies(manager.latencies, manager.dispatcher.sending)
         found += await asyncio.to_thread(families.cluster, manager.store.view())
+        found += await _certificate_figures(manager.store.view())
     return found
+
+
+async def _certificate_figures(view: View) -> list[Family]:
+    if not len(view.table(PrivateCA)):
+        return []
+    from manager.proxy.tls.reports import certificate_families  # noqa: PLC0415 -- only with a proxy
+
+    return await asyncio.to_thread(certificate_families, view, SystemClock().wall())
 
 
 async def _network_figures(network: ContainerNetworks) -> NetworkFigures | None:

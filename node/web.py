@@ -19,11 +19,12 @@ from engine.webstate import WebState
 from proto.address import split_port
 from proto.clock import Clock
 from proto.errors import UnavailableError
-from proto.objects import Account, WebSettings
+from proto.objects import Account, IssuerSettings, ManagedCertificate, WebSettings
 
 if TYPE_CHECKING:
     from engine.signin.port import WebPort
-    from manager.store import Store
+    from manager.store import Store, View
+    from proto.proxy import HostCertificate
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -53,9 +54,10 @@ class WebKeeper:
         """Follow the settings until cancelled, and close the port then."""
         self.state.host = split_port(listen_addr, "listen address")[0]
         try:
-            async with store.watch(WebSettings) as watch:
+            async with store.watch(WebSettings, ManagedCertificate, IssuerSettings) as watch:
                 while True:
-                    await self._apply(store.view().web_settings)
+                    view = store.view()
+                    await self._apply(view.web_settings, _host_certificate(view))
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(RETRY_SECONDS if self.state.error else None):
                             if await anext(watch, None) is None:
@@ -63,12 +65,22 @@ class WebKeeper:
         finally:
             await self._apply(None)
 
-    async def _apply(self, settings: WebSettings | None) -> None:
+    async def _apply(
+        self, settings: WebSettings | None, certificate: HostCertificate | None = None
+    ) -> None:
         if self._port is None and settings is not None:
             module = await asyncio.to_thread(importlib.import_module, "engine.signin.port")
             self._port = module.WebPort(self._make_app, self._peers, self.state)
         if self._port is not None:
-            await self._port.apply(settings)
+            await self._port.apply(settings, certificate)
+
+
+def _host_certificate(view: View) -> HostCertificate | None:
+    if view.web_settings is None or not view.web_settings.certificate_host:
+        return None
+    from manager.proxy.tls.webport import web_certificate  # noqa: PLC0415 -- only with a proxy
+
+    return web_certificate(view)
 
 
 async def keep_credentials(store: Store, clock: Clock) -> None:

@@ -79,6 +79,14 @@ groups:
           summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
           description: Nodes renew it automatically. swarm info on that node shows why this one could not.
 
+      - alert: SwarmRouteCertificateFailed
+        expr: max by (host, state, reason) (swarm_route_certificate_state{state=~"failed|expired"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate for {{ $labels.host }} has {{ $labels.state }}.
+          description: swarm certificate ls shows the cause.
+
       - alert: SwarmNetworkChangedByOthers
         expr: increase(swarm_network_repairs_total[30m]) > 10
         labels: {severity: warning}

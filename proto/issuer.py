@@ -10,11 +10,16 @@ ACME, CLUSTER, SUPPLIED = "acme", "cluster", "secret"
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
+HOOK_OUTPUT = "; its output: "
+"""In an error, precedes what the DNS hook has written. Only administrators see that."""
+
 CERTIFICATES_PATH = "/proxy/v1/certificates"
 CA_PATH = "/proxy/v1/ca"
 
 
-class DnsChange(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+class DnsChange(
+    msgspec.Struct, frozen=True, kw_only=True, rename="pascal", forbid_unknown_fields=True
+):
     """New settings for DNS-01. What is left out stays as it is.
 
     Attributes:
@@ -35,7 +40,9 @@ class DnsChange(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
         return f"DnsChange(server={self.server!r}, hook={self.hook!r})"
 
 
-class IssuerChange(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+class IssuerChange(
+    msgspec.Struct, frozen=True, kw_only=True, rename="pascal", forbid_unknown_fields=True
+):
     """New settings of the issuer. What is left out stays as it is.
 
     Attributes:
@@ -72,3 +79,33 @@ class IssuerInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     dns_key_name: str = ""
     dns_hook: str = ""
     dns_wait_seconds: float = 0.0
+
+
+class WireCertificate(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """The certificate of a host.
+
+    Attributes:
+        issuer: where it is to come from: `acme`, `cluster` or `secret`.
+        served: the issuer of the one that is served, which the dates describe; "" for none.
+        state: `valid`, `pending`, `failed` (also a renewal) or `expired`.
+        error: explains every state but `valid`.
+        renews_at: when the next one is issued, or a failed order is repeated.
+        chain: the certificates as PEM; only if the request names the host.
+    """
+
+    host: str
+    issuer: str
+    served: str
+    state: str
+    error: str = ""
+    not_before: str = ""
+    expires_at: str = ""
+    renews_at: str = ""
+    failures: int = 0
+    chain: str = ""
+
+
+class WirePrivateCA(msgspec.Struct, frozen=True, rename="pascal"):
+    """The root certificate of the private CA, as PEM."""
+
+    certificate: str

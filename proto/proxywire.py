@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from proto.issuer import IssuerChange, IssuerInfo, WireCertificate
+
 PROXY_PATH = "/proxy/v1"
 ROUTES_PATH = "/proxy/v1/routes"
 DOMAINS_PATH = "/proxy/v1/domains"
@@ -21,6 +23,7 @@ class ProxySpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
     https_port: int | None = msgspec.field(default=None, name="HTTPSPort")
     trusted_proxies: tuple[str, ...] | None = None
     access_log: bool | None = None
+    issuer: IssuerChange | None = None
 
 
 class WireProxyNode(_Wire, frozen=True, kw_only=True):
@@ -42,6 +45,7 @@ class WireProxy(_Wire, frozen=True, kw_only=True):
     https_port: int = msgspec.field(name="HTTPSPort")
     trusted_proxies: tuple[str, ...]
     access_log: bool
+    issuer: IssuerInfo = IssuerInfo()
     nodes: tuple[WireProxyNode, ...] = ()
 
 
@@ -74,6 +78,7 @@ class WireRoute(_Wire, frozen=True, kw_only=True):
     desired_tasks: int = 0
     error: str = ""
     traffic: WireTraffic = WireTraffic()
+    certificate: WireCertificate | None = None
 
 
 class WireDomain(_Wire, frozen=True, kw_only=True):

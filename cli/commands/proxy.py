@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from cli.commands import common
+from cli.commands import common, issuer_flags
 from cli.errors import CommandError
 from cli.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
@@ -25,6 +25,7 @@ def _status_text(found: Any) -> str:
         ("Node label", found["NodeLabel"] or "none (all nodes)"),
         ("Trusted proxies", ", ".join(found["TrustedProxies"]) or "none"),
         ("Access log", "on" if found["AccessLog"] else "off"),
+        *issuer_flags.issuer_rows(found["Issuer"]),
     ]
     lines = [f"{name + ':':<17}{value}" for name, value in rows]
     lines.append("Nodes:")
@@ -48,6 +49,7 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
     if "trusted-proxy" in flags:
         given = (part for text in flags.many("trusted-proxy") for part in text.split(","))
         body["TrustedProxies"] = [text for text in given if text.strip()]
+    body["Issuer"] = issuer_flags.issuer_change(flags)
     found = console.engine.post(PROXY_PATH, body)
     deadline = console.monotonic + START_SECONDS_MAX
     while any(node["State"] == "pending" for node in found["Nodes"]):
@@ -82,6 +84,7 @@ ENABLE = Spec(
     _enable,
     (
         Flag("access-log", "", "Log each request on the node that receives it"),
+        *issuer_flags.FLAGS,
         Flag("http-port", "uint", "Port for HTTP (default 80)", parse=unsigned),
         Flag("https-port", "uint", "Port for HTTPS (default 443)", parse=unsigned),
         Flag("node-label", "string", 'Run only on nodes with this label, KEY[=VALUE] ("" for all)'),

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from typing import Any
 
 from cli.commands import common
+from cli.commands.certificate import minute_of, warn_about
 from cli.commands.service import fetch
 from cli.flags import Flags
 from cli.program import Console, Spec
@@ -41,6 +42,8 @@ _STATS = Listing(
 
 def _row(route: Any) -> Row:
     rate, errors, latency = traffic_texts(route)
+    certificate = route["Certificate"] or dict.fromkeys(("Issuer", "ExpiresAt", "Error"), "")
+    state = f" ({certificate['State']})" if certificate["Error"] else ""
     return {
         "ID": route["Host"] + route["Path"],
         "Route": route["Host"] + route["Path"],
@@ -51,9 +54,9 @@ def _row(route: Any) -> Row:
         "Port": str(route["Port"] or ""),
         "Options": ",".join(route["Options"]),
         "Tasks": f"{route['HealthyTasks']}/{route['DesiredTasks']}",
-        "Certificate": "",
-        "Expires": "",
-        "Error": route["Error"],
+        "Certificate": certificate["Issuer"] + state,
+        "Expires": minute_of(certificate["ExpiresAt"]),
+        "Error": route["Error"] or certificate["Error"],
         "Rate": rate,
         "Errors": errors,
         "Latency": latency,
@@ -75,7 +78,8 @@ def _stats(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def print_addresses(console: Console, services: Collection[str]) -> None:
-    """Print where the services with these names or IDs answer."""
+    """Print where the services with these names or IDs answer, and wait for their certificates."""
+    hosts = set[str]()
     for route in console.engine.get(ROUTES_PATH):
         if route["ServiceName"] not in services and route["ServiceID"] not in services:
             continue
@@ -86,6 +90,9 @@ def print_addresses(console: Console, services: Collection[str]) -> None:
             )
         else:
             console.line(f"Service {route['ServiceName']} is available at {route['URL']}")
+            if route["Certificate"] and route["Certificate"]["Error"]:
+                hosts.add(route["Host"])
+    warn_about(console, hosts)
 
 
 LIST = Spec(_list, (common.FORMAT,), "[OPTIONS] [SERVICE...]", most=None)

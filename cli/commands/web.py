@@ -6,6 +6,7 @@ import time
 from typing import Any
 
 from cli.commands import common
+from cli.commands.certificate import warn_about
 from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
@@ -13,6 +14,7 @@ from cli.signin.listings import web_text
 from cli.signin.prompts import pem_in
 from cli.views import inspect
 from proto.address import join_port
+from proto.routes import parse_host
 from proto.signin import UI_MISSING, UI_PATH, UI_SETUP_PATH, WEB_PORT_DEFAULT
 
 APPLY_SECONDS_MAX = 30.0
@@ -43,10 +45,14 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
     body = {"Port": flags.get("port", former or WEB_PORT_DEFAULT), "Hosts": flags.many("host")}
     if "cert" in flags:
         body |= {"Certificate": pem_in(flags["cert"]), "Key": pem_in(flags["key"])}
+    if host := flags.text("certificate-for"):
+        body["CertificateFor"] = host
     console.engine.post(_PATH, body)
     if former != body["Port"] and _is_connected_by(console, former):
         console.line(f"The HTTPS port is moving to {body['Port']}.")
         return
+    if host:
+        warn_about(console, {parse_host(host)})
     found = _settled(console)
     console.write(web_text(found))
     _show_ui(console, found)
@@ -65,7 +71,8 @@ def _show_ui(console: Console, found: Any) -> None:
     url = next((row["URL"] for row in opened if row.get("HasUI")), None)
     if url is None:
         return
-    names = (*found["Hosts"], *(found["Certificate"] or {}).get("Hosts", ()))
+    issued = [found["HostCertificate"]["Host"]] if found.get("HostCertificate") else []
+    names = (*issued, *found["Hosts"], *(found["Certificate"] or {}).get("Hosts", ()))
     if host := next((name for name in names if "*" not in name), ""):
         url = f"https://{join_port(host, found['Port'])}"
     console.line(f"Web UI:       {url}{UI_PATH}")
@@ -100,6 +107,11 @@ ENABLE = Spec(
     _enable,
     (
         Flag("cert", "string", "PEM file with the certificate and its issuers (default: root CA)"),
+        Flag(
+            "certificate-for",
+            "string",
+            "Host name whose certificate comes from the proxy",
+        ),
         Flag("host", "list", "Name or address at which clients reach the port", many=True),
         Flag("key", "string", "PEM file with the certificate's private key"),
         Flag(

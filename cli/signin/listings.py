@@ -61,7 +61,12 @@ def web_text(found: Mapping[str, Any]) -> str:
     lines += [f"Hosts:        {', '.join(found['Hosts'])}"] if found["Hosts"] else []
     issuer = own and f"for {', '.join(own['Hosts'])}, expires {own['ExpiresAt']}"
     lines += [f"Certificate:  {issuer or 'issued by the root CA of the swarm'}"]
-    lines += [f"Fingerprint:  {found['Fingerprint']}", "Managers:"]
+    lines += [f"Fingerprint:  {found['Fingerprint']}"]
+    if issued := found.get("HostCertificate"):
+        state = issued["Error"] or f"expires {issued['ExpiresAt']}"
+        lines += [f"For {issued['Host']}:", f" Certificate:  {issued['Issuer']}, {state}"]
+        lines += [f" Fingerprint:  {found['HostFingerprint']}"]
+    lines += ["Managers:"]
     lines += [
         f" {row['Name']}  {row['URL']}  {row['State']}{row['Error'] and ': '}{row['Error']}"
         for row in found["Managers"]

@@ -7,6 +7,7 @@ from typing import Literal
 import msgspec
 from typing_extensions import override
 
+from proto.issuer import WireCertificate
 from proto.signin import WEB_PORT_DEFAULT
 
 
@@ -175,6 +176,7 @@ class WireWebSpec(_Request, frozen=True):
     hosts: tuple[str, ...] = ()
     certificate: str = ""
     key: str = ""
+    certificate_for: str = ""
 
 
 class WireWebNode(_Wire, frozen=True):
@@ -215,3 +217,5 @@ class WireWeb(_Wire, frozen=True):
     certificate: WireWebCertificate | None
     managers: tuple[WireWebManager, ...]
     has_administrator: bool = False
+    host_certificate: WireCertificate | None = None
+    host_fingerprint: str = ""

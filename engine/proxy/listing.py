@@ -7,11 +7,14 @@ from collections.abc import Iterator, Mapping
 
 from aiohttp import web
 
+from engine.gate.rights import rights_of
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
-from engine.requests import backend_of, json_response
+from engine.proxy.certificates import certificate_to_json
+from engine.requests import CLOCK, backend_of, json_response
 from manager.control.service_changes import status_of
 from manager.dispatcher.mesh import is_serving
+from manager.proxy.certificates import certificate_statuses
 from manager.proxy.table import Claim, proxy_settings, route_table
 from manager.store import View
 from proto.ids import ServiceID
@@ -37,9 +40,12 @@ def _traffic_to_json(traffic: Traffic) -> WireTraffic:
     )
 
 
-def _rows(view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]]) -> Iterator[WireRoute]:
+def _rows(
+    view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]], now: float, *, is_admin: bool
+) -> Iterator[WireRoute]:
     """Describe the routes of the services that are keys of `traffic`."""
     settings, table = proxy_settings(view), route_table(view)
+    statuses = certificate_statuses(view, table, now)
     claims: dict[ServiceID, list[Claim]] = {}
     for claim in table.claims:
         claims.setdefault(claim.service_id, []).append(claim)
@@ -51,6 +57,7 @@ def _rows(view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]]) -> Ite
             if route is None:
                 yield WireRoute(service_id=service.id, service_name=service.spec.name, error=error)
                 continue
+            status = None if error else statuses.get(route.host)
             yield WireRoute(
                 host=route.host,
                 path=route.path,
@@ -62,6 +69,9 @@ def _rows(view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]]) -> Ite
                 healthy_tasks=healthy,
                 desired_tasks=desired,
                 error=error,
+                certificate=None
+                if status is None
+                else certificate_to_json(status, is_admin=is_admin),
                 traffic=_traffic_to_json(traffic[service.id].get(route.name, Traffic())),
             )
 
@@ -78,5 +88,6 @@ async def list_routes(request: web.Request) -> web.StreamResponse:
         for service in services
         if not names or not names.isdisjoint((service.id, service.spec.name))
     }
-    rows = await asyncio.to_thread(list, _rows(view, traffic))
+    now, is_admin = request.app[CLOCK].wall(), rights_of(request).is_admin
+    rows = await asyncio.to_thread(list, _rows(view, traffic, now, is_admin=is_admin))
     return json_response(sorted(rows, key=lambda row: (row.host, row.path, row.service_name)))

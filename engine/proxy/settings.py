@@ -9,6 +9,7 @@ from engine.requests import attempt_of, backend_of, body_decoder, flag, json_res
 from engine.routes.access.common import transact, view_of
 from manager.control import proxy
 from manager.proxy.table import proxy_settings
+from manager.proxy.tls.settings import issuer_info
 from manager.store import View
 from proto.collections import is_within
 from proto.errors import NotFoundError
@@ -40,6 +41,7 @@ def _to_json(view: View) -> WireProxy:
         https_port=settings.https_port,
         trusted_proxies=settings.trusted,
         access_log=settings.has_access_log,
+        issuer=issuer_info(view),
         nodes=tuple(sorted(map(_node_to_json, nodes), key=lambda node: node.name)),
     )
 

@@ -11,6 +11,7 @@ from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import SWARM, listed
 from engine.requests import body_decoder
 from engine.routes.lazy import lazy
+from proto.issuer import CA_PATH, CERTIFICATES_PATH, WireCertificate, WirePrivateCA
 from proto.proxywire import (
     DOMAINS_PATH,
     PROXY_PATH,
@@ -22,6 +23,7 @@ from proto.proxywire import (
 )
 
 _SETTINGS = "engine.proxy.settings"
+_CERTIFICATES = "engine.proxy.certificates"
 _BODY_BYTES_MAX = 256 * 1024
 _FORCE = {"force": "Also if routes stop being served because of it."}
 
@@ -62,6 +64,33 @@ ROUTES = (
             query={"service": "Only the routes of these services: names or IDs, with commas."},
             response=list[WireRoute],
         ),
+    ),
+    Route(
+        *("GET", CERTIFICATES_PATH, lazy(_CERTIFICATES, "list_certificates")),
+        *("service.list", listed("service")),
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            "List the certificates of routes, without their keys.",
+            query={"host": "Only that of this host, with its chain; repeatable."},
+            response=list[WireCertificate],
+        ),
+    ),
+    Route(
+        *("POST", f"{CERTIFICATES_PATH}/renew", lazy(_CERTIFICATES, "renew")),
+        *("certificate.renew", SWARM),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audited_query=("host",),
+        doc=Doc(
+            "Replace the certificate of a host, or repeat its failed order.",
+            query={"host": "The host."},
+            status=202,
+        ),
+    ),
+    Route(
+        *("GET", CA_PATH, lazy(_CERTIFICATES, "read_ca"), "certificate.read-ca", SWARM),
+        consistency=Consistency.FRESH,
+        doc=Doc("Return the root certificate of the proxy's private CA.", response=WirePrivateCA),
     ),
     Route(
         *("GET", DOMAINS_PATH, lazy(_SETTINGS, "list_domains"), "domain.list", listed("domain")),

@@ -22,6 +22,7 @@ from pki.identity import Credentials
 from proto.address import ip_of, join_port
 from proto.errors import InUseError, SwarmError, reason_of
 from proto.objects import WebSettings
+from proto.proxy import HostCertificate
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -60,11 +61,20 @@ class WebPort:
         self._peers = peers
         self._state = state
         self._settings = WebSettings()
+        self._certificate: HostCertificate | None = None
         self._listener: TlsListener | None = None
 
-    async def apply(self, settings: WebSettings | None) -> None:
-        """Follow the settings. After a failure, which the state reports, call this again."""
+    async def apply(
+        self, settings: WebSettings | None, certificate: HostCertificate | None = None
+    ) -> None:
+        """Follow the settings. After a failure, which the state reports, call this again.
+
+        `certificate` is that for the settings' `certificate_host`, once it is issued.
+        """
         state = self._state
+        if certificate != self._certificate:
+            self._certificate = certificate
+            self.reload()
         if settings is None or settings.port != state.port:
             await self.close()
         if settings is None or (settings.version == state.version and not state.error):
@@ -122,7 +132,10 @@ class WebPort:
 
     def _certify(self, asked: Sequence[str]) -> Credentials | None:
         """Issue a certificate for the name that a client asks for, or for this node's addresses."""
-        hosts = self._settings.hosts
+        hosts, issued = self._settings.hosts, self._certificate
+        if issued is not None and [*asked] == [issued.host]:
+            chain_pem, key_pem = issued.chain_pem.encode(), issued.key_pem.encode()
+            return replace(self._peers.credentials(), certificate_pem=chain_pem, key_pem=key_pem)
         if self._settings.certificate_pem:
             return None
         if all(ip_of(host) is not None for host in asked):

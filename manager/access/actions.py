@@ -35,6 +35,7 @@ OPEN = _actions(
     session="prepare create setup",
     vulndb="inspect",
     domain="list",
+    certificate="read-ca",
 )
 """Every authenticated caller has these. Their handlers show only what the caller may see."""
 
@@ -69,6 +70,7 @@ ADMIN_ONLY = _actions(
     vulndb="update",
     proxy="inspect enable disable",
     domain="assign remove",
+    certificate="renew",
 )
 """No role can have these, because they give control of the cluster or show all of it."""
 

@@ -8,9 +8,11 @@ import msgspec
 
 from manager.control.access.collections import find_collection
 from manager.proxy.table import proxy_settings, route_table
+from manager.proxy.tls.settings import configure_issuer
 from manager.store import Transaction
 from proto.address import PORT_MAX
 from proto.errors import InvalidError, NotFoundError, PreconditionError
+from proto.issuer import IssuerChange
 from proto.objects import DomainAssignment, ProxySettings
 from proto.proxywire import ProxySpec
 from proto.routes import ALLOWED_MAX, parse_host, parse_network
@@ -47,6 +49,7 @@ def enable(tx: Transaction, spec: ProxySpec) -> ProxySettings:
         raise InvalidError("the proxy needs different ports for HTTP and HTTPS")
     if settings.node_label and not _NODE_LABEL.fullmatch(settings.node_label):
         raise InvalidError(f"node label {quoted(settings.node_label)} is not KEY or KEY=VALUE")
+    configure_issuer(tx, spec.issuer or IssuerChange())
     return tx.create(settings) if former is None else tx.update(settings)
 
 

@@ -20,7 +20,7 @@ from proto.errors import NotLeaderError, SwarmError, reason_of
 from proto.examination import MachineExamination, MachineReport
 from proto.ids import NodeID
 from proto.levels import MACHINE_CHECKS_LEVEL
-from proto.objects import OVERLAY, Node
+from proto.objects import OVERLAY, Node, PrivateCA
 
 CHECKS_MAX = 64
 """How many checks of one node are shown; a hostile one could send any number."""
@@ -87,6 +87,7 @@ async def check_cluster(
         *cluster.security_checks(view),
         *cluster.growth_checks(view),
         *image_checks(view),
+        *await _certificate_checks(view, clock.wall()),
         *port_checks(view),
         *log_shipper_checks(service.spec for service in view.services),
         *or_else_ok(
@@ -94,6 +95,14 @@ async def check_cluster(
         ),
         *(msgspec.structs.replace(one, nodes=cluster.names_of(on)) for one, on in shared.items()),
     ]
+
+
+async def _certificate_checks(view: View, now: float) -> list[Check]:
+    if not len(view.table(PrivateCA)):
+        return []
+    from manager.proxy.tls.reports import certificate_checks  # noqa: PLC0415 -- only with a proxy
+
+    return await asyncio.to_thread(certificate_checks, view, now)
 
 
 async def _of_node(node: Node, examine: Examine, clock: Clock) -> list[Check]:

@@ -55,6 +55,7 @@ class CertificateStatus(msgspec.Struct, frozen=True, kw_only=True):
         served: the issuer of the one that is served, which the dates describe; "" for none.
         state: `failed` also if the renewal of a valid certificate has failed.
         message: explains every state but `valid`.
+        reason: of a failure: that of `AcmeRetry`, `secret` or `settings`.
         renew_at: when the next certificate is issued, or the next attempt begins.
     """
 
@@ -63,6 +64,7 @@ class CertificateStatus(msgspec.Struct, frozen=True, kw_only=True):
     served: str = ""
     state: State = "pending"
     message: str = ""
+    reason: str = ""
     not_before: float = 0.0
     not_after: float = 0.0
     renew_at: float = 0.0
@@ -91,12 +93,16 @@ def sources_of(view: View, table: RouteTable) -> dict[str, Source]:
                 named[host] = _named_source(view, settings, host, options)
     is_on = proxy_settings(view) is not None
     hosts = [route.host for route in table.routes.values()] if is_on else []
-    if view.web_settings is not None and view.web_settings.certificate_host:
-        hosts.append(view.web_settings.certificate_host)
-    return {host: named.get(host) or default_source(settings, host) for host in hosts}
+    sources = {host: named.get(host) or _default_source(settings, host) for host in hosts}
+    # No route may choose the certificate of the managers' port.
+    if view.web_settings is not None and (host := view.web_settings.certificate_host):
+        sources[host] = _default_source(settings, host)
+        if sources[host].issuer == ACME and not is_on and not settings.uses_dns(host):
+            sources[host] = Source(ACME, "HTTP-01 needs the proxy: run swarm proxy enable")
+    return sources
 
 
-def default_source(settings: IssuerSettings, host: str) -> Source:
+def _default_source(settings: IssuerSettings, host: str) -> Source:
     """Return the source for a host whose routes name none."""
     is_private = "." not in host.removeprefix("*.") or host.endswith(_PRIVATE_SUFFIXES)
     if settings.default == CLUSTER or (is_private and settings.directory == LETS_ENCRYPT):
@@ -158,26 +164,32 @@ def certificate_statuses(view: View, table: RouteTable, now: float) -> dict[str,
 def _status(view: View, host: str, source: Source, now: float) -> CertificateStatus:
     status = CertificateStatus(host=host, issuer=source.issuer, message="it is being issued")
     if (served := served_for(view, host, source)) is not None:
-        is_managed = isinstance(served, ManagedCertificate)
+        row = served if isinstance(served, ManagedCertificate) else None
         status = replace(
             status,
-            served=served.issuer if is_managed else SUPPLIED,
+            served=row.issuer if row else SUPPLIED,
             state="valid",
             message="",
             not_before=served.not_before,
             not_after=served.not_after,
-            renew_at=served.renew_at if is_managed else 0.0,
+            renew_at=row.renew_at if row else 0.0,
             chain_pem=served.chain_pem,
         )
     if source.problem:
-        status = replace(status, state="failed", message=source.problem, renew_at=0.0)
+        reason = SUPPLIED if source.issuer == SUPPLIED else "settings"
+        status = replace(
+            status, state="failed", message=source.problem, reason=reason, renew_at=0.0
+        )
     elif source.issuer == ACME:
         status = _with_order(view, status)
+    elif status.served == CLUSTER and not status.renew_at:
+        status = replace(status, state="pending", message="it is being issued")
     if status.served and status.not_after <= now:
         message = ": ".join(filter(None, ("the certificate has expired", status.message)))
         return replace(status, state="expired", message=message)
     if status.served == SUPPLIED and now < status.not_before:
-        return replace(status, state="failed", message="the certificate is not valid yet")
+        message = "the certificate is not valid yet"
+        return replace(status, state="failed", message=message, reason=SUPPLIED)
     if status.served == CLUSTER != source.issuer:
         note = "a certificate of the private CA is served meanwhile"
         return replace(status, message=f"{status.message}; {note}")
@@ -198,7 +210,13 @@ def _with_order(view: View, status: CertificateStatus) -> CertificateStatus:
         if retry.error and is_present:
             what = "the renewal" if row.chain_pem else "the order"
             message = f"{what} has failed: {retry.error}"
-            return replace(status, state="failed", message=message, failures=retry.failures)
+            return replace(
+                status,
+                state="failed",
+                message=message,
+                reason=retry.reason,
+                failures=retry.failures,
+            )
     if is_due:
         return replace(status, state="pending", message="it is being ordered")
     return status

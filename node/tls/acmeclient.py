@@ -16,12 +16,15 @@ from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
 from typing import Any
 
-import josepy
+import josepy.errors
 import msgspec
 import requests
 from acme import client, errors, messages
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from josepy.interfaces import JSONDeSerializable
+from josepy.jwa import ES256
+from josepy.jwk import JWKEC
 from typing_extensions import override
 
 from node.tls.messages import (
@@ -54,6 +57,7 @@ class _Problem(msgspec.Struct):
     type: str = ""
     detail: str = ""
 
+    @override
     def __str__(self) -> str:
         return f"{self.detail or 'no reason given'} ({self.type.rpartition(':')[2] or 'unknown'})"
 
@@ -95,7 +99,7 @@ class _Renewal(msgspec.Struct, rename="camel"):
     suggested_window: _Window
 
 
-class _Payload(josepy.JSONDeSerializable):
+class _Payload(JSONDeSerializable):
     """Any JSON object, in the form that `acme` signs."""
 
     def __init__(self, members: dict[str, Any]) -> None:
@@ -146,9 +150,9 @@ class _Client:
 
     def __init__(self, job: Job, report: Callable[[Message], None]) -> None:
         self._job, self._report = job, report
-        self._key = josepy.JWKEC.load(job.account.key_pem.encode())
+        self._key = JWKEC.load(job.account.key_pem.encode())
         self._net = client.ClientNetwork(
-            self._key, alg=josepy.ES256, user_agent="swarmd", timeout=REQUEST_SECONDS_MAX
+            self._key, alg=ES256, user_agent="swarmd", timeout=REQUEST_SECONDS_MAX
         )
         self._net.session.hooks["response"].append(self._note)
         self._directory = _Directory("", "", "")
@@ -348,5 +352,11 @@ def do_job(job: Job, report: Callable[[Message], None]) -> Result:
     acme = _Client(job, report)
     try:
         return acme.run()
-    except (ProviderError, OSError, errors.Error, josepy.Error, msgspec.DecodeError) as error:
+    except (
+        ProviderError,
+        OSError,
+        errors.Error,
+        josepy.errors.Error,
+        msgspec.DecodeError,
+    ) as error:
         return acme.failure(error)

@@ -19,6 +19,7 @@ import dns.update
 
 from proto.address import split_port
 from proto.errors import ProviderError, reason_of
+from proto.issuer import HOOK_OUTPUT
 from proto.objects.tls import DnsSettings
 from proto.text import printable
 
@@ -118,5 +119,5 @@ def _run_hook(hook: str, *arguments: str) -> None:
             output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_BYTES_MAX))
             text = printable(output.read(_OUTPUT_BYTES_MAX).decode(errors="replace").strip())
             raise ProviderError(
-                f"the DNS hook {hook} exited with code {code}{text and f': {text}'}"
+                f"the DNS hook {hook} exited with code {code}{text and HOOK_OUTPUT}{text}"
             )

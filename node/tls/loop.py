@@ -17,12 +17,12 @@ import structlog
 from manager.proxy import certificates, table
 from manager.proxy.certificates import Source, managed, sources_of
 from manager.proxy.tls import privateca, upkeep
-from manager.proxy.tls.settings import acme_account, ensure_ca, issuer_settings, private_ca
+from manager.proxy.tls.settings import acme_account, issuer_settings, private_ca
 from manager.store import Store
 from manager.store.watch import Resync, Watch
 from node.tls.child import run_job
 from node.tls.messages import Failed, Job, Ordered, Result
-from node.tls.outcomes import record
+from node.tls.outcomes import ERROR_CHARACTERS_MAX, record
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.issuer import ACME
@@ -99,7 +99,8 @@ class CertificateKeeper:
         sources = sources_of(view, self._table)
         due = upkeep.private_hosts_due(view, sources, now)
         for start in range(0, len(due), ISSUED_AT_ONCE):
-            ca = private_ca(store.view()) or await store.update(ensure_ca)
+            ca = private_ca(view)
+            assert ca is not None, "this module is loaded once there is one"
             hosts = due[start : start + ISSUED_AT_ONCE]
             await store.batch(await asyncio.to_thread(privateca.issue, ca, hosts, now), upkeep.put)
         if untidy := upkeep.untidy_ids(store.view(), sources, now):
@@ -130,7 +131,9 @@ class CertificateKeeper:
             await self._store.update(lambda tx: record(tx, job, message))
             if isinstance(message, Failed):
                 log.warning(
-                    "acme_request_failed", host=host, error=printable(message.message, 1000)
+                    "acme_request_failed",
+                    host=host,
+                    error=printable(message.message, ERROR_CHARACTERS_MAX),
                 )
             else:
                 log.info("acme_step_finished", host=host, step=type(message).__name__)

@@ -49,12 +49,13 @@ def record(tx: Transaction, job: Job, message: Result | Ordered) -> None:
 
 
 def _retry(retry: AcmeRetry, job: Job, failed: Failed, now: float) -> AcmeRetry:
+    reason = "rejected" if failed.is_final else "unavailable"
     return schedule.after_failure(
         retry,
         job.settings,
         now,
         error=printable(failed.message, ERROR_CHARACTERS_MAX),
-        is_rejected=failed.is_final or failed.is_rate_limit,
+        reason="rate_limited" if failed.is_rate_limit else reason,
         retry_seconds=failed.retry_seconds,
     )
 

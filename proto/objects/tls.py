@@ -81,6 +81,7 @@ class AcmeRetry(Stored, frozen=True):
         retry_at: the end of the backoff, which new settings or a user can cut short.
         blocked_until: the end of the server's `Retry-After`, which nobody can.
         directory: the server that sent it.
+        reason: `rate_limited`, `rejected` or `unavailable`.
     """
 
     failures: int = 0
@@ -89,6 +90,7 @@ class AcmeRetry(Stored, frozen=True):
     retry_at: float = 0.0
     blocked_until: float = 0.0
     directory: str = ""
+    reason: str = ""
 
 
 class AcmeAccount(Stored, frozen=True):

@@ -27,6 +27,7 @@ from manager.control.signin.providers import find_provider, is_https_url, is_loo
 from manager.control.signin.setup import check_setup, complete_setup, has_administrator
 from manager.control.signin.tokens import NewToken, remove_token
 from manager.control.signin.web import operator_anchor_pem
+from manager.proxy.tls.webport import web_anchor_pem
 from manager.store import Transaction, View
 from proto.errors import (
     DeniedError,
@@ -68,6 +69,11 @@ async def options(request: web.Request) -> web.StreamResponse:
     anchors = operator_anchor_pem(view.web_settings) or root_certificates_pem(
         view.require_cluster()
     )
+    if (
+        view.web_settings
+        and view.web_settings.certificate_host == request.host.lower().partition(":")[0]
+    ):
+        anchors = web_anchor_pem(view, request.app[CLOCK].wall()) or anchors
     rows = sorted(view.providers, key=lambda row: row.name)
     choices = tuple(wire.WireChoice(row.name, row.kind) for row in rows)
     needs_setup = bool(view.web_settings and view.web_settings.setup_digest)

@@ -12,6 +12,7 @@ from aiohttp import web
 from engine.convert import signin as wire
 from engine.gate.call import CALL
 from engine.leader import LeaderSession
+from engine.proxy.certificates import certificate_to_json
 from engine.requests import CLOCK, PEERS, RNG, backend_of, body_decoder, json_response
 from engine.routes.signin import WEB_NODE_PATH
 from engine.signin.port import check_port_free
@@ -21,6 +22,7 @@ from engine.webstate import WEB
 from manager.allocator.ports import check_port_unused
 from manager.control.signin import web as stored
 from manager.control.signin.setup import has_administrator, offer_setup
+from manager.proxy.tls.webport import web_anchor_pem, web_status
 from pki.contexts import server_context
 from pki.identity import Credentials
 from proto.address import join_port, split_port
@@ -47,6 +49,8 @@ async def enable(request: web.Request) -> web.StreamResponse:
         chain_pem=asked.certificate,
         key_pem=asked.key,
     )
+    if asked.certificate_for:
+        settings = stored.with_certificate_host(view, settings, asked.certificate_for)
     if view.web_settings is None or view.web_settings.port != settings.port:
         check_port_unused(view, settings.port)  # Its errors say more than that of a bind.
         check_port_free(request.app[WEB], settings.port)
@@ -111,6 +115,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
             rfc3339(leaf.not_valid_after_utc.timestamp()),
         )
     anchor = stored.operator_anchor_pem(settings) or view.require_cluster().root_ca_certificate_pem
+    now = request.app[CLOCK].wall()
+    status, host_anchor = web_status(view, now), web_anchor_pem(view, now)
     managers = tuple(_described(*pair, settings) for pair in zip(nodes, states, strict=True))
     return json_response(
         wire.WireWeb(
@@ -121,6 +127,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
             certificate=certificate,
             managers=managers,
             has_administrator=has_administrator(view),
+            host_certificate=None if status is None else certificate_to_json(status, is_admin=True),
+            host_fingerprint=host_anchor and fingerprint_of(host_anchor),
         )
     )
 

@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from manager.allocator.ports import check_port_unused
 from manager.authority.clients import is_host_to_certify
 from manager.authority.issue import signer_of
-from manager.store import Transaction
+from manager.store import Transaction, View
 from pki.chain import check_key, extension_of, is_issued_by, load_certificates, to_pem
 from proto.address import ip_of
 from proto.errors import InvalidError, PreconditionError
-from proto.objects import Cluster, WebSettings
+from proto.objects import Cluster, PrivateCA, WebSettings
+from proto.routes import parse_host
 from proto.text import quoted
 
 WEB_HOSTS_MAX = 16
@@ -61,6 +62,23 @@ def web_settings(
     )
 
 
+def with_certificate_host(view: View, settings: WebSettings, name: str) -> WebSettings:
+    """Return the settings with a name for which the proxy's issuer provides the certificate.
+
+    Raises:
+        InvalidError: it is not a host name, or the settings have a certificate.
+        PreconditionError: the proxy has never been enabled.
+    """
+    host = parse_host(name)
+    if host.startswith("*"):
+        raise InvalidError("--certificate-for needs a host name, not a wildcard")
+    if settings.certificate_pem:
+        raise InvalidError("specify either --cert or --certificate-for, not both")
+    if not len(view.table(PrivateCA)):
+        raise PreconditionError("--certificate-for needs an issuer: run swarm proxy enable first")
+    return replace(settings, certificate_host=host)
+
+
 def _check_chain(chain: Sequence[x509.Certificate], hosts: Sequence[str], now: float) -> None:
     begin, end = chain[0].not_valid_before_utc, chain[0].not_valid_after_utc
     if not begin.timestamp() <= now < end.timestamp():
@@ -100,8 +118,16 @@ def operator_anchor_pem(settings: WebSettings | None) -> str:
 
 def public_host(settings: WebSettings) -> str:
     """Return the name at which clients reach the port; "" if they use a manager's address."""
+    # Bundles pin their CAs, and that of `certificate_host` can change with each renewal.
     certified = [host for leaf in operator_chain(settings)[:1] for host in certified_hosts(leaf)]
-    return next((host for host in (*settings.hosts, *certified) if "*" not in host), "")
+    return next(
+        (
+            host
+            for host in (*settings.hosts, *certified)
+            if "*" not in host and host != settings.certificate_host
+        ),
+        "",
+    )
 
 
 def enable_web(tx: Transaction, settings: WebSettings) -> None:

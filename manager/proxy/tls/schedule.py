@@ -64,12 +64,12 @@ def after_failure(
     now: float,
     *,
     error: str,
-    is_rejected: bool = False,
+    reason: str,
     retry_seconds: float = 0.0,
 ) -> AcmeRetry:
     """Count a failure with these settings; `retry_seconds` is the server's `Retry-After`."""
     failures = retry.failures if retry.settings_version == settings.version else 0
-    steps = REJECTED_SECONDS if is_rejected else INTERRUPTED_SECONDS
+    steps = INTERRUPTED_SECONDS if reason == "unavailable" else REJECTED_SECONDS
     backoff = 0 if retry_seconds and not failures else steps[min(failures, len(steps) - 1)]
     blocked_until = now + min(retry_seconds, RETRY_AFTER_SECONDS_MAX) if retry_seconds else 0.0
     return AcmeRetry(
@@ -79,6 +79,7 @@ def after_failure(
         now + backoff,
         max(blocked_until, blocked_time(retry, settings)),
         settings.directory,
+        reason,
     )
 
 

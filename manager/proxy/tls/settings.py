@@ -13,7 +13,7 @@ from manager.proxy.tls.privateca import create_ca
 from manager.store import Transaction, View
 from pki.chain import key_to_pem, load_certificates, new_key, to_pem
 from proto.address import ip_of, join_port, split_port
-from proto.errors import DeniedError, InvalidError
+from proto.errors import InvalidError
 from proto.issuer import ACME, LETS_ENCRYPT, DnsChange, IssuerChange, IssuerInfo
 from proto.objects.tls import (
     ACME_ACCOUNT_ID,
@@ -76,17 +76,14 @@ def issuer_info(view: View) -> IssuerInfo:
     )
 
 
-def configure_issuer(tx: Transaction, change: IssuerChange, *, is_admin: bool) -> None:
-    """Store new settings.
+def configure_issuer(tx: Transaction, change: IssuerChange) -> None:
+    """Store new settings, for an administrator only: the hook runs as root on the leader.
 
     Raises:
         InvalidError: a value is malformed, or the values do not fit together.
-        DeniedError: the hook is changed by a caller who is not an administrator.
     """
     old = issuer_settings(tx)
     new = changed_settings(old, change)
-    if new.dns.hook != old.dns.hook and not is_admin:
-        raise DeniedError("only administrators can change the DNS hook, which runs as root")
     ensure_ca(tx)
     if old.id in tx.table(IssuerSettings):
         tx.update(new)

@@ -84,9 +84,7 @@ def acme_agenda(view: View, sources: Mapping[str, Source], now: float) -> list[D
         if source != Source(ACME) or row is None or account is None:
             continue
         due = Due(schedule.order_time(row, settings, account), host, is_order=True)
-        if not settings.uses_dns(host):
-            if proxy is None:
-                continue
+        if proxy is not None and not settings.uses_dns(host):
             changed_at = max(proxy.updated_at, settings.updated_at)
             if changed_at <= now:
                 due = replace(due, at=max(due.at, changed_at + SETTLE_SECONDS))
