@@ -113,7 +113,8 @@ def _store(engine: Engine, name: str, user: str, trusted: trust.Trusted, seconds
     stem = re.sub(r"[^A-Za-z0-9]+", "-", user).strip("-")[:40]
     client = f"{stem or 'user'}-login-{secrets.token_hex(4)}"
     answer, files = certified(engine, client, seconds, {"IsSession": True})
-    if answer.get("WebCA"):  # The port has the operator's certificate.
+    # The port has the operator's certificate, or one of the proxy's issuer for this host.
+    if answer.get("WebCA") or f"//{answer.get('WebHost', '')}:" in engine.host.lower():
         del files["ca.pem"]
         files |= {"ca.pem": trusted.ca_pem.encode()} if trusted.ca_pem else {}
     context = contexts.made(name, engine.host, files, description=_description(user))

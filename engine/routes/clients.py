@@ -80,7 +80,8 @@ class _WireClient(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
 class _WireIssued(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     """A new certificate and the root certificates, in PEM.
 
-    `WebCA` verifies the HTTPS port if that has the operator's certificate.
+    `WebCA` verifies the HTTPS port if that has the operator's certificate. `WebHost` is the name
+    for which that port has a certificate of the proxy's issuer.
     """
 
     i_d: str
@@ -89,6 +90,7 @@ class _WireIssued(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
     user: str = ""
     expires_at: str = ""
     web_c_a: str = ""
+    web_host: str = ""
 
 
 def _account_name(request: web.Request, account_id: str) -> str:
@@ -160,7 +162,9 @@ async def create(request: web.Request) -> web.StreamResponse:
     pems = issued.certificate_pem.decode("ascii"), issued.roots_pem.decode("ascii")
     user = _account_name(request, issued.account_id)
     expiry = rfc3339(issued.valid_until) if user else ""
-    return json_response(_WireIssued(issued.id, *pems, user, expiry, _web_ca(request)), 201)
+    view = state_of(request)
+    host = view.web_settings.certificate_host if view and view.web_settings else ""
+    return json_response(_WireIssued(issued.id, *pems, user, expiry, _web_ca(request), host), 201)
 
 
 def _web_ca(request: web.Request) -> str:

@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from manager.access.caller import rights_in
 from manager.proxy import domains
 from manager.proxy.htpasswd import read_users
-from manager.proxy.table import Claim, claims_of, conflict, secret_of
+from manager.proxy.table import Claim, claims_of, conflict, content_of, secret_of
+from manager.proxy.tls.supplied import read_supplied
 from manager.store import View
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.ids import ServiceID
@@ -37,6 +38,8 @@ def admit_routes(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> N
         if claim.error and (_name(claim), claim.error) not in known:
             prefix = f"route {claim.route.name}: " if claim.route else ""
             raise InvalidError(prefix + claim.error)
+    if problems := _certificate_problems(view, spec) - _certificate_problems(view, former):
+        raise InvalidError(min(problems))
 
 
 def refuse_conflicts(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> None:
@@ -90,6 +93,36 @@ def check_password_file(view: View, file: File, data: bytes) -> None:
                     f"secret {file.spec.name} has the passwords of a route: {error.message}"
                 ) from None
             return
+
+
+def check_certificate_file(view: View, file: File, data: bytes) -> None:
+    """Reject a new content of a secret that has both the certificate and the key of a route.
+
+    If these are in two secrets, they cannot fit while only one has been updated.
+
+    Raises:
+        InvalidError: it cannot be served.
+    """
+    for service, route in routes_using(view, file):
+        names = {route.options.certificate, route.options.key or route.options.certificate}
+        if all(secret_of(view, service.spec, name) == file for name in names):
+            if problem := read_supplied(data, data).problem:
+                raise InvalidError(
+                    f"secret {file.spec.name} has the certificate of a route: {problem}"
+                )
+            return
+
+
+def _certificate_problems(view: View, spec: ServiceSpec | None) -> set[str]:
+    problems = set()
+    for claim in _claims(view, spec):
+        if claim.route and not claim.error and (name := claim.route.options.certificate):
+            names = (name, claim.route.options.key or name)
+            found = read_supplied(*(content_of(view, claim.secrets[name].id) for name in names))
+            if problem := found.problem_for(claim.route.host):
+                secrets = " and ".join(map(quoted, dict.fromkeys(names)))
+                problems.add(f"route {claim.route.name}: secret {secrets}: {problem}")
+    return problems
 
 
 def _check_rights(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> None:

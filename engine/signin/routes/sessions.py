@@ -69,10 +69,8 @@ async def options(request: web.Request) -> web.StreamResponse:
     anchors = operator_anchor_pem(view.web_settings) or root_certificates_pem(
         view.require_cluster()
     )
-    if (
-        view.web_settings
-        and view.web_settings.certificate_host == request.host.lower().partition(":")[0]
-    ):
+    host = request.host.lower().partition(":")[0]
+    if view.web_settings and view.web_settings.certificate_host == host:
         anchors = web_anchor_pem(view, request.app[CLOCK].wall()) or anchors
     rows = sorted(view.providers, key=lambda row: row.name)
     choices = tuple(wire.WireChoice(row.name, row.kind) for row in rows)
