@@ -18,6 +18,8 @@ nav:
       - services.md
       - stacks.md
       - networking.md
+      - proxy.md
+      - certificates.md
       - secrets.md
       - volumes.md
       - images.md

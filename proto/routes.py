@@ -22,6 +22,8 @@ ROUTE_LABEL = "swarm.route"
 
 ROUTES_MAX = 1000
 """How many routes one service may have."""
+PORTS_MAX = 16
+"""How many different container ports the routes of one service may name."""
 ALLOWED_MAX = 100
 """How many `allow` options one route may have."""
 PATH_CHARACTERS_MAX = 200
@@ -124,6 +126,8 @@ def read_routes(labels: Mapping[str, str]) -> tuple[tuple[Route, ...], tuple[str
             routes.setdefault(route.name, route)
         if len(routes) > ROUTES_MAX:
             return (), (f"the service has more than {ROUTES_MAX} routes",)
+    if len({route.port for route in routes.values()}) > PORTS_MAX:
+        return (), (f"the routes of the service name more than {PORTS_MAX} different ports",)
     return tuple(routes.values()), tuple(errors)
 
 

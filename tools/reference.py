@@ -59,6 +59,7 @@ These labels have a syntax of their own:
 | `swarm.depends.on` | `db=healthy,cache` | [Startup order](services.md#startup-order) |
 | `swarm.job.schedule` | `*/5 * * * *` | The schedule of a [cron job](services.md#cron-jobs) |
 | `swarm.job.zone` | `Europe/Berlin` | The time zone of that schedule |
+| `swarm.route`, `swarm.route.NAME` | `example.com:8000` | [HTTPS routes](proxy.md#routes) |
 | `swarm.update.steps` | `1,pause,50%` | [Updating in steps](services.md#updating-in-steps) |
 
 [Devices and privileges](services.md#devices-and-privileges) and
@@ -119,6 +120,8 @@ def _labels() -> Iterator[str]:
                 values = f"{rule.default_seconds:.0f}s, up to {rule.seconds_max:.0f}s"
             case choices.Count(_, default, least, most):
                 values = f"{default}, from {least} to {most}"
+            case choices.Percentage():
+                values = f"{rule.default_percent:g}%, up to 100%"
             case _:
                 values = "not set"
         yield f"| `{rule.label}` | {values} | {_cell(rule.meaning)} |"

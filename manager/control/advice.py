@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from manager.proxy.overlap import has_gap
 from proto.objects import NANOSECONDS, ServiceSpec
 from proto.routes import ROUTE_LABEL, route_labels
 from proto.selinux import LABEL_WARNING, selinux_label
@@ -15,6 +16,11 @@ def warnings_about(spec: ServiceSpec) -> list[str]:
         warnings.append(
             f"service {spec.name} has no route: {ROUTE_LABEL} is a label of its containers, but "
             "has to be one of the service (deploy.labels in a compose file)"
+        )
+    if has_gap(spec):
+        warnings.append(
+            f"service {spec.name} will fail requests during updates, which stop all its tasks at "
+            "once: use the update order start-first, or more replicas"
         )
     return warnings
 

@@ -34,6 +34,7 @@ from manager.orchestrator.canary import keeps_versions, present_step, room_in_st
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.holdups import draining_slots, stuck_tasks
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
+from manager.proxy.overlap import starts_first
 from proto.choices import UPDATE_TIMEOUT, VOLUME_WRITERS, has_canary
 from proto.objects import (
     NANOSECONDS,
@@ -68,10 +69,13 @@ def is_dirty(draft: Draft, task: Task) -> bool:
 
 def config_of(service: Service) -> UpdateConfig:
     """Return the update settings of a service; during a rollback those for rollbacks."""
+    return _given_config(service) or UpdateConfig()
+
+
+def _given_config(service: Service) -> UpdateConfig | None:
     state = _state(service)
     is_rollback = state is not None and state.is_rollback
-    config = service.spec.rollback if is_rollback else service.spec.update
-    return config or UpdateConfig()
+    return service.spec.rollback if is_rollback else service.spec.update
 
 
 def is_start_first(service: Service) -> bool:
@@ -79,7 +83,7 @@ def is_start_first(service: Service) -> bool:
 
     If both would write to a volume that only one may have, it does not, whatever the settings say.
     """
-    return config_of(service).order == "start-first" and not has_lone_volume(service)
+    return starts_first(service.spec, _given_config(service)) and not has_lone_volume(service)
 
 
 def has_lone_volume(service: Service) -> bool:

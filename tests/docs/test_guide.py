@@ -10,7 +10,7 @@ from tests.labnames import own_name, remove_leftovers
 PAGES = (
     *("services", "stacks", "networking", "secrets", "volumes", "images", "placement"),
     *("build", "containers", "cli", "monitoring", "audit", "troubleshooting", "cluster-images"),
-    *("other-nodes", "access", "sign-in", "web", "signing", "registry"),
+    *("other-nodes", "access", "sign-in", "web", "signing", "registry", "proxy"),
 )
 
 

@@ -8,11 +8,21 @@ from manager.control import proxy
 from manager.control.access import collections
 from manager.control.advice import warnings_about
 from manager.control.stacks.request import Deployment, WantedService
+from manager.orchestrator.update import is_start_first
 from manager.proxy.htpasswd import read_users
 from manager.proxy.table import route_table
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.names import NAMESPACE_LABEL
-from proto.objects import FileSpec, NetworkAttachmentConfig, NetworkSpec, Secret, Service
+from proto.objects import (
+    FileSpec,
+    Mount,
+    NetworkAttachmentConfig,
+    NetworkSpec,
+    ReplicatedMode,
+    Secret,
+    Service,
+    UpdateConfig,
+)
 from tests.unit.access.conftest import BANK, SHOP, replace, spec_of, with_container
 from tests.unit.access.test_stacks import deploy
 
@@ -245,3 +255,24 @@ def test_unusable_password_files(data, message):
     """The error names the line."""
     with pytest.raises(InvalidError, match=message):
         read_users(data)
+
+
+@pytest.mark.parametrize(
+    ("change", "overlaps", "warns"),
+    [
+        (lambda spec: spec, True, False),
+        (with_container(mounts=(Mount("tmpfs", target="/tmp"),)), True, False),
+        (with_container(mounts=(Mount(source="db", target="/db"),)), False, True),
+        (lambda spec: replace(spec, update=UpdateConfig()), False, True),
+        (lambda spec: replace(spec, update=UpdateConfig(), mode=ReplicatedMode(2)), False, False),
+        (lambda spec: replace(spec, labels={}), False, False),
+    ],
+    ids=["default", "tmpfs", "volume", "settings", "replicas", "unrouted"],
+)
+def test_routed_services_overlap_their_tasks_where_that_is_harmless(change, overlaps, warns):
+    """Otherwise their users are told if an update leaves no task."""
+    spec = change(routed("web", "a.test:80"))
+    assert (is_start_first(Service(id="web", spec=spec)), bool(warnings_about(spec))) == (
+        overlaps,
+        warns,
+    )

@@ -88,6 +88,7 @@ def test_options_belong_to_the_route_before_them_and_are_shown_again():
         ("a.test:80,weight=257", "from 0 to 256"),
         ("a.test:80,key=k", "needs option cert"),
         ("a.test:80\n  server evil 10.0.0.1:22", "unknown option"),
+        (" ".join(f"h{i}.test:{i + 1}" for i in range(17)), "more than 16 different ports"),
         ("a.test:80 a.test:81", "twice"),
         (" ".join(f"h{i}.test:1" for i in range(ROUTES_MAX + 1)), "more than 1000"),
     ],

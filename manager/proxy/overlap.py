@@ -1,0 +1,34 @@
+"""Decides which routed services start a new task before they stop the old one. Pure.
+
+With Docker's default order, stop-first, a service with one replica answers no requests during an
+update. So a routed service without update settings overlaps its tasks, where that is harmless.
+"""
+
+from __future__ import annotations
+
+from proto.fixed_addresses import has_fixed_address
+from proto.objects import ReplicatedMode, Resources, ServiceSpec, UpdateConfig
+from proto.routes import route_labels
+
+
+def starts_first(spec: ServiceSpec, config: UpdateConfig | None) -> bool:
+    """Tell whether a service's order is start-first, given its update or rollback settings."""
+    if config is not None:
+        return config.order == "start-first"
+    task = spec.task
+    return (
+        bool(route_labels(spec.labels))
+        # Two tasks could write to the same files, or need the same address or capacity.
+        and all(mount.read_only or mount.type == "tmpfs" for mount in task.container.mounts)
+        and not any(has_fixed_address(place.driver_options) for place in task.networks)
+        and task.resources.reservations == Resources()
+    )
+
+
+def has_gap(spec: ServiceSpec) -> bool:
+    """Tell whether an update stops all tasks of a routed service at the same time."""
+    if not route_labels(spec.labels) or starts_first(spec, spec.update):
+        return False
+    parallelism = (spec.update or UpdateConfig()).parallelism
+    replicas = spec.mode.replicas if isinstance(spec.mode, ReplicatedMode) else None
+    return not parallelism or (replicas is not None and 0 < replicas <= parallelism)
