@@ -34,7 +34,7 @@ _RTM_NEWNEIGH, _RTM_DELNEIGH, _RTM_GETNEIGH = 28, 29, 30
 _NDMSG = struct.Struct("=BxxxiHBB")
 _NDA_DST, _NDA_LLADDR = 1, 2
 _NUD_REACHABLE, _NUD_NOARP, _NUD_PERMANENT = 0x02, 0x40, 0x80
-_NTF_SELF = 0x02
+_NTF_SELF, _NTF_MASTER, _NTF_STICKY = 0x02, 0x04, 0x40
 _VXLAN_ID, _VXLAN_LOCAL, _VXLAN_LEARNING, _VXLAN_PROXY = 1, 4, 7, 11
 _VXLAN_PORT, _VXLAN_LOCAL6 = 15, 17
 
@@ -108,6 +108,16 @@ def set_passing_entry(index: int, mac: bytes, node: bytes) -> Message:
     """Add a forwarding entry that the kernel removes some minutes after its last use."""
     head = _NDMSG.pack(socket.AF_BRIDGE, index, _NUD_REACHABLE, _NTF_SELF, 0)
     body = head + attribute(_NDA_LLADDR, mac) + attribute(_NDA_DST, node)
+    return Message(_RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, body)
+
+
+def pin_to_port(index: int, mac: str) -> Message:
+    """Make a bridge send the frames for a MAC address to its port of that index, while that exists.
+
+    A bridge remembers for minutes where an address was last seen, which may be another node.
+    """
+    head = _NDMSG.pack(socket.AF_BRIDGE, index, _NUD_NOARP, _NTF_MASTER | _NTF_STICKY, 0)
+    body = head + attribute(_NDA_LLADDR, bytes.fromhex(mac.replace(":", "")))
     return Message(_RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, body)
 
 

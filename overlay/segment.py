@@ -344,6 +344,7 @@ def _ensure_entrance(
         if link is None or link.master != bridge or not link.is_up:
             network.request(
                 rt.enslave(outer, bridge, has_ipv6=False),
+                neighbours.pin_to_port(index_of(network, outer), place.link_address),
                 rt.finish_port(outer, alias, is_isolated=False),
             )
             wait_for_carrier((network, outer), (inside, inner), (network, names.NETWORK_BRIDGE))

@@ -279,6 +279,27 @@ def test_clients_of_a_removed_backend_are_told(tmp_path: Path) -> None:
     play(scenario, tmp_path)
 
 
+def test_an_address_moves_to_the_node_of_its_client(tmp_path: Path) -> None:
+    """The client knows its MAC address already, so the new container has not sent a frame."""
+
+    async def scenario(cluster: Cluster) -> None:
+        one, two = cluster.hosts
+        network = cluster.add(overlay())
+        client = await cluster.run(one, 10, network)
+        answers = []
+        for host in (two, one, two):
+            server = await cluster.run(host, 11, network)
+            async with cluster.tcp_server(server, 80, host.id):
+                answers.append(await cluster.ask(client, "10.0.1.11", 80))
+            await cluster.stop(host, server)
+
+        assert [(answer.server, answer.resent) for answer in answers] == [
+            (host.id, 0) for host in (two, one, two)
+        ]
+
+    play(scenario, tmp_path)
+
+
 def test_network_goes_with_its_last_container_and_comes_again(tmp_path: Path) -> None:
     """Fifty times under the same name and VXLAN identifier; nothing is left over."""
 
