@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.proxy.table import RouteTable, content_of, proxy_settings
-from manager.proxy.tls.schedule import order_time, renewal_time
+from manager.proxy.tls.schedule import blocked_time, order_time, renewal_time, retry_time
 from manager.proxy.tls.settings import acme_account, issuer_settings
 from manager.proxy.tls.supplied import Supplied, read_supplied
 from manager.store import View
@@ -181,7 +181,7 @@ def _status(view: View, host: str, source: Source, now: float) -> CertificateSta
             status, state="failed", message=source.problem, reason=reason, renew_at=0.0
         )
     elif source.issuer == ACME:
-        status = _with_order(view, status)
+        status = _with_order(view, status, now)
     elif status.served == CLUSTER and not status.renew_at:
         status = replace(status, state="pending", message="it is being issued")
     if status.served and status.not_after <= now:
@@ -196,27 +196,17 @@ def _status(view: View, host: str, source: Source, now: float) -> CertificateSta
     return status
 
 
-def _with_order(view: View, status: CertificateStatus) -> CertificateStatus:
+def _with_order(view: View, status: CertificateStatus, now: float) -> CertificateStatus:
     settings, account = issuer_settings(view), acme_account(view) or AcmeAccount()
-    row = managed(view, ACME, status.host) or ManagedCertificate("")
+    row = managed(view, ACME, status.host) or ManagedCertificate("", created_at=now)
     status = replace(status, renew_at=order_time(row, settings, account))
-    is_due = not renewal_time(row, settings)
+    due_at = renewal_time(row, settings)
     # A failure of the account is no concern of a certificate that it has not held up.
-    is_held_up = renewal_time(row, settings) <= max(account.retry.retry_at, account.updated_at)
-    for retry in (account.retry, row.retry) if is_held_up else (row.retry,):
-        is_present = retry.settings_version == settings.version or (
-            retry.blocked_until == status.renew_at
-        )
-        if retry.error and is_present:
+    is_held_up = max(due_at, row.created_at) <= retry_time(account.retry, settings)
+    for retry in (row.retry, account.retry) if is_held_up else (row.retry,):
+        is_current = retry.settings_version == settings.version
+        if retry.error and (is_current or now < blocked_time(retry, settings)):
             what = "the renewal" if row.chain_pem else "the order"
-            message = f"{what} has failed: {retry.error}"
-            return replace(
-                status,
-                state="failed",
-                message=message,
-                reason=retry.reason,
-                failures=retry.failures,
-            )
-    if is_due:
-        return replace(status, state="pending", message="it is being ordered")
-    return status
+            status = replace(status, reason=retry.reason, failures=retry.failures)
+            return replace(status, state="failed", message=f"{what} has failed: {retry.error}")
+    return status if due_at else replace(status, state="pending", message="it is being ordered")

@@ -111,7 +111,7 @@ def changed_settings(old: IssuerSettings, change: IssuerChange) -> IssuerSetting
     if any(len(text or "") > TEXT_CHARACTERS_MAX for text in texts):
         raise InvalidError(f"a setting of the issuer is over {TEXT_CHARACTERS_MAX} characters long")
     directory = _given(change.directory, old.directory or (LETS_ENCRYPT if change.email else ""))
-    # What was given for one server is never sent to another.
+    # What was given for one server does not apply to another.
     kept = old if directory == old.directory else IssuerSettings()
     default = old.default if old.directory or not directory else ACME
     key_id, key = kept.eab_key_id, kept.eab_key
@@ -122,7 +122,7 @@ def changed_settings(old: IssuerSettings, change: IssuerChange) -> IssuerSetting
         default=_given(change.default, default),
         email=_given(change.email, old.email),
         directory=directory,
-        ca_pem=_ca_pem(_given(change.certificate_authority, old.ca_pem if directory else "")),
+        ca_pem=_ca_pem(_given(change.certificate_authority, kept.ca_pem)),
         challenge=_given(change.challenge, old.challenge),
         eab_key_id=key_id,
         eab_key=key,
