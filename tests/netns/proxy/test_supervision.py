@@ -1,0 +1,318 @@
+"""Changes, reloads, restarts and faults of a real HAProxy."""
+
+import asyncio
+import collections
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+from pathlib import Path
+
+import msgspec
+import pytest
+from cryptography import x509
+
+from proto.proxy import PROXY_UID, HostCertificate, ProxyConfig, Server
+from tests import needs
+from tests.netns.proxy.harness import Client, certificate, get, until
+from worker.proxy import launch, plan
+from worker.proxy.supervisor import ProxyStatus
+
+pytestmark = pytest.mark.netns
+
+ROUTE = "shop.test:8000"
+UNKNOWN = "CN=Swarm proxy: unknown host"
+
+
+def subject(sni):
+    """Return the subject of the certificate that is served for a name."""
+    with contextlib.closing(Client(sni=sni)) as client:
+        der = client.socket.getpeercert(binary_form=True)
+    return x509.load_der_x509_certificate(der).subject.rfc4514_string()
+
+
+def rsa_certificate(host, directory):
+    """Return a self-signed certificate with an RSA key."""
+    arguments = f"req -x509 -newkey rsa:2048 -nodes -subj /CN={host} -keyout key -out chain"
+    command = [needs.program("openssl"), *arguments.split()]
+    subprocess.run(command, cwd=directory, check=True, capture_output=True)
+    chain, key = ((directory / name).read_text() for name in ("chain", "key"))
+    return HostCertificate(host=host, chain_pem=chain, key_pem=key)
+
+
+def force_reload(site):
+    """Change a setting that only a reload can apply."""
+    site.config = ProxyConfig(acme_thumbprint=site.config.acme_thumbprint + "x")
+
+
+async def test_runs_unprivileged_and_leaves_no_secret_on_disk(site):
+    """Disabling the proxy removes its process and its files."""
+    site.certificates = [certificate("shop.test")]
+    site.users = (("ann", "$5$salt$" + "h" * 43),)
+    await site.serve(["web.1"], web=ROUTE + ",auth=users")
+    (pid,) = site.pids
+    status = dict(
+        line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines()
+    )
+    assert status["Uid"].split() == status["Gid"].split() == [str(PROXY_UID)] * 4
+    assert (status["Groups"].split(), int(status["CapPrm"], 16)) == ([], 0)
+    assert {path.name for path in Path(f"/proc/{pid}/root").iterdir()} == {
+        "http.sock",
+        "https.sock",
+    }
+    written = "".join(path.read_text() for path in site.directory.rglob("*") if path.is_file())
+    assert "shop.test" in written
+    assert "PRIVATE" not in written
+    assert "hhhh" not in written
+    await site.proxy.apply(None)
+    assert (site.pids, site.proxy.status) == (set(), ProxyStatus())
+    assert not (site.directory / "run").exists()
+
+
+async def test_certificates_change_without_a_reload_and_serve_only_their_host(site, tmp_path):
+    """Names in a certificate do not count, and an exact RSA one beats a wildcard."""
+    site.certificates = [certificate("a.test", "b.test"), certificate("*.w.test")]
+    await site.serve([])
+    pids = site.pids
+    names = ("a.test", "b.test", "x.w.test", "rsa.w.test", None)
+    assert list(map(subject, names)) == ["CN=b.test", UNKNOWN, *["CN=*.w.test"] * 2, UNKNOWN]
+    site.certificates[0] = certificate("a.test", "x.w.test")
+    site.certificates.append(rsa_certificate("rsa.w.test", tmp_path))
+    await site.serve([])
+    expected = ["CN=x.w.test", UNKNOWN, "CN=*.w.test", "CN=rsa.w.test", UNKNOWN]
+    assert list(map(subject, names)) == expected
+    site.certificates = []
+    await site.serve([])
+    assert set(map(subject, names)) == {UNKNOWN}
+    assert site.pids == pids
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+async def test_bad_certificate_or_hash_does_not_block_other_routes(site, is_running):
+    """The status names the host, and recovers with a good certificate."""
+    if is_running:
+        await site.serve([])
+    good, other = certificate("shop.test"), certificate("bad.test")
+    site.certificates = [msgspec.structs.replace(other, key_pem=good.key_pem), good]
+    await site.serve(["web.1"], web=ROUTE)
+    assert site.proxy.status == ProxyStatus(True, "HAProxy rejects the certificate for bad.test")
+    site.users = (("ann", "$nothing$known$to$crypt"),)
+    await site.serve(["web.1"], web=ROUTE + " bad.test:8000,auth=users")
+    assert (subject("shop.test"), (await get("shop.test")).task) == ("CN=shop.test", "web.1")
+    assert (await get("bad.test", headers=["Authorization: Basic YW5uOg=="])).status == 401
+    site.certificates = [other, good]
+    await site.serve(["web.1"], web=ROUTE)
+    assert (site.proxy.status, subject("bad.test")) == (ProxyStatus(True), "CN=bad.test")
+
+
+async def test_removed_task_finishes_its_request_and_gets_no_other(site):
+    """It counts as busy until then, and may come back."""
+    await site.serve(["web.1"], web=ROUTE)
+    pids, old = site.pids, site.tasks["web.1"]
+    with contextlib.closing(Client()) as client:
+        assert (await client.request("shop.test")).task == "web.1"
+        held = asyncio.create_task(get("shop.test", "/hold"))
+        await until(lambda: len(old.requests) == 2)
+        await site.serve(["web.2"], web=ROUTE)
+        assert (await client.request("shop.test")).task == "web.2"
+        assert await site.proxy.busy() == {"web.1"}
+        old.release.set()
+        assert (await held).task == "web.1"
+
+        async def is_idle():
+            return not await site.proxy.busy()
+
+        await until(is_idle)
+        await site.serve(["web.1"], web=ROUTE)
+        assert (await client.request("shop.test")).task == "web.1"
+    assert site.pids == pids
+
+
+async def test_idle_connection_of_a_replaced_process_reaches_the_new_tasks(site):
+    """The client's address survives the detour, and each request is counted once."""
+    await site.serve(["web.1"], web=ROUTE)
+    first = site.pids
+    with contextlib.closing(Client()) as client:
+        await client.request("shop.test")
+        held = asyncio.create_task(get("shop.test", "/hold"))
+        await until(lambda: len(site.tasks["web.1"].requests) == 2)
+        force_reload(site)
+        await site.serve(["web.1"], web=ROUTE)
+        await site.serve(["web.2"], web=ROUTE)
+        assert len(site.pids) == 2
+        assert await site.proxy.busy() == {"web.1"}
+        seen = (await client.request("shop.test", method="POST")).seen
+        assert (seen["task"], seen["headers"]["x-forwarded-proto"]) == ("web.2", ["https"])
+        assert seen["headers"]["x-forwarded-for"] == ["127.0.0.1"]
+    site.tasks["web.1"].release.set()
+    assert (await held).task == "web.1"
+    await until(lambda: not first & site.pids)
+    counted = collections.Counter()
+    for row in await site.proxy.counters():
+        counted[row.task_id] += row.requests
+    assert counted == {"web.1": 2, "web.2": 1}
+
+
+async def test_no_request_fails_during_updates_reloads_and_daemon_restarts(site):
+    """The requests are POSTs, which HAProxy does not repeat."""
+    await site.serve(["web.0"], web=ROUTE)
+    statuses = collections.Counter()
+    is_done = False
+
+    async def load():
+        while not is_done:
+            with contextlib.closing(await asyncio.to_thread(Client)) as client:
+                for _ in range(5):
+                    response = await client.request("shop.test", method="POST", body=b"x")
+                    statuses[response.status] += 1
+                    if response.headers["connection"] == "close":
+                        break
+
+    async def is_idle():
+        return not await site.proxy.busy()
+
+    async with asyncio.TaskGroup() as group:
+        for _ in range(3):
+            group.create_task(load())
+        for i in range(1, 13):
+            if i % 3 == 0:
+                force_reload(site)
+            if i == 2:
+                await site.restart_daemon()
+            await site.serve([f"web.{i}"], web=ROUTE)
+            await until(is_idle)
+            await site.tasks.pop(f"web.{i - 1}").runner.cleanup()
+            await until(lambda i=i: site.tasks[f"web.{i}"].requests)
+        is_done = True
+    assert statuses.keys() == {200}
+
+
+async def test_routes_beyond_the_spare_backends(site):
+    """Until they are used up, a new route needs no reload."""
+    await site.serve([])
+    hosts = [f"h{i}.test" for i in range(plan.SPARE_BACKENDS_MIN + 1)]
+    pids = site.pids
+    await site.serve(["web.1"], web=" ".join(f"{host}:8000" for host in hosts[:-1]))
+    assert (site.pids, (await get(hosts[-2])).status) == (pids, 200)
+    await site.serve(["web.1"], web=" ".join(f"{host}:8000" for host in hosts))
+    assert (await get(hosts[-1])).status == 200
+
+
+async def test_next_daemon_adopts_the_process_and_restarts_it_when_it_dies(site):
+    """Adoption needs no reload, also for later changes."""
+    site.certificates = [certificate("shop.test")]
+    await site.serve(["web.1"], web=ROUTE)
+    (pid,) = site.pids
+    await site.restart_daemon()
+    assert (site.proxy.status, (await get("shop.test")).task) == (ProxyStatus(True), "web.1")
+    site.certificates = [certificate("shop.test", "renewed")]
+    await site.serve(["web.2"], web=ROUTE)
+    assert (site.pids, (await get("shop.test")).task) == ({pid}, "web.2")
+    os.kill(pid, signal.SIGKILL)
+
+    def is_serving():
+        with contextlib.suppress(ConnectionError, OSError):
+            return pid not in site.pids and subject("shop.test") == "CN=renewed"
+
+    await until(is_serving)
+    assert (await get("shop.test")).task == "web.2"
+
+
+async def test_interrupted_change_makes_the_next_daemon_reload(site):
+    """Without the recorded layout, the process is replaced."""
+    await site.serve(["web.1"], web=ROUTE)
+    pids = site.pids
+    (site.directory / "run/1.json").unlink()
+    await site.restart_daemon()
+    await site.serve(["web.2"], web=ROUTE)
+    await until(lambda: not pids & site.pids)
+    assert (await get("shop.test")).task == "web.2"
+
+
+async def test_port_in_use_is_reported_until_it_is_free(site):
+    """SO_REUSEPORT lets neither program share the port."""
+    with socket.create_server(("", 443), reuse_port=True):
+        await site.serve(["web.1"], web=ROUTE)
+        assert not site.proxy.status.is_running
+        assert site.proxy.status.error.startswith("port 443 is in use by another program")
+    await until(lambda: site.proxy.status == ProxyStatus(True))
+    with pytest.raises(OSError, match="in use"):
+        socket.create_server(("", 443), reuse_port=True)
+
+
+async def test_failed_reload_still_changes_tasks_and_closes_routes_that_need_a_login(site):
+    """The old process serves on, as close to the state as it can."""
+    await site.serve(["web.1"], web=ROUTE + " private.test:8000")
+    site.config = ProxyConfig(https_port=8443)
+    with socket.create_server(("", 8443)):
+        await site.serve(["web.2"], web=ROUTE + " private.test:8000,auth=users")
+        assert site.proxy.status.error.startswith("port 8443 is in use")
+        assert ((await get("shop.test")).task, (await get("private.test")).status) == ("web.2", 503)
+    await site.serve(["web.2"], web=ROUTE)
+    assert (await get("shop.test", port=8443)).task == "web.2"
+
+
+async def test_missing_program_is_reported(site, monkeypatch):
+    """The error says how to install it."""
+    monkeypatch.setattr(launch, "PROGRAM", "haproxy-that-is-absent")
+    await site.serve([])
+    error = "HAProxy is not installed: run `apt-get install haproxy`"
+    assert site.proxy.status == ProxyStatus(False, error)
+
+
+async def test_only_idempotent_requests_are_repeated(site):
+    """A refused connection has sent nothing, so there any request moves on."""
+    closed = Server(task_id="web.0", address="127.2.0.1", port=8000)
+    await site.serve([closed, "web.1"], web=ROUTE)
+    assert {(await get("shop.test", method="POST")).task for _ in range(4)} == {"web.1"}
+    requests = site.tasks["web.1"].requests
+    assert (await get("shop.test", "/crash", method="POST")).status == 502
+    assert requests.count("POST /crash") == 1
+    await get("shop.test", "/crash", method="PUT", body=b"x")
+    assert requests.count("PUT /crash") > 1
+
+
+async def test_idempotent_requests_survive_a_power_cut(site):
+    """The dead task is still in the state, as it is until its node is marked down."""
+    labels = {"web": ROUTE + ",timeout=10m"}
+    await site.serve(["web.1"], **labels)
+    dead = site.tasks["web.1"]
+    with contextlib.closing(Client()) as client:
+        # One request is acknowledged before the cut; another goes out on a pooled connection.
+        held = asyncio.create_task(get("shop.test", "/hold"))
+        await until(lambda: dead.requests)
+        await client.request("shop.test")
+        rules = "table ip cut { chain c { type filter hook input priority 0; ip daddr %s drop; }; }"
+        await asyncio.to_thread(
+            subprocess.check_call, [needs.program("nft"), rules % dead.server.address]
+        )
+        pooled = asyncio.create_task(client.request("shop.test"))
+        command = [needs.program("ss"), "-Htno", "dst", dead.server.address]
+        await until(lambda: b"timer:(on" in subprocess.check_output(command))
+        (await site.task("web.2")).release.set()
+        await site.serve(["web.1", "web.2"], **labels)
+        fresh = [get("shop.test") for _ in range(2)]
+        assert {r.task for r in await asyncio.gather(held, pooled, *fresh)} == {"web.2"}
+
+
+async def test_counters_are_per_route_and_task_since_the_last_reading(site):
+    """What the proxy answers itself counts for no task."""
+    await site.serve(["web.1"], web=ROUTE + " shop.test/no:8000,allow=192.0.2.1", none="b.test:1")
+    for target in ("shop.test/", "shop.test/", "shop.test/fail", "shop.test/no", "b.test/"):
+        host, _, path = target.partition("/")
+        await get(host, "/" + path)
+    requests, errors = collections.Counter(), collections.Counter()
+
+    async def has_all():
+        for row in await site.proxy.counters():
+            requests[row.route, row.task_id] += row.requests
+            errors[row.route, row.task_id] += row.errors
+        return requests.total() >= 5
+
+    await until(has_all)
+    assert requests == {("shop.test", "web.1"): 3, ("shop.test/no", ""): 1, ("b.test", ""): 1}
+    assert +errors == {("shop.test", "web.1"): 1, ("b.test", ""): 1}
+    assert await site.proxy.counters() == []
+    await site.restart_daemon()
+    assert await site.proxy.counters() == []

@@ -1,0 +1,203 @@
+"""Renders HAProxy's configuration, for versions 2.6 to 3.0. Pure.
+
+File names are relative to the proxy's run directory.
+"""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+
+from proto.proxy import PROXY_UID, ProxyConfig
+from proto.routes import RATE_PERIODS, TIMEOUT_SECONDS_DEFAULT, TIMEOUT_SECONDS_MAX, parse_network
+from worker.proxy import maps, rules
+from worker.proxy.plan import Layout, server_words
+from worker.proxy.target import Target, TargetRoute, digest_of, needs_login, valid_users
+
+CHROOT = "root"
+OPEN_FILES_MAX = 50_000
+"""HAProxy derives its limit of connections from this: a little under half."""
+RETRIES_MAX = 10
+CLIENT_SILENCE_SECONDS_MAX = 300
+TUNNEL_SILENCE_SECONDS_MAX = 3600
+RETIRED_HOURS_MAX = 24
+"""How long a replaced process may keep its connections."""
+RATE_CLIENTS_MAX = 100_000
+
+_MESSAGES = {
+    400: "Bad Request: the request is malformed, or its path is ambiguous",
+    403: "Forbidden: this route does not allow your address",
+    404: "Not Found: no route matches this host and path",
+    502: "Bad Gateway: the task sent no valid response",
+    503: "Service Unavailable: no healthy task serves this route",
+    504: "Gateway Timeout: the task did not respond in time",
+}
+# Source: Mozilla's "intermediate" configuration, without the slow DHE ciphers.
+_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
+# The query is left out, since it often holds tokens.
+_LOG_FORMAT = (
+    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%ci","scheme":"%f","method":'
+    '"%[capture.req.method,json(utf8s)]","host":"%[var(txn.host),json(utf8s)]","path":'
+    '"%[var(txn.path),json(utf8s)]","status":%ST,"bytes":%B,"milliseconds":%Ta,'
+    '"retries":"%rc","termination":"%ts"}'
+)
+
+
+class Surroundings(msgspec.Struct, frozen=True, kw_only=True):
+    """What differs between processes: the names of their files, and whether the host has IPv6."""
+
+    socket: str = ""
+    certificate_list: str = ""
+    log_descriptor: int = 0
+    has_ipv6: bool = True
+
+
+def base_of(target: Target, program_version: object) -> str:
+    """Return a hash of all that only a reload can change, except for the backends."""
+    return digest_of(_shared(target, Surroundings()), program_version)
+
+
+def render(target: Target, layout: Layout, surroundings: Surroundings) -> str:
+    """Return the configuration without the lists of users."""
+    sections = _shared(target, surroundings)
+    for item in target.routes.values():
+        name = layout.backends[item.key]
+        lines = rules.login_rules(f"users_{name}") if needs_login(item.route) else []
+        lines += [f"server {key} {server_words(server)}" for key, server in item.servers.items()]
+        sections.append(_section(f"backend {name} from routes", [rules.STICKY_RULE, *lines]))
+    for name in (*layout.spare, maps.UNAVAILABLE):
+        sections.append(_section(f"backend {name} from routes", [rules.STICKY_RULE]))
+    return "".join(sections)
+
+
+def render_users(item: TargetRoute, layout: Layout, *, is_rejected: bool) -> str:
+    """Return the list of a route's users, which is empty if HAProxy has rejected it before."""
+    users = [] if is_rejected else valid_users(item.route)
+    lines = [f"user '{name}' password '{hashed}'" for name, hashed in users]
+    return _section(f"userlist users_{layout.backends[item.key]}", lines)
+
+
+def _section(title: str, lines: list[str]) -> str:
+    return "\n    ".join([title, *lines]) + "\n"
+
+
+def _shared(target: Target, surroundings: Surroundings) -> list[str]:
+    errors = [
+        f'http-error status {status} content-type text/plain string "{status} {text}\\n"'
+        for status, text in _MESSAGES.items()
+    ]
+    common = ["mode http", *errors, "timeout http-request 30s", "timeout http-keep-alive 75s"]
+    tables = {
+        f"rate{seconds}": f"len 32 size {RATE_CLIENTS_MAX} expire {2 * seconds}s "
+        f"store http_req_rate({seconds}s)"
+        for seconds in RATE_PERIODS.values()
+    } | {"logins": "len 65 size 10000 expire 10m"}
+    return [
+        _section("global", _global(surroundings)),
+        _section("defaults clients", common + _client_settings(target, surroundings)),
+        _frontend(target.config, surroundings, is_tls=False),
+        _frontend(target.config, surroundings, is_tls=True),
+        _section("defaults internal", ["timeout connect 10s", "timeout server 10s"]),
+        _successor("http"),
+        _successor("https"),
+        *(_section(f"backend {n}", [f"stick-table type string {t}"]) for n, t in tables.items()),
+        _section("defaults routes", common + _server_settings() + rules.backend_rules()),
+    ]
+
+
+def _global(surroundings: Surroundings) -> list[str]:
+    return [
+        f"uid {PROXY_UID}",
+        f"gid {PROXY_UID}",
+        f"chroot {CHROOT}",
+        f"stats socket unix@{surroundings.socket} mode 600 level admin expose-fd listeners",
+        f"stats timeout {RETIRED_HOURS_MAX}h",
+        f"hard-stop-after {RETIRED_HOURS_MAX}h",
+        # Otherwise another program could share the ports unnoticed.
+        "noreuseport",
+        f"fd-hard-limit {OPEN_FILES_MAX}",
+        "max-spread-checks 5s",
+        "tune.pattern.cache-size 0",
+        # Nearly all clients resume sessions with tickets, which need no cache.
+        "tune.ssl.cachesize 1000",
+        "ssl-load-extra-files none",
+        "ssl-default-bind-options ssl-min-ver TLSv1.2",
+        f"ssl-default-bind-ciphers {_CIPHERS}",
+    ]
+
+
+def _client_settings(target: Target, surroundings: Surroundings) -> list[str]:
+    # On a gRPC stream the client may be as silent as the task, but its timeout is not per route.
+    timeouts = [
+        item.route.options.timeout_seconds
+        for item in target.routes.values()
+        if item.route.options.timeout_seconds > CLIENT_SILENCE_SECONDS_MAX
+        and any(backend.protocol != "http" for backend in item.route.backends)
+    ]
+    lines = [
+        f"timeout client {math.ceil(max(timeouts, default=CLIENT_SILENCE_SECONDS_MAX))}s",
+        "timeout client-fin 30s",
+        # After a reload, closing an idle connection would race with the client's next request.
+        "option idle-close-on-response",
+        "option http-ignore-probes",
+    ]
+    if target.config.has_access_log:
+        lines += [
+            f"log fd@{surroundings.log_descriptor} len 8192 format raw local0 info info",
+            f"log-format '{_LOG_FORMAT}'",
+            "option dontlognull",
+        ]
+    return lines
+
+
+def _frontend(config: ProxyConfig, surroundings: Surroundings, *, is_tls: bool) -> str:
+    port = config.https_port if is_tls else config.http_port
+    tls = f" ssl crt-list {surroundings.certificate_list} alpn h2,http/1.1" * is_tls
+    # One line, so that each certificate is loaded once.
+    addresses = f"0.0.0.0:{port}" + f",[::]:{port} v6only" * surroundings.has_ipv6
+    scheme = rules.scheme_of(is_tls=is_tls)
+    lines = [
+        f"bind {addresses}{tls}",
+        f"bind unix@{CHROOT}/{scheme}.sock accept-proxy mode 600 uid {PROXY_UID}",
+    ]
+    lines += [f"acl trusted src {parse_network(network)}" for network in config.trusted]
+    if config.trusted:
+        lines.append("tcp-request connection expect-proxy layer4 if trusted")
+    if config.has_access_log:
+        lines.append("http-request set-var(txn.path) path,bytes(0,1000)")
+    lines += rules.frontend_rules(config, is_tls=is_tls)
+    return _section(f"frontend {scheme} from clients", lines)
+
+
+def _successor(scheme: str) -> str:
+    """Return the backend that leads from a replaced process to the current one."""
+    server = f"unix@/{scheme}.sock send-proxy-v2"
+    lines = [
+        "mode http",
+        "option http-server-close",
+        f"timeout server {TIMEOUT_SECONDS_MAX:.0f}s",
+        "http-request set-log-level silent",
+        "use-server h2 if { req.hdr(content-type) -m beg application/grpc }",
+        f"server h1 {server}",
+        f"server h2 {server} proto h2 weight 0",
+    ]
+    return _section(f"backend successor_{scheme}", lines)
+
+
+def _server_settings() -> list[str]:
+    return [
+        "balance roundrobin",
+        "timeout connect 2s",
+        "timeout check 2s",
+        f"timeout server {TIMEOUT_SECONDS_DEFAULT:.0f}s",
+        f"timeout tunnel {TUNNEL_SILENCE_SECONDS_MAX}s",
+        f"retries {RETRIES_MAX}",
+        "retry-on conn-failure empty-response",
+        "option redispatch 1",
+        # Finds a node that died after it had acknowledged a request; see also stalled.py.
+        "option srvtcpka",
+        "srvtcpka-idle 2s",
+        "srvtcpka-intvl 1s",
+        "srvtcpka-cnt 3",
+    ]

@@ -1,0 +1,88 @@
+"""Turns the totals of HAProxy's `show stat` into counts for routes and tasks. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from proto.ids import TaskID
+from proto.proxy import RouteCounters
+from worker.proxy.plan import Layout, ServerName, route_name
+
+_BACKEND = "BACKEND"
+_RESPONSES = ("hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
+_FAILURES = ("econ", "eresp")
+
+
+class Row(msgspec.Struct, frozen=True):
+    """The totals of a server, or of a whole backend.
+
+    Attributes:
+        active: the requests and tunnels in flight.
+        seconds: the mean time until a response begins, over about the last 1,024 requests.
+    """
+
+    backend: str
+    server: str
+    active: int
+    requests: int
+    errors: int
+    seconds: float
+
+
+def parse_stat(text: str) -> Iterator[Row]:
+    """Yield the rows of the CSV from `show stat` that have had a request."""
+    header, *lines = text.strip().removeprefix("# ").split("\n")
+    column = {name: i for i, name in enumerate(header.split(","))}
+    for line in lines:
+        cells = line.split(",")
+        if cells[column["stot"]] == "0":
+            continue
+        names = ("scur", "ctime", "rtime", *_RESPONSES, *_FAILURES)
+        value = {name: int(cells[column[name]] or 0) for name in names}
+        # A backend has counted its servers' failures already, as the 5xx that it sent for them.
+        failures = 0 if cells[1] == _BACKEND else sum(value[name] for name in _FAILURES)
+        yield Row(
+            backend=cells[0],
+            server=cells[1],
+            active=value["scur"],
+            requests=sum(value[name] for name in _RESPONSES) + failures,
+            errors=value["hrsp_5xx"] + failures,
+            seconds=(value["ctime"] + value["rtime"]) / 1000,
+        )
+
+
+class Tally:
+    """Remembers which part of one process's totals has been reported."""
+
+    def __init__(self) -> None:
+        self._reported: dict[ServerName, tuple[int, int]] = {}
+
+    def advance(self, rows: Sequence[Row], layout: Layout) -> list[RouteCounters]:
+        """Return what is new in the rows, in which servers precede their backend."""
+        routes = {backend: route_name(key) for key, backend in layout.backends.items()}
+        counted = []
+        by_servers: dict[str, tuple[int, int]] = {}
+        for row in rows:
+            server = layout.servers.get(row.backend, {}).get(row.server)
+            served, failed = by_servers.get(row.backend, (0, 0))
+            if server is not None:
+                by_servers[row.backend] = (served + row.requests, failed + row.errors)
+                totals = (row.requests, row.errors)
+            elif row.server == _BACKEND and row.backend in routes:
+                # A backend counts a request later than its server, so this may fall for a while.
+                totals = (row.requests - served, row.errors - failed)
+            else:
+                continue
+            before = self._reported.get((row.backend, row.server), (0, 0))
+            requests = max(0, totals[0] - before[0])
+            errors = min(requests, max(0, totals[1] - before[1]))
+            if requests:
+                self._reported[row.backend, row.server] = (before[0] + requests, before[1] + errors)
+                task_id = TaskID("") if server is None else server.task_id
+                seconds = 0.0 if server is None else requests * row.seconds
+                counted.append(
+                    RouteCounters(routes[row.backend], task_id, requests, errors, seconds)
+                )
+        return counted

@@ -1,0 +1,198 @@
+"""Decides how a running HAProxy gets from its `Layout` to a `Target`. Pure.
+
+HAProxy cannot add backends at run time, so it starts with spare ones. Within one process, a backend
+never passes to another route and a server is disabled but never deleted: counters keep their
+meaning, and HAProxy 2.6 can crash when it deletes a server that a connection still refers to.
+A reload drops what is unused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from worker.proxy import maps
+from worker.proxy.target import Certificate, Endpoint, Target, digest_of, needs_login
+
+SPARE_BACKENDS_MIN = 128
+PAYLOAD_BYTES_MAX = 15_000
+"""A command must fit into one buffer of HAProxy; a larger certificate needs a reload."""
+DISABLED_SERVERS_MAX = 1000
+"""With more than these, and more than enabled ones, a reload is due."""
+
+# Checks are passive: two failed connections mark a server down, and only then is it probed often.
+_CHECKS = (
+    "check inter 5m fastinter 250ms downinter 250ms rise 1 fall 2 "
+    "observe layer4 error-limit 2 on-error mark-down"
+)
+
+ServerName = tuple[str, str]
+"""The names of a backend and of a server in it."""
+
+
+class Layout(msgspec.Struct, frozen=True, kw_only=True):
+    """What one process of HAProxy holds. It contains no secret.
+
+    Attributes:
+        base: a hash of all that only a reload can change.
+        backends: their names, by the keys of routes.
+        spare: the names of backends that no route has yet.
+        servers: by the names of their backends, and by their own.
+        certificates: their names in HAProxy, by their keys.
+        certificate_list: the name of the crt-list.
+    """
+
+    base: str
+    ports: tuple[int, int]
+    backends: Mapping[str, str]
+    spare: tuple[str, ...]
+    servers: Mapping[str, Mapping[str, Endpoint]]
+    maps: maps.Maps
+    certificates: Mapping[str, str] = {}
+    certificate_list: str = ""
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """Commands for HAProxy's socket, and the layout after them.
+
+    Attributes:
+        disabled: the servers that get no more requests.
+        is_complete: False if only a reload can reach the target.
+    """
+
+    commands: list[str]
+    layout: Layout
+    disabled: list[ServerName]
+    is_complete: bool
+
+
+def fresh_layout(target: Target, base: str) -> Layout:
+    """Return the layout of a process that starts with a target, but without its certificates."""
+    backends = {item.key: f"r{i}" for i, item in enumerate(target.routes.values())}
+    count = len(backends)
+    return Layout(
+        base=base,
+        ports=(target.config.http_port, target.config.https_port),
+        backends=backends,
+        spare=tuple(f"r{count + i}" for i in range(max(SPARE_BACKENDS_MIN, count // 2))),
+        servers={backends[item.key]: item.servers for item in target.routes.values()},
+        maps=maps.maps_of(target, backends),
+    )
+
+
+def is_worn(layout: Layout) -> bool:
+    """Tell whether a reload is due soon, so that it can happen while nothing waits for it."""
+    weights = [server.weight for servers in layout.servers.values() for server in servers.values()]
+    disabled = weights.count(0)
+    is_cluttered = disabled > max(DISABLED_SERVERS_MAX, len(weights) - disabled)
+    return is_cluttered or len(layout.spare) < SPARE_BACKENDS_MIN // 4
+
+
+def server_words(server: Endpoint) -> str:
+    """Return what follows a server's name, both in the configuration and in `add server`."""
+    return f"{server.address} weight {server.weight}{' proto h2' * server.is_http2} {_CHECKS}"
+
+
+def plan_routes(layout: Layout, target: Target) -> Plan:
+    """Plan servers and maps. New servers come first and old ones go last, so none is missed."""
+    backends, spare = dict(layout.backends), list(reversed(layout.spare))
+    wanted: dict[str, Mapping[str, Endpoint]] = {}
+    for item in target.routes.values():
+        if item.key not in backends and spare and not needs_login(item.route):
+            backends[item.key] = spare.pop()
+        if item.key in backends:
+            wanted[backends[item.key]] = item.servers
+    entries = maps.maps_of(target, backends)
+    changed = msgspec.structs.replace(
+        layout, backends=backends, spare=tuple(reversed(spare)), maps=entries
+    )
+    plan = _plan_servers(changed, wanted, _map_commands(layout.maps, entries))
+    is_complete = plan.is_complete and len(wanted) == len(target.routes)
+    return msgspec.structs.replace(plan, is_complete=is_complete)
+
+
+def route_name(key: str) -> str:
+    """Return the name of the route with this key."""
+    return key.partition(" ")[0]
+
+
+def _plan_servers(
+    layout: Layout, wanted: Mapping[str, Mapping[str, Endpoint]], between: list[str]
+) -> Plan:
+    commands: list[str] = []
+    disabled: list[ServerName] = []
+    servers = dict(layout.servers)
+    is_complete = True
+    for backend in layout.backends.values():
+        old, new = servers.get(backend, {}), wanted.get(backend, {})
+        if old == new:
+            continue
+        merged = dict(old)
+        for name, server in new.items():
+            if name in old and old[name].address != server.address:
+                is_complete = False
+            else:
+                commands += _server_commands(f"{backend}/{name}", old.get(name), server)
+                merged[name] = server
+        for name, server in old.items():
+            if server.weight and name not in new:
+                disabled.append((backend, name))
+                merged[name] = msgspec.structs.replace(server, weight=0)
+        servers[backend] = merged
+    commands += between
+    commands += [f"disable server {backend}/{name}" for backend, name in disabled]
+    return Plan(commands, msgspec.structs.replace(layout, servers=servers), disabled, is_complete)
+
+
+def _server_commands(name: str, old: Endpoint | None, new: Endpoint) -> list[str]:
+    if old is None:
+        added = f"add server {name} {server_words(new)}"
+        return [added, f"enable health {name}", f"enable server {name}"]
+    if old.weight == new.weight:
+        return []
+    return [f"set weight {name} {new.weight}"] + [f"enable server {name}"] * (not old.weight)
+
+
+def _map_commands(old: maps.Maps, new: maps.Maps) -> list[str]:
+    changed = [name for name in maps.NAMES if old[name] != new[name]]
+    commands = [
+        f"{'set' if key in old[name] else 'add'} map {name} {key} {value}"
+        for name in changed
+        for key, value in new[name].items()
+        if old[name].get(key) != value
+    ]
+    for name in reversed(changed):
+        commands += [f"del map {name} {key}" for key in old[name] if key not in new[name]]
+    return commands
+
+
+def plan_certificates(
+    layout: Layout, target: Target, rejected: Collection[str]
+) -> tuple[list[Certificate], list[str]]:
+    """Return the certificates to add, and the keys of those to remove afterwards."""
+    wanted = {c.key: c for c in target.certificates.values() if c.key not in rejected}
+    added = [certificate for key, certificate in wanted.items() if key not in layout.certificates]
+    return added, [key for key in layout.certificates if key not in wanted]
+
+
+def certificate_name(certificate: Certificate) -> str:
+    """Return the name of a certificate that is added at run time."""
+    return f"{digest_of(certificate.key)}.pem"
+
+
+def add_certificate(layout: Layout, certificate: Certificate) -> list[str]:
+    """Return the commands that add a certificate. They contain its private key."""
+    name = certificate_name(certificate)
+    return [
+        f"new ssl cert {name}",
+        f"set ssl cert {name} <<\n{certificate.pem}",
+        f"commit ssl cert {name}",
+        f"add ssl crt-list {layout.certificate_list} <<\n{name} {certificate.filters}\n",
+    ]
+
+
+def remove_certificate(layout: Layout, key: str) -> list[str]:
+    """Return the commands that remove a certificate."""
+    name = layout.certificates[key]
+    return [f"del ssl crt-list {layout.certificate_list} {name}", f"del ssl cert {name}"]

@@ -1,0 +1,201 @@
+"""HAProxy's rules for requests. They are the same for all routes; `maps.py` has the data. Pure.
+
+`http-request allow` only ends a list of rules. A route without options takes it early, and so does
+not pay for the features that it does not use.
+"""
+
+from __future__ import annotations
+
+import re
+
+from proto.proxy import ProxyConfig
+from proto.routes import RATE_PERIODS
+from worker.proxy import maps
+
+STICKY_COOKIE = "swarm_task"
+# HAProxy can only repeat a request that fits into one buffer, and had arrived when it was sent.
+RETRIED_BODY_BYTES_MAX = 8192
+
+_HTTPS_PORT = 443
+_HAS_FIELDS = "{ var(txn.route) -m sub : }"
+_HAS_SITE = "{ var(req.site) -m found }"
+_HAS_ROUTE = "{ var(txn.route) -m found }"
+
+
+def _field(position: int) -> str:
+    return f"var(txn.route),field({position},:)"
+
+
+def _has(position: int) -> str:
+    return f"!{{ {_field(position)} -m str -- {maps.ABSENT} }}"
+
+
+def _has_flag(flag: str) -> str:
+    return f"{{ {_field(maps.FLAGS)} -m sub {flag} }}"
+
+
+def _regsub(pattern: str, replacement: str, flags: str = "") -> str:
+    """Return a converter, quoted once for the line and once for its arguments."""
+    return f"""'regsub("{pattern}","{replacement}"{flags and "," + flags})'"""
+
+
+def scheme_of(*, is_tls: bool) -> str:
+    """Return a scheme, which is also the name of its frontend."""
+    return "https" if is_tls else "http"
+
+
+def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
+    """Return the rules that find a request's route, and pass the request to its backend.
+
+    A replaced process takes no more changes, so it passes each request to its successor.
+    """
+    rules = [
+        "allow if { stopping }",
+        "set-var(txn.host) req.fhdr(host),lower,field(1,:),rtrim(.)",
+        f"set-var(txn.route) var(txn.host),map_str({maps.HOSTS})",
+        # CGI and WSGI servers read an underscore as a hyphen.
+        "del-header ^(x[-_]forwarded[-_]|forwarded$|x[-_]real[-_]ip$) -m reg",
+        "add-header X-Forwarded-For %[src]",
+        "add-header X-Real-IP %[src]",
+        f"add-header X-Forwarded-Proto {scheme_of(is_tls=is_tls)}",
+        "add-header X-Forwarded-Host %[req.fhdr(host)]",
+        "add-header X-Forwarded-Port %[dst_port]",
+    ]
+    if is_tls:
+        rules.append(f"allow if METH_GET {_HAS_ROUTE} !{_HAS_FIELDS}")
+    else:
+        rules += _challenge_rules(config.acme_thumbprint)
+    wildcard = _regsub("^[a-z0-9_-]+[.]", "*.")
+    rules += [
+        "deny deny_status 405 if METH_CONNECT",
+        f"set-var(txn.route) var(txn.host),{wildcard},map_str({maps.HOSTS}) unless {_HAS_ROUTE}",
+        *_path_rules(),
+        f"deny deny_status 404 unless {_HAS_ROUTE}",
+    ]
+    if not is_tls:
+        port = "" if config.https_port == _HTTPS_PORT else f":{config.https_port}"
+        location = f"https://%[var(txn.host)]{port}%[pathq]"
+        rules.append(f"redirect code 308 location {location} unless {_has_flag(maps.ALLOWS_HTTP)}")
+    is_small = f"{{ req.hdr_val(content-length) -m int 1:{RETRIED_BODY_BYTES_MAX} }}"
+    rules += [
+        "disable-l7-retry unless { method GET HEAD OPTIONS TRACE PUT DELETE }",
+        f"wait-for-body time 60s if {{ method PUT DELETE }} {is_small}",
+    ]
+    return [
+        *(f"http-request {rule}" for rule in rules),
+        f"use_backend %[{_field(maps.BACKEND)}] if {_HAS_ROUTE}",
+        f"default_backend successor_{scheme_of(is_tls=is_tls)}",
+    ]
+
+
+def _challenge_rules(thumbprint: str) -> list[str]:
+    """Answer ACME's HTTP-01 challenges. Source: RFC 8555, sections 8.1 and 8.3."""
+    if not re.fullmatch(r"[A-Za-z0-9_-]+", thumbprint):
+        return []
+    is_challenge = "{ path -m reg '^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$' }"
+    answer = f"content-type text/plain lf-string %[path,field(4,/)].{thumbprint}"
+    return [f"return status 200 {answer} if {is_challenge}"]
+
+
+def _path_rules() -> list[str]:
+    """Choose among the routes of a host by the path as it was sent.
+
+    A task may decode the path, merge slashes or ignore case. So a request is refused if the path
+    can be read as one below a longer route that restricts access, or if it has dot segments.
+    """
+    simplified = ",".join((_regsub("[;#][^/]*", "", "g"), _regsub(r"[/\\\\]+", "/", "g")))
+    rules = [
+        f"set-var(req.site) {_field(2)} if {{ var(txn.route) -m beg paths: }}",
+        f"unset-var(txn.route) if {_HAS_SITE}",
+    ]
+    for_site = [
+        "set-var(req.path) path",
+        f"set-var(txn.route) var(req.site),concat(,req.path,/),map_beg({maps.PATHS})",
+        "set-var(req.decoded) path,url_dec",
+        f"set-var(req.simple) var(req.decoded),lower,{simplified}",
+        f"set-var(req.guard) var(req.site),concat(,req.simple,/),map_beg_int({maps.GUARDS},0)",
+        # A tunnel to a task's HTTP/2 would carry requests past these rules.
+        "del-header upgrade if { req.hdr(upgrade) -m beg -i h2 }",
+        "deny deny_status 400 if !{ var(req.decoded) -m found }",
+        "deny deny_status 400 if { path -m sub %00 }",
+        r"deny deny_status 400 if { var(req.decoded) -m reg '[/\\][.][.]?([/\\;#]|$)' }",
+        "set-var(req.length) int(0)",
+        f"set-var(req.length) {_field(maps.PATH)},length",
+        "deny deny_status 400 if !{ var(req.length),sub(req.guard) -m int ge 0 }",
+    ]
+    for rule in for_site:
+        action, _, condition = rule.partition(" if ")
+        rules.append(f"{action} if {_HAS_SITE} {condition}".rstrip())
+    return rules
+
+
+def backend_rules() -> list[str]:
+    """Return the rules that apply a route's options, which all backends share."""
+    # The address in hex, after its length; an IPv4 address may come mapped to IPv6.
+    address = "src,hex," + _regsub("^0{20}FFFF(.{8})$", r"\1")
+    is_allowed = (
+        f"{{ {_field(maps.LIST)},concat(:,req.digits),concat(:,req.address),"
+        f"map_beg({maps.ALLOWED}) -m found }}"
+    )
+    first_cookie = _regsub(f"^(?:.*?; *)??{STICKY_COOKIE}=([0-9a-f]+).*$", r"\1")
+    stripped = "var(req.prefix),concat(:,req.path)," + _regsub(r"^([^:]*):\1/?", "/")
+    rules = [
+        f"allow unless {_HAS_FIELDS}",
+        f"set-var(req.address) {address} if {_has(maps.LIST)} || {_has(maps.RATE)}",
+        "set-var(req.digits) var(req.address),length",
+        f"deny deny_status 403 if {_has(maps.LIST)} !{is_allowed}",
+        *_rate_rules(),
+        f"set-timeout server {_field(maps.TIMEOUT)} if {_has(maps.TIMEOUT)}",
+        f"set-timeout tunnel {_field(maps.TIMEOUT)} if {_has(maps.TIMEOUT)}",
+        f"set-var(txn.sticky) str(none) if {_has_flag(maps.STICKY)}",
+        (
+            f"set-var(txn.sticky) req.fhdr(cookie),{first_cookie},bytes(0,32) "
+            f"if {_has_flag(maps.STICKY)}"
+        ),
+        f"set-var(req.prefix) {_field(maps.PATH)} if {_has_flag(maps.STRIPS_PATH)}",
+        "add-header X-Forwarded-Prefix %[var(req.prefix)] if { var(req.prefix) -m found }",
+        f"set-path %[{stripped}] if {{ var(req.prefix) -m found }}",
+    ]
+    path = _field(maps.PATH) + "," + _regsub(f"^{maps.ABSENT}$", "/")
+    cookie = f'{STICKY_COOKIE}=%[srv_name]"; "Path=%[{path}]"; HttpOnly; SameSite=Lax"'
+    has_moved = "{ var(txn.sticky) -m found } !{ srv_name,strcmp(txn.sticky) eq 0 }"
+    secure = f"""%[fe_name,{_regsub("^http$", "")},{_regsub("^https$", "; Secure")}]"""
+    return [
+        *(f"http-request {rule}" for rule in rules),
+        f"http-response add-header Set-Cookie {cookie}{secure} if {has_moved}",
+    ]
+
+
+def _rate_rules() -> list[str]:
+    """Count only admitted requests, so that a client above the limit still gets its share."""
+    rules = [
+        f"set-var(req.limit) {_field(maps.RATE)} if {_has(maps.RATE)}",
+        # An IPv6 client has a whole /64.
+        f"set-var(req.network) var(req.address),bytes(0,16) if {_has(maps.RATE)}",
+        f"set-var(req.client) be_name,concat(:,req.network) if {_has(maps.RATE)}",
+    ]
+    for seconds in RATE_PERIODS.values():
+        applies = f"{{ {_field(maps.PERIOD)} -m str {seconds} }}"
+        rate = f"var(req.client),table_http_req_rate(rate{seconds})"
+        rules += [
+            (
+                f"deny deny_status 429 hdr Retry-After {seconds} content-type text/plain "
+                f'string "429 Too Many Requests\\n" if {applies} {{ {rate},sub(req.limit) ge 0 }}'
+            ),
+            f"track-sc0 var(req.client) table rate{seconds} if {applies}",
+        ]
+    return rules
+
+
+def login_rules(userlist: str) -> list[str]:
+    """Return the rules of basic authentication. A slow password hash is computed only once."""
+    is_known = "{ var(req.login),in_table(logins) -m bool }"
+    return [
+        f"http-request set-var(req.login) req.fhdr(authorization),concat(:{userlist}),sha2,hex",
+        f"http-request auth realm Restricted unless {is_known} || {{ http_auth({userlist}) }}",
+        "http-request track-sc1 var(req.login) table logins",
+    ]
+
+
+STICKY_RULE = "use-server %[var(txn.sticky)] if { var(txn.sticky) -m found }"
+"""Each backend needs its own copy, since a section of defaults cannot hold it."""
