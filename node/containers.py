@@ -16,6 +16,7 @@ from worker.agent import Agent
 from worker.apisockets import ApiSockets
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
+from worker.proxying import NodeProxy
 from worker.runtime.api import Runtime
 from worker.taskimages import FetchStored
 
@@ -37,9 +38,11 @@ class Containers:
         rng: random.Random,
         fetch_stored: FetchStored | None = None,
         api_sockets: ApiSockets | None = None,
+        proxy: NodeProxy | None = None,
     ) -> None:
         """Begin without an agent; `resources` refers to the agent while there is one."""
         self._config = config
+        self._proxy = proxy
         self._api_sockets = api_sockets
         self._fetch_stored = fetch_stored
         self._resources = resources
@@ -83,6 +86,7 @@ class Containers:
             measure=self._resources.measure,
             fetch_stored=self._fetch_stored,
             api_sockets=self._api_sockets,
+            proxy=self._proxy,
         )
 
     async def remove(self) -> None:

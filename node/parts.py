@@ -6,6 +6,8 @@ import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from disk.files import Files
 from manager.store import View
 from manager.store.imagecopies import cached_registries
@@ -38,6 +40,7 @@ from worker.images.cached import PullCache
 from worker.images.clusterroots import use_cluster_roots
 from worker.images.store import ImageStore
 from worker.networking import ContainerNetworks
+from worker.proxying import NodeProxy
 from worker.runtime.api import Runtime
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.containers import StandaloneContainers
@@ -66,6 +69,7 @@ class Parts:
         certificate: the node's certificate.
         link: the connection to the leader.
         managing: the node's manager, if it is one.
+        proxy: the node's HTTPS proxy, if it runs one.
         departure: what the node announces to the managers, once it is about to stop.
         make_app: makes the API's application for tasks; the simulator has none.
     """
@@ -128,6 +132,9 @@ class Parts:
             clock=clock,
             rng=rng,
         )
+        self.proxy = NodeProxy(
+            config.run_dir / "proxy", config.state_dir / "proxy", self.link.switch.describe_now
+        )
         self._containers = Containers(
             config,
             self.resources,
@@ -144,6 +151,7 @@ class Parts:
                 config.containers_dir,
                 lambda task_id, client: self.task_calls().serve(task_id, client),
             ),
+            proxy=self.proxy,
         )
         self.managing = Managing(
             config,
@@ -273,7 +281,8 @@ class Parts:
     def described(self) -> NodeDescription:
         """Return the description that this node sends to the managers."""
         data_path = "" if self.life.identity is None else self.life.identity.data_path_addr
-        return describe(self._machine, "; ".join(self.troubles()), data_path)
+        description = describe(self._machine, "; ".join(self.troubles()), data_path)
+        return msgspec.structs.replace(description, proxy=self.proxy.status)
 
     def troubles(self) -> tuple[str, ...]:
         """Describe the node's problems, and the operations that wait."""

@@ -14,7 +14,7 @@ from proto.assignments import AgentState, Outgoing, StatusUpdate
 from proto.connections import TaskRequest
 from proto.errors import SwarmError
 from proto.examination import ExaminationAnswer
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.logs import LogRecord, LogRequest
 from proto.objects import AttachmentRequest, NodeDescription
 from proto.proxy import RouteCounters
@@ -74,7 +74,7 @@ class OpenSession(Protocol):
     async def update_statuses(self, updates: Sequence[StatusUpdate]) -> None:
         """Store statuses of the node's tasks."""
 
-    def networks_applied(self, version: int) -> None:
+    def networks_applied(self, version: int, busy: Sequence[TaskID] = ()) -> None:
         """Record that the node has applied all updates of networks up to this version."""
 
     def examined(self, answer: ExaminationAnswer) -> None:

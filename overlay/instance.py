@@ -24,8 +24,8 @@ FORWARDING_LINKS = ("gwbr", "swmesh")
 _SUFFIX_CHARACTERS = 8
 # With `swmesh-` before them they are the 15 characters that a link's name may have.
 _SUFFIX = re.compile(rf"[a-z0-9]{{0,{_SUFFIX_CHARACTERS}}}")
-_LINK = re.compile(r"(gwbr|swmesh|swtun|swtu2)(-[a-z0-9]+)?")
-_TABLE = re.compile(r"swarm(_mesh|_overlay|_ports|_bridges)?(-(?P<suffix>[a-z0-9]+))?")
+_LINK = re.compile(r"(gwbr|swmesh|swtun|swtu2|swpx|swpe)(-[a-z0-9]+)?")
+_TABLE = re.compile(r"swarm(_mesh|_overlay|_ports|_bridges|_proxy)?(-(?P<suffix>[a-z0-9]+))?")
 _BRIDGE_ALIAS = "swarm gateway bridge"
 # The kernel keeps 255 bytes of an alias.
 _DIRECTORY_CHARACTERS_MAX = 200
@@ -128,6 +128,16 @@ class Instance(msgspec.Struct, frozen=True):
     def tunnel_links(self) -> tuple[str, str]:
         """The node's links to the other nodes for encrypted networks, by slot."""
         return self._named("swtun"), self._named("swtu2")
+
+    @property
+    def proxy_links(self) -> tuple[str, str]:
+        """The links between the HTTPS proxies and the tasks' nodes: plain, and encrypted."""
+        return self._named("swpx"), self._named("swpe")
+
+    @property
+    def proxy_table(self) -> str:
+        """The nftables table of these links."""
+        return self._named("swarm_proxy")
 
     @property
     def container_alias(self) -> str:

@@ -285,6 +285,24 @@ class OverlayNetworks(Overlays):
         log.debug("containers_left", container_ids=batch)
 
     @override
+    async def note_bridged(self, container_id: ContainerID, address: str) -> None:
+        """Record a container's address on the NAT bridge; "" before that is freed.
+
+        Raises:
+            RuntimeFailedError: the kernel refused; it may be called again.
+        """
+        fabric = self._fabric
+        if fabric is None:
+            return
+        if address:
+            fabric.bridged[container_id] = address
+        else:
+            fabric.bridged.pop(container_id, None)
+        if fabric.is_target(container_id):
+            async with self._lock:
+                await self._kernel("change the proxy's targets", self._started().follow_containers)
+
+    @override
     async def close(self) -> None:
         """Close sockets. The kernel stays as it is, so containers keep their networks."""
         for task in self._upkeep:

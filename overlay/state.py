@@ -23,6 +23,7 @@ from proto.networks import (
     ServiceAddress,
 )
 from proto.objects import DATA_PATH_PORT
+from proto.proxy import ProxyAccess
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -64,6 +65,7 @@ class NetworkState:
         self.peers: dict[NodeID, OverlayPeer] = {}
         self.ports: dict[PortKey, MeshPort] = {}
         self.data_path_port = DATA_PATH_PORT
+        self.proxy_access: ProxyAccess | None = None
         self.endpoints: dict[NetworkID, dict[str, Endpoint]] = {}
         self.services: dict[NetworkID, dict[str, ServiceAddress]] = {}
         self._holders: dict[NetworkID, dict[str, Endpoint]] = {}
@@ -95,6 +97,8 @@ class NetworkState:
             self._change_service(service.network_id, service.id, service, changes)
         for network_id in update.removed_networks:
             self._remove_network(network_id, changes)
+        if update.is_complete or update.proxy_access is not None:
+            self.proxy_access = update.proxy_access
         self.version = update.version
         self.data_path_port = update.data_path_port
         return changes

@@ -124,6 +124,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Routes.
             "ProxySettings",
             "DomainAssignment",
+            *("ProxyTargets", "ProxyStatus", "NodeDescription.proxy"),
             "UpdateStatus.failure",
         ),
         worker_level_min=1,

@@ -12,6 +12,7 @@ subnet or both; an endpoint and a service have one address in each.
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
@@ -20,6 +21,7 @@ import msgspec
 
 from proto.ids import NetworkID, NodeID
 from proto.objects.network import DATA_PATH_PORT, OVERLAY
+from proto.proxy import ProxyAccess, ProxyUpdate
 
 RANGE_PORTS_MIN = 16
 """From how many consecutive published ports on they are handled as one range."""
@@ -140,6 +142,7 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
         is_down: whether the managers have given it up, so that attempts to reach it are hopeless.
         addresses: all its IP addresses, from which its own connections to other nodes may come.
         mtu: the largest packet, in bytes, of the link with its data-path address; 0 if not known.
+        is_proxy: whether it runs the HTTPS proxy.
     """
 
     node_id: NodeID
@@ -151,6 +154,7 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
     is_down: bool = False
     addresses: tuple[str, ...] = ()
     mtu: int = 0
+    is_proxy: bool = False
 
 
 class MeshPort(msgspec.Struct, frozen=True, kw_only=True):
@@ -191,6 +195,10 @@ class NetworkUpdate(msgspec.Struct, frozen=True, kw_only=True):
         version: the version of the cluster's state after this update; it only grows.
         is_complete: whether the node has to forget all objects that are not in this update.
         data_path_port: the UDP port of VXLAN, which is the same on all nodes.
+        proxy_access: replaces the former one. None leaves it, or in a complete update means that
+            the cluster's HTTPS proxy is off.
+        proxy: the changes for the node's own proxy, with private keys. None in a complete update
+            means that the node runs none.
     """
 
     version: int
@@ -206,6 +214,8 @@ class NetworkUpdate(msgspec.Struct, frozen=True, kw_only=True):
     removed_peers: tuple[NodeID, ...] = ()
     removed_ports: tuple[tuple[int, str], ...] = ()
     data_path_port: int = DATA_PATH_PORT
+    proxy_access: ProxyAccess | None = None
+    proxy: ProxyUpdate | None = None
 
 
 def merged(first: NetworkUpdate, second: NetworkUpdate) -> NetworkUpdate | None:
@@ -222,8 +232,24 @@ def merged(first: NetworkUpdate, second: NetworkUpdate) -> NetworkUpdate | None:
     named |= {one.network_id for one in second.services}
     if removed & named:
         return None
+    proxy = second.proxy or first.proxy
+    if first.proxy is not None and second.proxy is not None:
+        parts = _merged_parts(first.proxy, second.proxy, _PROXY_KEYS)
+        proxy = msgspec.structs.replace(second.proxy, **parts)
+    return msgspec.structs.replace(
+        second,
+        is_complete=first.is_complete,
+        proxy_access=second.proxy_access or first.proxy_access,
+        proxy=proxy,
+        **_merged_parts(first, second, _KEYS),
+    )
+
+
+def _merged_parts(
+    first: object, second: object, keys: Mapping[str, Callable[[Any], Any]]
+) -> dict[str, Any]:
     parts: dict[str, Any] = {}
-    for name, key_of in _KEYS.items():
+    for name, key_of in keys.items():
         gone = f"removed_{name}"
         new = {key_of(one): one for one in getattr(second, name)}
         old = {key_of(one): one for one in getattr(first, name)}
@@ -232,7 +258,7 @@ def merged(first: NetworkUpdate, second: NetworkUpdate) -> NetworkUpdate | None:
         parts[name] = tuple((kept | new).values())
         former = {key: None for key in getattr(first, gone) if key not in new}
         parts[gone] = tuple(former | dropped)
-    return msgspec.structs.replace(second, is_complete=first.is_complete, **parts)
+    return parts
 
 
 _KEYS: dict[str, Callable[[Any], Any]] = {
@@ -243,6 +269,11 @@ _KEYS: dict[str, Callable[[Any], Any]] = {
     "ports": lambda one: (one.published_port, one.protocol),
 }
 """The key of each kind of object in an update."""
+_PROXY_KEYS: dict[str, Callable[[Any], Any]] = {
+    "routes": lambda route: route.name,
+    "certificates": lambda certificate: certificate.host,
+    "servers": lambda server: server.key,
+}
 
 
 def mesh_network(data_path_port: int) -> ipaddress.IPv4Network:
@@ -307,6 +338,28 @@ def tunnel_networks(data_path_port: int) -> tuple[ipaddress.IPv4Network, ipaddre
 def tunnel_ports(data_path_port: int) -> tuple[int, int]:
     """Return the UDP ports of the encrypted tunnels by slot: the two after that of VXLAN."""
     return data_path_port + 1, data_path_port + 2
+
+
+@functools.lru_cache(maxsize=4)
+def proxy_network(data_path_port: int, *, is_encrypted: bool = False) -> ipaddress.IPv4Network:
+    """Return the network of the nodes' addresses on one of the two links of the HTTPS proxies.
+
+    Clusters that share machines have three ports each, so the mesh networks of the two ports after
+    a cluster's own are free. The default port has larger ones, above those of all ports.
+    """
+    if data_path_port == DATA_PATH_PORT:
+        return ipaddress.IPv4Network(f"253.{int(is_encrypted)}.0.0/16")
+    return ipaddress.IPv4Network((_RESERVED | tunnel_ports(data_path_port)[is_encrypted] << 12, 20))
+
+
+def proxy_address(mesh_address: str, data_path_port: int, *, is_encrypted: bool = False) -> str:
+    """Return a node's address on such a link, with its number on the mesh; "" if it has none."""
+    if not mesh_address:
+        return ""
+    network = proxy_network(data_path_port, is_encrypted=is_encrypted)
+    first = mesh_network(data_path_port).network_address
+    number = int(ipaddress.IPv4Address(mesh_address)) - int(first)
+    return str(network[number]) if 0 < number < network.num_addresses - 1 else ""
 
 
 _RESERVED = 0xF0000000

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from typing_extensions import override
 
-from proto.ids import ServiceID, TaskID
+from proto.ids import ContainerID, ServiceID, TaskID
 from proto.routes import RouteOptions
 
 PROXY_UID = 64_880
@@ -107,6 +107,66 @@ class ProxyState(msgspec.Struct, frozen=True, kw_only=True):
     routes: Mapping[str, ProxyRoute] = {}
     servers: Mapping[ServerKey, tuple[Server, ...]] = {}
     certificates: Mapping[str, HostCertificate] = {}
+
+
+class RoutedServer(msgspec.Struct, frozen=True, array_like=True):
+    """A server of a service's routed port."""
+
+    service_id: ServiceID
+    port: int
+    server: Server
+
+    @property
+    def key(self) -> tuple[ServiceID, int, TaskID]:
+        """What identifies it in updates."""
+        return self.service_id, self.port, self.server.task_id
+
+
+class ProxyUpdate(msgspec.Struct, frozen=True, kw_only=True):
+    """A change of a `ProxyState`; it is complete if the `NetworkUpdate` around it is.
+
+    Attributes:
+        settings_version: the version of the stored settings that `config` follows.
+    """
+
+    config: ProxyConfig
+    settings_version: int = 0
+    routes: tuple[ProxyRoute, ...] = ()
+    certificates: tuple[HostCertificate, ...] = ()
+    servers: tuple[RoutedServer, ...] = ()
+    removed_routes: tuple[str, ...] = ()
+    removed_certificates: tuple[str, ...] = ()
+    removed_servers: tuple[tuple[ServiceID, int, TaskID], ...] = ()
+
+
+class Target(msgspec.Struct, frozen=True, kw_only=True):
+    """A routed port of a task, as the task's node is told of it.
+
+    Attributes:
+        number: the port at the node's address on a proxy link that leads there; 0 until the leader
+            has stored one.
+        is_encrypted: whether that is the encrypted link.
+        is_on_host: whether the task uses the node's own network.
+    """
+
+    container_id: ContainerID
+    port: int
+    number: int = 0
+    is_encrypted: bool = False
+    is_on_host: bool = False
+
+
+class ProxyAccess(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node's kernel needs while the cluster's proxy is enabled.
+
+    Attributes:
+        needs_encryption: whether the node has encrypted targets, or is a proxy for some.
+        listening: the TCP ports of its own proxy; empty if it runs none.
+    """
+
+    targets: tuple[Target, ...] = ()
+    needs_encryption: bool = False
+    listening: tuple[int, ...] = ()
 
 
 class RouteCounters(msgspec.Struct, frozen=True, array_like=True):

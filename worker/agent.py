@@ -14,7 +14,15 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -59,6 +67,7 @@ from worker.images.api import Image, ImageConfig
 from worker.metering import Measure, UsageMeter, unknown
 from worker.networking import NOBODY as NO_GUESTS
 from worker.networking import ContainerNetworks
+from worker.proxying import NodeProxy
 from worker.reporter import Reporter
 from worker.runner import Images, Runner
 from worker.runtime.api import Runtime
@@ -127,6 +136,7 @@ class Agent:
         changed: Callable[[TaskID], None] = lambda _: None,
         fetch_stored: FetchStored | None = None,
         api_sockets: ApiSockets | None = None,
+        proxy: NodeProxy | None = None,
     ) -> None:
         """Create the agent; `run` starts it.
 
@@ -135,8 +145,9 @@ class Agent:
         `guests` returns the containers without a task that are on networks of the cluster.
         `log_driver` is that of containers whose service names none. `measure` returns what a
         container uses. `fetch_stored` brings an image from the cluster's store. `api_sockets` has
-        those of tasks with a service account.
+        those of tasks with a service account. `proxy` is the node's HTTPS proxy.
         """
+        self._proxy = proxy
         self._api_sockets = api_sockets
         self._guests = guests
         self._removed = removed
@@ -243,6 +254,8 @@ class Agent:
         await self.close()
         try:
             db = await self._open_db()
+            if self._proxy is not None:
+                await self._proxy.remove()
             await self._network.close()  # An earlier attempt may have left it open.
             await self._network.start(frozenset(), self._node_id)
             await self._network.publish(())
@@ -269,6 +282,8 @@ class Agent:
         await asyncio.gather(*self._loops, return_exceptions=True)
         await self._networks.settle(SHOWN_SECONDS)
         await self._runner.close()
+        if self._proxy is not None:
+            await self._proxy.close()
         if self._api_sockets is not None:
             await self._api_sockets.close()
         log.info("agent_halted", node_id=self._node_id)
@@ -499,6 +514,8 @@ class Agent:
         )
         with self._runner.waits.on(NO_TASK, "the kernel to list the containers' networks"):
             attachments = await self._network.start(live, self._node_id, await self._guests())
+        if self._proxy is not None:
+            await self._proxy.adopt()
         remains: dict[ContainerID, Remains] = {}
         for container in containers:
             if PREPARED_LABEL in container.labels:
@@ -571,6 +588,8 @@ class Agent:
                 # Other nodes run this node's tasks by now, and no manager will tell it to stop
                 # them.
                 self._obey(CompleteAssignments(()))
+                if self._proxy is not None:
+                    await self._proxy.remove()  # It must not keep the cluster's keys.
             except DeniedError as error:
                 backoff.slow_down()
                 self._session_reason = error.message
@@ -587,8 +606,10 @@ class Agent:
             await asyncio.sleep(backoff.next_seconds())
 
     async def _one_session(self, backoff: Backoff) -> None:
+        status = None if self._proxy is None else self._proxy.status
+        description = msgspec.structs.replace(self._description, proxy=status)
         async with asyncio.timeout(REGISTER_SECONDS_MAX):
-            self.node = await self._dispatcher.register(self._node_id, self._description)
+            self.node = await self._dispatcher.register(self._node_id, description)
         self.refusal = ""
         self.has_session = True
         self._without_session_since = 0.0
@@ -610,15 +631,28 @@ class Agent:
                     self._obey(message)
 
     async def _follow_networks(self, update: NetworkUpdate) -> None:
-        """Apply an update of the cluster's networks to the kernel and the resolver.
+        """Apply an update of the cluster's networks to the kernel, the resolver and the proxy.
 
         If the kernel refuses a change, it is tried again with the next update; tasks go on running.
         """
-        what = "the kernel to change the cluster's networks"
+
+        async def confirm(busy: Sequence[TaskID]) -> None:
+            applied = partial(self._dispatcher.networks_applied, self._node_id, update.version)
+            await (applied(busy) if busy else applied())
+
+        failure = ""
         try:
-            with self._runner.waits.on(NO_TASK, what):
-                await self._network.update(update)
-            await self._dispatcher.networks_applied(self._node_id, update.version)
+            with self._runner.waits.on(NO_TASK, "the kernel to change the cluster's networks"):
+                # The resolver's process gets this too, and must not see the certificates' keys.
+                await self._network.update(msgspec.structs.replace(update, proxy=None))
+        except SwarmError as error:
+            failure = error.message
+            log.warning("networks_not_followed", version=update.version, reason=failure)
+        try:
+            if self._proxy is not None and not self._is_closing:
+                await self._proxy.follow(update, confirm, failure)
+            elif not failure:
+                await confirm(())
         except SwarmError as error:
             log.warning("networks_not_followed", version=update.version, reason=error.message)
 

@@ -18,7 +18,7 @@ from proto.assignments import (
     Orders,
     StatusUpdate,
 )
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.objects import Node, NodeDescription
 from proto.usage import TaskUsage
 
@@ -54,5 +54,10 @@ class DispatcherAccess(Protocol):
     async def report_usage(self, node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         """Report what tasks of this node use; nobody waits for it to be stored."""
 
-    async def networks_applied(self, node_id: NodeID, version: int) -> None:
-        """Report that this node has applied all updates of networks up to this version."""
+    async def networks_applied(
+        self, node_id: NodeID, version: int, busy: Sequence[TaskID] = ()
+    ) -> None:
+        """Report that this node has applied all updates of networks up to this version.
+
+        `busy` are the tasks that its proxy has removed, but that still have requests in flight.
+        """

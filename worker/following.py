@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 
+from proto.ids import ContainerID
 from proto.networks import NetworkUpdate, merged
 
 PAUSE_SHARE = 2.0
@@ -52,10 +53,17 @@ class NetworkFollower:
         self._urgent = 0
         self._is_urgent = asyncio.Event()
         self._has_applied = asyncio.Event()
+        # The containers with routed ports, and those of them that still lack a number.
+        self._targets: frozenset[ContainerID] = frozenset()
+        self._unnumbered: frozenset[ContainerID] = frozenset()
 
     def follow(self, update: NetworkUpdate) -> None:
         """Apply an update as soon as the earlier ones are applied."""
         self.followed += 1
+        if update.is_complete or update.proxy_access is not None:
+            targets = update.proxy_access.targets if update.proxy_access else ()
+            self._targets = frozenset(target.container_id for target in targets)
+            self._unnumbered = frozenset(t.container_id for t in targets if not t.number)
         both = merged(self._waiting[-1][1], update) if self._waiting else None
         if both is not None:
             del self._waiting[-1]
@@ -76,6 +84,16 @@ class NetworkFollower:
             async with asyncio.timeout(seconds):
                 while self._applied < wanted:
                     await self._has_applied.wait()
+
+    async def reach_targets(self, container_id: ContainerID, seconds: float) -> None:
+        """Wait until proxies can reach a container if it is routed, for some seconds at most."""
+        if container_id not in self._targets:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while container_id in self._unnumbered:
+                    await self._has_applied.wait()
+                await self.reach(self.followed, seconds)
 
     async def _work(self) -> None:
         loop = asyncio.get_running_loop()

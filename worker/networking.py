@@ -325,6 +325,8 @@ class Networking(ContainerNetworks):
             attach = partial(self._bridge.attach, container_id, namespace)
             attachment = await (attach(interface=interface) if interface else attach())
             self._bridged[container_id] = attachment
+            if self._overlays is not None:
+                await self._overlays.note_bridged(container_id, attachment.address)
         elif container_id not in self._bridged:
             self._guests.add(container_id)
         has_resolver = self._make_resolver is not None and not attachment.is_managed
@@ -441,6 +443,8 @@ class Networking(ContainerNetworks):
         if container_id in self._guests:
             self._guests.discard(container_id)
         else:
+            if self._overlays is not None:
+                await self._overlays.note_bridged(container_id, "")
             await self._bridge.detach(container_id)
             self._bridged.pop(container_id, None)
 
@@ -464,7 +468,7 @@ class Networking(ContainerNetworks):
         finally:
             # The overlay networks repair themselves later, but names are only sent once.
             if resolver is not None:
-                await resolver.update(update)
+                await resolver.update(msgspec.structs.replace(update, proxy_access=None))
 
     @override
     async def examine(self, examination: OverlayExamination) -> ExaminationResult:

@@ -297,6 +297,7 @@ class Runner:
         if places_of(assignment.task):
             # It can find the services that were there before it. Nobody else waits meanwhile.
             await self._networks.reach(known, SHOWN_SECONDS)
+        await self._networks.reach_targets(container_id_of(task_id), SHOWN_SECONDS)
         return PrepareDone(task_id, prepared, pull_error)
 
     @asynccontextmanager

@@ -11,8 +11,10 @@ them.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from collections.abc import Set as AbstractSet
+
+import msgspec
 
 from manager.store.tables import View
 from manager.store.watch import Change
@@ -85,25 +87,37 @@ def republished(change: Change) -> ServiceID | None:
     return None
 
 
-def complete_assignments(view: View, node_id: NodeID) -> CompleteAssignments:
-    """Return all assignments of a node, sorted by task ID."""
+def complete_assignments(
+    view: View, node_id: NodeID, held: Container[TaskID] = ()
+) -> CompleteAssignments:
+    """Return all assignments of a node, sorted by task ID; the `held` tasks are to run on."""
     tasks = sorted(view.tasks.find("node_id", node_id), key=lambda task: task.id)
     return CompleteAssignments(
-        tuple(_assignment(view, task) for task in tasks if is_visible(task, node_id))
+        tuple(
+            _assignment(view, _as_told(task, held)) for task in tasks if is_visible(task, node_id)
+        )
     )
 
 
-def assignment_changes(view: View, node_id: NodeID, touched: Iterable[TaskID]) -> AssignmentChanges:
+def assignment_changes(
+    view: View, node_id: NodeID, touched: Iterable[TaskID], held: Container[TaskID] = ()
+) -> AssignmentChanges:
     """Return the present assignments for the changed tasks of a node."""
     updated: list[Assignment] = []
     removed: list[TaskID] = []
     for task_id in touched:
         task = view.tasks.get(task_id)
         if task is not None and is_visible(task, node_id):
-            updated.append(_assignment(view, task))
+            updated.append(_assignment(view, _as_told(task, held)))
         else:
             removed.append(task_id)
     return AssignmentChanges(tuple(updated), tuple(removed))
+
+
+def _as_told(task: Task, held: Container[TaskID]) -> Task:
+    if task.id not in held or task.status.state is not TaskState.RUNNING:
+        return task
+    return msgspec.structs.replace(task, desired_state=TaskState.RUNNING)
 
 
 def flush_at(now: float, last_flush: float, told: int) -> float:

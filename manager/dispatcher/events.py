@@ -158,6 +158,13 @@ class UnconfirmedStops(msgspec.Struct, frozen=True):
     late: tuple[LateNodes, ...]
 
 
+class TargetsWanted(msgspec.Struct, frozen=True):
+    """Routed ports of a node's tasks lack numbers; `keys` has all of them."""
+
+    node_id: NodeID
+    keys: tuple[str, ...]
+
+
 Write = (
     Request
     | NodeFailures
@@ -167,6 +174,7 @@ Write = (
     | LostSessions
     | LostTasks
     | UnconfirmedStops
+    | TargetsWanted
 )
 
 
@@ -217,10 +225,14 @@ class ReadyToSend(msgspec.Struct, frozen=True):
 
 
 class NetworksApplied(msgspec.Struct, frozen=True):
-    """A node has applied all changes of networks up to this version."""
+    """A node has applied all changes of networks up to this version.
+
+    `busy` are the tasks that its proxy has removed, but that still have requests in flight.
+    """
 
     session_id: SessionID
     version: int
+    busy: frozenset[TaskID] = frozenset()
 
 
 class SessionEnded(msgspec.Struct, frozen=True):

@@ -64,7 +64,7 @@ from manager.dispatcher.events import (
     WriteStored,
 )
 from manager.dispatcher.machine import DispatcherMachine
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.networks import PROXY_KINDS, NetworkDirectory
 from manager.dispatcher.writer import Writer
 from manager.dispatcher.writes import operations_of
 from manager.proxy.reports import note_report
@@ -185,7 +185,7 @@ class Dispatcher:
         """
         self._check_leader()
         term = self._store.term
-        async with self._store.watch(Task, Node, Cluster, Service, Network) as watch:
+        async with self._store.watch(Task, Node, Cluster, Service, Network, *PROXY_KINDS) as watch:
             networks = await _read_networks(watch)
             leadership = _Leadership(
                 self._clock,
@@ -607,9 +607,9 @@ class OpenSession:
         self._check_open()
         await self._leadership.ask(StatusReport(self.session_id, self.node_id, tuple(updates)))
 
-    def networks_applied(self, version: int) -> None:
+    def networks_applied(self, version: int, busy: Sequence[TaskID] = ()) -> None:
         """Record that the node has applied all changes of networks up to this version."""
-        self._leadership.handle(NetworksApplied(self.session_id, version))
+        self._leadership.handle(NetworksApplied(self.session_id, version, frozenset(busy)))
 
     def examined(self, answer: ExaminationAnswer) -> None:
         """Pass on the node's answer to an examination."""

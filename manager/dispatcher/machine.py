@@ -7,8 +7,8 @@ instruction, whose outcome is another event. Whatever has to happen later waits 
 
 The parts of the machine decide on one thing each, and none calls another: `detector` which nodes
 have failed, `slowness` how much extra time they get, `session` what one node has yet to be sent,
-`subscriptions` which managers read which output, `draining` when a task may be stopped, `allowance`
-how much a node may have stored.
+`subscriptions` which managers read which output, `draining` and `proxy_drains` when a task may be
+stopped, `allowance` how much a node may have stored.
 
 The shell carries out the instructions in their order.
 """
@@ -71,6 +71,7 @@ from manager.dispatcher.events import (
     StatusReport,
     StoreChanged,
     StoreWrite,
+    TargetsWanted,
     TimerExpired,
     UnconfirmedStops,
     WakeAt,
@@ -78,7 +79,8 @@ from manager.dispatcher.events import (
     WriteStored,
 )
 from manager.dispatcher.liveness import HeartbeatSettings
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.networks import NetworkDirectory, is_unheard
+from manager.dispatcher.proxy_drains import Confirmation, ProxyDrains
 from manager.dispatcher.session import Session
 from manager.dispatcher.slowness import DELAY_SECONDS_MIN, Slowness, extra_for
 from manager.dispatcher.statuses import IgnoredStatuses, cost
@@ -197,6 +199,10 @@ class DispatcherMachine:
         self._unaware: set[NodeID] = set()
         self._networks = networks or NetworkDirectory(facts.view)
         self._draining = DrainingTasks()
+        self._proxy_drains = ProxyDrains()
+        # When to store the numbers of targets again, after that has failed.
+        self._renumber_at: float | None = None
+        self._resume_proxy_drains(now)
         self._next_review = now + REVIEW_SECONDS
         self._has_begun = False
         self._wake_at: float | None = None
@@ -267,9 +273,11 @@ class DispatcherMachine:
                 if session is not None:
                     session.is_ready = True
                     self._send(session)
-            case NetworksApplied(session_id=session_id, version=version):
+            case NetworksApplied(session_id=session_id, version=version, busy=busy):
                 session = self._sessions.get(session_id)
                 if session is not None:
+                    session.confirmed = Confirmation(version, busy)
+                    self._release(self._proxy_drains.heard(session.node_id, session.confirmed))
                     self._stop(self._draining.applied(session.node_id, version), now)
             case SessionEnded():
                 self._session_ended(event, now)
@@ -438,7 +446,7 @@ class DispatcherMachine:
                         self._detector.failure_not_stored(node_id, now)
                     elif node is not None:
                         self._detector.row_changed(node, now)
-            case LostSessions() | LostTasks() | UnconfirmedStops():
+            case LostSessions() | LostTasks() | UnconfirmedStops() | TargetsWanted():
                 pass
             case SilentNodes() | NodeHeard() | NodeDelayed():
                 pass
@@ -468,6 +476,10 @@ class DispatcherMachine:
                 pass  # The detector goes on without them.
             case UnconfirmedStops():
                 pass  # It is in the log, and only helps to understand an update.
+            case TargetsWanted(node_id=node_id):
+                if self._networks.proxy is not None:
+                    self._networks.proxy.number_again(node_id)
+                    self._renumber_at = now + REVIEW_SECONDS
             case _:
                 assert_never(event.write)
 
@@ -514,6 +526,7 @@ class DispatcherMachine:
         for call in session.unanswered:
             error = UnavailableError(f"node {session.node_id} has lost its connection")
             self._out.append(Refuse(CallID(call), error))
+        self._release(self._proxy_drains.heard(session.node_id, None))
         for task_id, node_id in self._draining.lost(session.node_id):
             self._task_due(task_id, node_id)
 
@@ -536,7 +549,7 @@ class DispatcherMachine:
     def _send(self, session: Session) -> None:
         """Send a session's next message, if there is one and the connection can take it."""
         if session.is_ready:
-            message = session.next_message(self._view, self._networks)
+            message = session.next_message(self._view, self._networks, self._proxy_drains)
             if message is not None:
                 session.is_ready = False
                 self._out.append(Send(session.id, message))
@@ -628,6 +641,8 @@ class DispatcherMachine:
                     pass
         self._tell_urgent(now)
         concerned = self._networks.apply(self._view, changes) & self._of_node.keys()
+        self._drain_proxies(stopping, now)
+        self._number_targets()
         if len(concerned) > SENT_NODES_MAX:
             self._pending.add_all(concerned)
             self._unaware |= concerned
@@ -654,6 +669,42 @@ class DispatcherMachine:
                 until=now + timeout,
             ):
                 self._task_due(task_id, node_id)
+
+    def _drain_proxies(self, tasks: Iterable[Task], now: float) -> None:
+        """Hold the stop of routed tasks back until no proxy has a request for them."""
+        proxy = self._networks.proxy
+        routed = [task for task in tasks if proxy and proxy.is_routed(task.service_id)]
+        if proxy is None or not routed:
+            return
+        nodes = filter(None, map(self._view.nodes.get, proxy.proxies))
+        sessions = {node.id: self._of_node.get(node.id) for node in nodes if not is_unheard(node)}
+        proxies = {node_id: session and session.confirmed for node_id, session in sessions.items()}
+        for task in routed:
+            service, node = (
+                self._view.services.get(task.service_id),
+                self._view.nodes.get(task.node_id),
+            )
+            # A task of a failed node has no requests, and another one runs in its place.
+            if service is not None and node is not None and not is_unheard(node):
+                version = proxy.servers_version
+                self._proxy_drains.begin(task, service.spec, proxies, version=version, now=now)
+
+    def _resume_proxy_drains(self, now: float) -> None:
+        """Drain the routed tasks that were to stop before this machine read the state."""
+        self._proxy_drains = ProxyDrains()
+        if self._networks.proxy is not None:
+            self._drain_proxies(self._networks.proxy.stopping(), now)
+
+    def _release(self, tasks: Iterable[tuple[TaskID, NodeID]]) -> None:
+        for task_id, node_id in tasks:
+            if task_id not in self._draining:
+                self._task_due(task_id, node_id)
+
+    def _number_targets(self) -> None:
+        self._renumber_at = None
+        proxy = self._networks.proxy
+        for node_id, keys in () if proxy is None else proxy.take_unnumbered():
+            self._out.append(StoreWrite(NOBODY, TargetsWanted(node_id, keys)))
 
     def _ports_changed(self, changes: Iterable[Change]) -> None:
         """Prepare messages with the changed ports of services for the nodes of their tasks.
@@ -719,7 +770,9 @@ class DispatcherMachine:
 
     def _node_changed(self, node_id: NodeID, now: float) -> None:
         node = self._view.nodes.get(node_id)
-        session = self._of_node.get(node_id)
+        session, proxy = self._of_node.get(node_id), self._networks.proxy
+        if node is None or is_unheard(node) or proxy is None or node_id not in proxy.proxies:
+            self._release(self._proxy_drains.given_up(node_id))
         if node is not None:
             self._detector.row_changed(node, now)
             if session is not None:
@@ -755,6 +808,7 @@ class DispatcherMachine:
             self._pass_on(request)
         for session in self._sessions.values():
             session.resync()
+        self._resume_proxy_drains(now)
         self._pending.add_all(self._of_node.keys())
 
     # --- what managers request of the nodes of tasks ---
@@ -812,7 +866,11 @@ class DispatcherMachine:
         while self._deferred and self._deferred[0][0] <= now:
             _, call, asked = heapq.heappop(self._deferred)
             self._ask(call, asked.request, now)
-        drained, late = self._draining.expired(now)
+        self._number_targets()
+        released, late = self._proxy_drains.expired(now)
+        self._release(released)
+        drained, unconfirmed = self._draining.expired(now)
+        late += unconfirmed
         if late:
             self._out.append(StoreWrite(NOBODY, UnconfirmedStops(tuple(late))))
         self._stop(drained, now)
@@ -908,6 +966,8 @@ class DispatcherMachine:
             None if expiry is None else max(expiry, self._patient_until),
             self._pending.due_at(now),
             self._draining.next_expiry(),
+            self._proxy_drains.next_expiry(),
+            self._renumber_at,
         ]
         abandonment = self._detector.next_abandonment()
         if abandonment is not None:

@@ -17,13 +17,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from manager.dispatcher.container_names import container_names
 from manager.dispatcher.mesh import MeshPorts, is_serving
 from manager.dispatcher.versioned_map import VersionedMap
+from manager.proxy.reach import is_proxy_node
 from manager.store.tables import View
 from manager.store.watch import Change
 from proto.choices import has_affinity
@@ -40,14 +41,32 @@ from proto.networks import (
 from proto.objects import (
     DATA_PATH_PORT,
     NODE_NETWORKS,
+    AcmeAccount,
+    DomainAssignment,
+    IssuerSettings,
+    ManagedCertificate,
     Network,
     Node,
     NodeState,
+    ProxySettings,
+    ProxyTargets,
+    Secret,
     Service,
     Task,
+    WebSettings,
     spec_version_id,
 )
+from proto.proxy import ProxyAccess
 from proto.states import TaskState
+
+if TYPE_CHECKING:
+    from manager.dispatcher.proxies import ProxyDirectory
+
+PROXY_KINDS = (
+    *(ProxySettings, ProxyTargets, DomainAssignment, Secret),
+    *(ManagedCertificate, AcmeAccount, IssuerSettings, WebSettings),
+)
+"""The rows on which `proxies` depends, besides those that networks need."""
 
 _Key = tuple[str, str]
 _ENDPOINT, _SERVICE = "endpoint", "service"
@@ -60,11 +79,16 @@ class KnownNetworks(msgspec.Struct, frozen=True):
         version: the version up to which it knows all changes; 0 if it knows nothing.
         networks: the networks that it knows.
         peers: the other nodes that it knows.
+        proxy_role: the version of the proxy's settings, and whether the node runs a proxy; None
+            while the proxy is off. When that changes, the node is sent everything again.
+        proxy_access: its targets.
     """
 
     version: int = 0
     networks: frozenset[NetworkID] = frozenset()
     peers: frozenset[OverlayPeer] = frozenset()
+    proxy_role: tuple[int, bool] | None = None
+    proxy_access: ProxyAccess | None = None
 
 
 class _Contents:
@@ -95,6 +119,7 @@ class NetworkDirectory:
 
     Attributes:
         version: grows with each change, and is at least the version of the state.
+        proxy: what the HTTPS proxies need; None while they are off.
     """
 
     def __init__(self, view: View, checkpoint: Callable[[], None] = lambda: None) -> None:
@@ -104,7 +129,8 @@ class NetworkDirectory:
         self._contents: dict[NetworkID, _Contents] = {}
         self._everywhere: frozenset[NetworkID] = frozenset()
         # All nodes, and what `_peers` has made of them.
-        self._peer_of = {node.id: _peer_of(node) for node in view.nodes}
+        self._peer_of = {node.id: _peer_of(node, _proxy_settings(view)) for node in view.nodes}
+        self.proxy = self._read_proxy()
         self._all_peers: frozenset[OverlayPeer] | None = None
         self._peers_on: dict[frozenset[NetworkID], frozenset[OverlayPeer]] = {}
         for network in view.networks:
@@ -136,20 +162,40 @@ class NetworkDirectory:
         concerned: set[NodeID] = set()
         is_peer_new = False
         self._peers_on.clear()
-        everywhere = self._everywhere
+        everywhere, proxy, changes = self._everywhere, self.proxy, tuple(changes)
+        if _proxy_settings(view) != (proxy and proxy.settings):
+            self.proxy = self._read_proxy()
+            for node in view.nodes:
+                self._put_peer(node, is_gone=False)
+        elif proxy is not None:
+            concerned |= proxy.apply(view, changes, self.version)
         for change in changes:
             row = change.old if change.new is None else change.new
             concerned |= self._nodes_of(change.old)
             if isinstance(row, Node):
                 is_peer_new |= self._put_peer(row, is_gone=change.new is None)
+                if self.proxy is None and row.description.proxy is not None:
+                    concerned.add(row.id)
             touched |= self._record(row, is_gone=change.new is None)
         are_all_concerned = self._mesh.settle(self.version) or everywhere != self._everywhere
-        if are_all_concerned or (is_peer_new and self._mesh.ports.current):
+        if are_all_concerned or proxy is not self.proxy or (is_peer_new and self._are_all_peers):
             return frozenset(self._peer_of)
         # A network may have been removed right after its last task: both changes can come together.
         for network_id in self._contents if is_peer_new else touched & self._contents.keys():
             concerned |= self._contents[network_id].nodes.keys()
         return frozenset(concerned)
+
+    def _read_proxy(self) -> ProxyDirectory | None:
+        if _proxy_settings(self._view) is None:
+            return None
+        from manager.dispatcher.proxies import ProxyDirectory  # noqa: PLC0415 -- only when used
+
+        return ProxyDirectory(self._view, self.version)
+
+    @property
+    def _are_all_peers(self) -> bool:
+        """Whether each node may exchange packets with every other one."""
+        return bool(self._mesh.ports.current) or self.proxy is not None
 
     def _record(self, row: object, *, is_gone: bool) -> set[NetworkID]:
         """Record a changed object; return the networks whose contents have changed."""
@@ -202,8 +248,9 @@ class NetworkDirectory:
         }
         ports = self._mesh.ports
         is_concerned = bool(here or ports.current or known.networks or known.peers)
-        if not is_concerned or known.version == self.version:
+        if known.version == self.version or not (is_concerned or self._has_proxy(node_id)):
             return None
+        known = self._still_known(node_id, known)
         endpoints: list[Endpoint] = []
         services: list[ServiceAddress] = []
         removed_endpoints: list[tuple[NetworkID, str]] = []
@@ -250,7 +297,38 @@ class NetworkDirectory:
             removed_ports=tuple(key for key, port in new_ports if port is None and known.version),
             data_path_port=cluster.data_path_port if cluster is not None else DATA_PATH_PORT,
         )
-        return update, KnownNetworks(self.version, here, peers)
+        return self._with_proxy(node_id, update, known, KnownNetworks(self.version, here, peers))
+
+    def _has_proxy(self, node_id: NodeID) -> bool:
+        """Tell whether the proxy is on, or a node has missed that it was turned off."""
+        node = self._view.nodes.get(node_id)
+        return self.proxy is not None or (node is not None and node.description.proxy is not None)
+
+    def _proxy_role(self, node_id: NodeID) -> tuple[int, bool] | None:
+        proxy = self.proxy
+        return None if proxy is None else (proxy.settings.version, node_id in proxy.proxies)
+
+    def _still_known(self, node_id: NodeID, known: KnownNetworks) -> KnownNetworks:
+        """Return what a node knows; nothing if changes alone cannot update its proxy."""
+        proxy = self.proxy
+        is_behind = proxy and node_id in proxy.proxies and proxy.forgotten > known.version
+        return (
+            KnownNetworks() if is_behind or self._proxy_role(node_id) != known.proxy_role else known
+        )
+
+    def _with_proxy(
+        self, node_id: NodeID, update: NetworkUpdate, before: KnownNetworks, after: KnownNetworks
+    ) -> tuple[NetworkUpdate, KnownNetworks]:
+        if self.proxy is None:
+            return update, after
+        access, is_proxy = self.proxy.access_of(node_id), node_id in self.proxy.proxies
+        update = msgspec.structs.replace(
+            update,
+            proxy_access=None if access == before.proxy_access else access,
+            proxy=self.proxy.update_since(before.version) if is_proxy else None,
+        )
+        role = self._proxy_role(node_id)
+        return update, msgspec.structs.replace(after, proxy_role=role, proxy_access=access)
 
     def _describe(self, network_id: NetworkID) -> OverlayNetwork:
         row = self._view.networks.get(network_id)
@@ -273,11 +351,11 @@ class NetworkDirectory:
         )
 
     def _peers(self, networks: frozenset[NetworkID]) -> frozenset[OverlayPeer]:
-        """Return the nodes that have endpoints on these networks; all nodes if there is a mesh.
+        """Return the nodes that have endpoints on these networks; all nodes with a mesh or proxy.
 
         Nodes share the answers, or time and memory would grow with the square of their number.
         """
-        if self._mesh.ports.current:
+        if self._are_all_peers:
             if self._all_peers is None:
                 self._all_peers = frozenset(filter(None, self._peer_of.values()))
             return self._all_peers
@@ -288,7 +366,7 @@ class NetworkDirectory:
 
     def _put_peer(self, node: Node, *, is_gone: bool) -> bool:
         """Record how others reach a node; return whether that has changed."""
-        peer = None if is_gone else _peer_of(node)
+        peer = None if is_gone else _peer_of(node, _proxy_settings(self._view))
         is_new = peer != self._peer_of.get(node.id)
         if is_new or node.id not in self._peer_of:
             self._peer_of[node.id], self._all_peers = peer, None
@@ -343,7 +421,7 @@ class NetworkDirectory:
         No name leads to the containers of a node that is down.
         """
         touched = set()
-        is_down = _is_unheard(node)
+        is_down = is_unheard(node)
         present = {
             (one.network_id, one.request.container_id): one
             for one in (() if is_gone else node.attachments)
@@ -416,13 +494,17 @@ def _guest_id(node_id: NodeID, container_id: str) -> str:
     return f"{node_id}/{container_id}"
 
 
-def _is_unheard(node: Node) -> bool:
+def is_unheard(node: Node) -> bool:
     """Tell whether a node is DOWN or silent, so that no client is to be sent there."""
     is_silent = node.absence is not None and node.absence.is_silent
     return is_silent or node.status.state is NodeState.DOWN
 
 
-def _peer_of(row: Node) -> OverlayPeer | None:
+def _proxy_settings(view: View) -> ProxySettings | None:
+    return next(iter(view.table(ProxySettings)), None)
+
+
+def _peer_of(row: Node, proxy: ProxySettings | None = None) -> OverlayPeer | None:
     """Return the addresses at which other nodes reach a node; None if none is known."""
     address = row.data_path_address
     if not address:
@@ -435,7 +517,8 @@ def _peer_of(row: Node) -> OverlayPeer | None:
         tunnel_key=row.description.tunnel_key,
         tunnel_slot=row.description.tunnel_slot,
         spare_tunnel_key=row.description.spare_tunnel_key,
-        is_down=_is_unheard(row),
+        is_down=is_unheard(row),
         addresses=row.description.addresses,
         mtu=mtus.get(address, 0),
+        is_proxy=is_proxy_node(proxy, row),
     )

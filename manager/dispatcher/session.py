@@ -7,12 +7,14 @@ costs only a set of IDs, and is sent the newest state when it reads again.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from itertools import islice
 
 from manager.dispatcher.assignments import CHANGES_MAX, assignment_changes, complete_assignments
 from manager.dispatcher.events import Registration, SessionID
 from manager.dispatcher.files import KnownFiles, file_update
 from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.proxy_drains import Confirmation
 from manager.store.tables import View
 from pki.identity import MANAGER_ROLE
 from proto.assignments import FileUpdate, Numbered, Outgoing, SessionInfo
@@ -34,6 +36,7 @@ class Session:
         heartbeat_seconds: the period of the node's heartbeats.
         is_ready: whether the connection can take a message now.
         heard_at: when the node was heard last; seconds, monotonic.
+        confirmed: the last change of networks that the node has applied.
     """
 
     def __init__(self, registration: Registration, info: SessionInfo) -> None:
@@ -46,6 +49,7 @@ class Session:
         self.heartbeat_seconds = info.heartbeat_seconds
         self.is_ready = False
         self.heard_at = 0.0
+        self.confirmed = Confirmation()
         self._has_new_info = True
         self._needs_complete = True
         self._changed_tasks: dict[TaskID, None] = {}
@@ -105,6 +109,7 @@ class Session:
     def resync(self) -> None:
         """Send the node all its tasks, files and networks anew, because changes were lost."""
         self._known_networks = KnownNetworks()
+        self.confirmed = Confirmation()
         self._known_files = frozenset()
         self._has_new_networks = True
         self._needs_complete = True
@@ -115,8 +120,13 @@ class Session:
         """Whether a message about the node's tasks is due."""
         return self._needs_complete or (bool(self._changed_tasks) and self._is_released)
 
-    def next_message(self, view: View, networks: NetworkDirectory) -> Outgoing | None:
-        """Return the next message, made from the present state; None if the node is up to date."""
+    def next_message(
+        self, view: View, networks: NetworkDirectory, held: Container[TaskID] = ()
+    ) -> Outgoing | None:
+        """Return the next message, made from the present state; None if the node is up to date.
+
+        The node is not told yet that the `held` tasks are to stop.
+        """
         if self._has_new_info:
             self._has_new_info = False
             return self.info
@@ -128,7 +138,7 @@ class Session:
                 message, self._known_networks = update
                 return message
         if self.has_tasks_to_send:
-            return self._next_tasks(view)
+            return self._next_tasks(view, held)
         if self._task_requests:
             # Requests of managers come after tasks, because the node must know the task.
             return self._task_requests.pop(next(iter(self._task_requests)))
@@ -136,7 +146,7 @@ class Session:
             return self._examinations.pop(0)
         return None
 
-    def _next_tasks(self, view: View) -> FileUpdate | Numbered:
+    def _next_tasks(self, view: View, held: Container[TaskID]) -> FileUpdate | Numbered:
         """Return the changes of the node's tasks, or first the files that these tasks need."""
         files = file_update(view, self.node_id, self._known_files)
         if files is not None:
@@ -147,11 +157,11 @@ class Session:
         if self._needs_complete:
             self._needs_complete = False
             self._changed_tasks.clear()
-            complete = complete_assignments(view, self.node_id)
+            complete = complete_assignments(view, self.node_id, held)
             return Numbered(complete, True, before, self._number)
         taken = tuple(islice(self._changed_tasks, CHANGES_MAX))
         for task_id in taken:
             del self._changed_tasks[task_id]
         self._is_released = bool(self._changed_tasks)
-        changes = assignment_changes(view, self.node_id, taken)
+        changes = assignment_changes(view, self.node_id, taken, held)
         return Numbered(changes, False, before, self._number)

@@ -22,7 +22,7 @@ from proto.assignments import AgentState, FileUpdate, Orders, SessionInfo, Statu
 from proto.connections import TaskRequest
 from proto.errors import SwarmError, UnavailableError
 from proto.examination import ExaminationAnswer, ExaminationRequest
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
 from proto.proxy import RouteCounters
@@ -49,7 +49,9 @@ class Client(Protocol):
     async def update_statuses(self, node_id: NodeID, updates: Sequence[StatusUpdate]) -> None:
         """Report statuses of tasks."""
 
-    async def networks_applied(self, node_id: NodeID, version: int) -> None:
+    async def networks_applied(
+        self, node_id: NodeID, version: int, busy: Sequence[TaskID] = ()
+    ) -> None:
         """Report that the node has applied all changes of networks up to this version."""
 
     async def report_usage(self, node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
@@ -63,6 +65,9 @@ class Client(Protocol):
 
     async def examined(self, answer: ExaminationAnswer) -> None:
         """Answer a request to examine something."""
+
+    async def describe(self, description: NodeDescription) -> None:
+        """Report a changed description of the node."""
 
 
 class _Local:
@@ -132,8 +137,10 @@ class _Local:
     async def update_statuses(self, _node_id: NodeID, updates: Sequence[StatusUpdate]) -> None:
         await self._session.update_statuses(updates)
 
-    async def networks_applied(self, _node_id: NodeID, version: int) -> None:
-        self._session.networks_applied(version)
+    async def networks_applied(
+        self, _node_id: NodeID, version: int, busy: Sequence[TaskID] = ()
+    ) -> None:
+        self._session.networks_applied(version, busy)
 
     async def report_usage(self, _node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         self._session.used(usages)
@@ -146,6 +153,9 @@ class _Local:
 
     async def examined(self, answer: ExaminationAnswer) -> None:
         self._session.examined(answer)
+
+    async def describe(self, description: NodeDescription) -> None:
+        await self._session.describe(description)
 
 
 class DispatcherSwitch:
@@ -254,9 +264,16 @@ class DispatcherSwitch:
         """Report statuses of tasks."""
         await self._session().update_statuses(node_id, updates)
 
-    async def networks_applied(self, node_id: NodeID, version: int) -> None:
+    async def networks_applied(
+        self, node_id: NodeID, version: int, busy: Sequence[TaskID] = ()
+    ) -> None:
         """Report that the node has applied all changes of networks up to this version."""
-        await self._session().networks_applied(node_id, version)
+        await self._session().networks_applied(node_id, version, busy)
+
+    async def describe_now(self) -> None:
+        """Report the node's description, without waiting for the next comparison."""
+        if self._describe is not None:
+            await self._session().describe(self._describe())
 
     async def report_usage(self, node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         """Report what tasks use."""

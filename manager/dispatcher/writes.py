@@ -9,6 +9,7 @@ from typing import Any, assert_never
 import msgspec
 
 from manager.allocator.attachments import attach_containers
+from manager.allocator.targets import allocate_targets
 from manager.dispatcher.absences import announce, mark_heard, mark_silent, store_delay
 from manager.dispatcher.descriptions import redescription, registration
 from manager.dispatcher.draining import LateNodes
@@ -23,6 +24,7 @@ from manager.dispatcher.events import (
     Registration,
     SilentNodes,
     StatusReport,
+    TargetsWanted,
     UnconfirmedStops,
     Write,
 )
@@ -83,6 +85,8 @@ def operations_of(  # noqa: C901, PLR0911 -- a table
             ]
         case UnconfirmedStops():
             return [partial(name_late_nodes, late=late) for late in write.late]
+        case TargetsWanted():
+            return [partial(allocate_targets, node_id=write.node_id, keys=write.keys)]
         case _:
             assert_never(write)
 

@@ -57,6 +57,7 @@ from proto.objects import (
     Object,
     PrivateCA,
     ProxySettings,
+    ProxyTargets,
     RegistrySettings,
     Repository,
     RepositoryManifest,
@@ -464,6 +465,7 @@ ISSUER_SETTINGS = TableSpec(38, "issuer_settings", "issuer settings", IssuerSett
 ACME_ACCOUNTS = TableSpec(39, "acme_accounts", "ACME account", AcmeAccount)
 PRIVATE_CAS = TableSpec(40, "private_cas", "private CA", PrivateCA)
 CERTIFICATES = TableSpec(41, "certificates", "certificate", ManagedCertificate)
+PROXY_TARGETS = TableSpec(44, "proxy_targets", "proxy targets", ProxyTargets)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -475,6 +477,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(STORAGE_SETTINGS, CACHE_SETTINGS, CACHED_IMAGES),
     *(PROXY_SETTINGS, DOMAINS),
     *(ISSUER_SETTINGS, ACME_ACCOUNTS, PRIVATE_CAS, CERTIFICATES),
+    PROXY_TARGETS,
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

@@ -31,7 +31,7 @@ from proto.clock import Clock
 from proto.connections import TaskRequest
 from proto.errors import DuplicateNodeError, NotLeaderError, SwarmError, UnavailableError
 from proto.examination import ExaminationAnswer, ExaminationRequest
-from proto.ids import ClusterID, NodeID, new_id
+from proto.ids import ClusterID, NodeID, TaskID, new_id
 from proto.managers import ManagerPeer
 from proto.objects import AttachmentRequest, Node, NodeDescription
 from proto.proxy import RouteCounters
@@ -293,12 +293,20 @@ class DispatcherClient:
             raise UnavailableError("there is no session with a manager")
         await self._session.report(updates)
 
-    async def networks_applied(self, node_id: NodeID, version: int) -> None:
+    async def networks_applied(
+        self, node_id: NodeID, version: int, busy: Sequence[TaskID] = ()
+    ) -> None:
         """Report that this node has applied all updates of networks up to this version."""
         assert node_id == self._node_id
         if self._session is None:
             raise UnavailableError("there is no session with a manager")
-        await self._session.say_applied(version)
+        await self._session.say_applied(version, busy)
+
+    async def describe(self, description: NodeDescription) -> None:
+        """Report a changed description of this node."""
+        if self._session is None:
+            raise UnavailableError("there is no session with a manager")
+        await self._session.say_description(description)
 
     async def report_usage(self, node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         """Report what tasks use, with a heartbeat."""
@@ -463,9 +471,13 @@ class _ClientSession:
         """Answer a request to examine something."""
         await self._write(wire.examined(answer))
 
-    async def say_applied(self, version: int) -> None:
+    async def say_applied(self, version: int, busy: Sequence[TaskID] = ()) -> None:
         """Report the version up to which this node has applied the updates of networks."""
-        await self._write(wire.networks_applied(version))
+        await self._write(wire.networks_applied(version, busy))
+
+    async def say_description(self, description: NodeDescription) -> None:
+        """Send a changed description."""
+        await self._write(wire.node_report(description))
 
     def fail(self, error: SwarmError) -> None:
         """End the session with an error, which the agent gets."""
@@ -570,9 +582,7 @@ class _ClientSession:
         self._next_beat = loop.call_later(self._heartbeat_seconds, self._is_beat_due.set)
 
     async def _describe_again(self, description: NodeDescription) -> None:
-        await keep_described(
-            description, self._describe, lambda newer: self._write(wire.node_report(newer))
-        )
+        await keep_described(description, self._describe, self.say_description)
 
     async def _write(self, message: pb.FromAgent) -> None:
         assert self._call is not None

@@ -149,7 +149,9 @@ class _Reader:
                 self._storing.add(task)
                 task.add_done_callback(self._stored)
             case "networks_applied":
-                self._session.networks_applied(message.networks_applied.version)
+                applied = message.networks_applied
+                busy = [TaskID(task_id) for task_id in applied.busy_tasks]
+                self._session.networks_applied(applied.version, busy)
             case "node":
                 await self._describe(wire.description_of(message.node.description))
             case "attachments":

@@ -27,7 +27,7 @@ from proto.assignments import (
 )
 from proto.connections import ConnectionRequest, TaskRequest
 from proto.examination import ExaminationAnswer, ExaminationRequest
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
@@ -129,9 +129,9 @@ def status_report(number: int, updates: Sequence[StatusUpdate]) -> pb.FromAgent:
     )
 
 
-def networks_applied(version: int) -> pb.FromAgent:
+def networks_applied(version: int, busy: Sequence[TaskID] = ()) -> pb.FromAgent:
     """Return the message that acknowledges the updates of networks up to a version."""
-    return pb.FromAgent(networks_applied=pb.NetworksApplied(version=version))
+    return pb.FromAgent(networks_applied=pb.NetworksApplied(version=version, busy_tasks=busy))
 
 
 def ack(number: int) -> pb.ToAgent:

@@ -79,7 +79,7 @@ from proto.objects.network import (
     NetworkSpec,
     SubnetConfig,
 )
-from proto.objects.proxy import DomainAssignment, ProxySettings
+from proto.objects.proxy import DomainAssignment, ProxySettings, ProxyStatus, ProxyTargets
 from proto.objects.registry import (
     Delivery,
     RegistrySettings,
@@ -256,6 +256,8 @@ __all__ = [
     "PrivateCA",
     "Privileges",
     "ProxySettings",
+    "ProxyStatus",
+    "ProxyTargets",
     "Quota",
     "Reachability",
     "Rebalance",

@@ -34,7 +34,7 @@ from proto.objects.network import (
     NetworkAddresses,
 )
 from proto.objects.notes import At
-from proto.objects.proxy import DomainAssignment, ProxySettings
+from proto.objects.proxy import DomainAssignment, ProxySettings, ProxyStatus, ProxyTargets
 from proto.objects.registry import (
     Delivery,
     RegistrySettings,
@@ -136,6 +136,7 @@ class NodeDescription(Stored, frozen=True):
         addresses: the node's IP addresses, from which its connections to other nodes may come.
         mtus: the largest packet, in bytes, of the link of each of `addresses`.
         listeners: where its programs listen; they keep these ports if services publish them.
+        proxy: the state of its HTTPS proxy; None if it runs none.
     """
 
     hostname: str = ""
@@ -152,6 +153,7 @@ class NodeDescription(Stored, frozen=True):
     addresses: tuple[str, ...] = ()
     mtus: tuple[int, ...] = ()
     listeners: tuple[Listener, ...] = ()
+    proxy: ProxyStatus | None = None
 
 
 class TLSInfo(Stored, frozen=True):
@@ -644,6 +646,7 @@ Object = (
     | CacheSettings
     | CachedImage
     | ProxySettings
+    | ProxyTargets
     | DomainAssignment
     | IssuerSettings
     | AcmeAccount

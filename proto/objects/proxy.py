@@ -45,3 +45,34 @@ class DomainAssignment(Stored, frozen=True):
     created_at: float = 0.0
     updated_at: float = 0.0
     collection: str = "/"
+
+
+class ProxyTargets(Stored, frozen=True):
+    """The numbers by which the proxies reach the routed ports of one node's tasks.
+
+    The ID is that of the node.
+
+    Attributes:
+        numbers: by `TASK:PORT`.
+        last: the number that was given last.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    numbers: Mapping[str, int] = {}
+    last: int = 0
+
+
+class ProxyStatus(Stored, frozen=True):
+    """The state of a node's proxy, as the node reports it.
+
+    Attributes:
+        settings_version: the version of the `ProxySettings` that it has tried to apply.
+        error: what has failed, such as a port that is in use.
+    """
+
+    settings_version: int = 0
+    is_running: bool = False
+    error: str = ""

@@ -129,15 +129,23 @@ class NetworksApplied(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     VERSION_FIELD_NUMBER: _builtins.int
+    BUSY_TASKS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
+    @_builtins.property
+    def busy_tasks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Tasks that the node's proxy has removed, and for which it still has requests in flight. The
+        message is repeated when they change.
+        """
+
     def __init__(
         self,
         *,
         version: _builtins.int = ...,
+        busy_tasks: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy_tasks", b"busy_tasks", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 CGROUP = "swarm/helpers"
 _MOUNT_POINT = Path("/sys/fs/cgroup")
-_PROGRAMS = frozenset({b"conmon", b"wireguard-go"})
+_PROGRAMS = frozenset({b"conmon", b"haproxy", b"wireguard-go"})
 _RESOLVER = b"from resolver.process import main"
 
 

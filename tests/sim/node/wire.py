@@ -227,8 +227,8 @@ class Wire:
         if session is not None and self._reaches(session, self._at) and not self._link.is_cut:
             self._manager.do(lambda: session.used(usages))
 
-    async def networks_applied(self, _node_id: NodeID, version: int) -> None:
+    async def networks_applied(self, _node_id: NodeID, version: int, busy=()) -> None:
         """Say that the node follows what it was told of networks."""
         session = self._session
         if session is not None and self._reaches(session, self._at) and not self._link.is_cut:
-            self._manager.do(lambda: session.networks_applied(version))
+            self._manager.do(lambda: session.networks_applied(version, busy))

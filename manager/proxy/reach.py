@@ -1,0 +1,35 @@
+"""Which nodes run the proxy, and which tasks it can reach. Pure."""
+
+from __future__ import annotations
+
+from manager.store import View
+from proto.levels import PROXY_LEVEL
+from proto.objects import Node, ProxySettings, Task
+
+_NO_NETWORK = "none"
+
+
+def supports_proxy(node: Node) -> bool:
+    """Tell whether a node's version can run the proxy, and lead it to its tasks."""
+    return node.description.engine.feature_level >= PROXY_LEVEL
+
+
+def is_proxy_node(settings: ProxySettings | None, node: Node) -> bool:
+    """Tell whether a node runs the proxy, and so gets the private keys of the certificates."""
+    return settings is not None and supports_proxy(node) and settings.selects(node.spec.labels)
+
+
+def is_encrypted(view: View, task: Task) -> bool:
+    """Tell whether the requests to a task have to be encrypted between nodes."""
+    networks = (view.networks.get(place.network_id) for place in task.networks)
+    return any(network is not None and network.spec.is_encrypted for network in networks)
+
+
+def obstacle(view: View, task: Task) -> str:
+    """Return why the proxies cannot reach a task, whatever its state is; "" if they can."""
+    if any(place.network_id == _NO_NETWORK for place in task.networks):
+        return "its tasks have no network (network none)"
+    node = view.nodes.get(task.node_id)
+    if node is not None and not supports_proxy(node):
+        return f"node {node.name} runs an earlier version of swarmd: upgrade it"
+    return ""

@@ -1,0 +1,1 @@
+"""The way from the nodes' HTTPS proxies to the tasks."""

@@ -1,0 +1,196 @@
+"""Passes the managers' updates to this node's HTTPS proxy, and reports back.
+
+The proxy's code is loaded only when the node is to run one. Its state has private keys, and is
+kept in memory only: after a restart of the daemon, HAProxy serves on as it is until a manager has
+sent the state again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+
+from proto.errors import SwarmError
+from proto.ids import TaskID
+from proto.networks import NetworkUpdate
+from proto.objects import ProxyStatus
+from proto.proxy import ProxyState, ProxyUpdate
+
+if TYPE_CHECKING:
+    from worker.proxy.supervisor import Proxy
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+BUSY_SECONDS_MIN, BUSY_SECONDS_MAX = 0.02, 0.5
+"""How often the proxy is asked whether the requests to removed tasks have ended."""
+REPORT_SECONDS = 2.0
+"""The pause after a report of the status, since the leader limits their rate."""
+
+Confirm = Callable[[Sequence[TaskID]], Awaitable[None]]
+
+
+def updated(state: ProxyState, update: ProxyUpdate) -> ProxyState:
+    """Return a proxy's state after an update; the parts that it leaves stay the same objects."""
+    routes, certificates, servers = state.routes, state.certificates, dict(state.servers)
+    if update.routes or update.removed_routes:
+        gone = set(update.removed_routes)
+        routes = {name: route for name, route in routes.items() if name not in gone}
+        routes |= {route.name: route for route in update.routes}
+    if update.certificates or update.removed_certificates:
+        gone = set(update.removed_certificates)
+        certificates = {host: found for host, found in certificates.items() if host not in gone}
+        certificates |= {found.host: found for found in update.certificates}
+    keys = {key[:2] for key in (*update.removed_servers, *(new.key for new in update.servers))}
+    changed = {key: {server.task_id: server for server in servers.pop(key, ())} for key in keys}
+    for service_id, port, task_id in update.removed_servers:
+        changed[service_id, port].pop(task_id, None)
+    for new in update.servers:
+        changed[new.service_id, new.port][new.server.task_id] = new.server
+    for key, found in sorted(changed.items()):
+        if found:
+            servers[key] = tuple(found[task_id] for task_id in sorted(found))
+    return ProxyState(
+        config=update.config, routes=routes, servers=servers, certificates=certificates
+    )
+
+
+class NodeProxy:
+    """This node's proxy, while the managers want one.
+
+    Attributes:
+        proxy: the supervisor of HAProxy; None while the node runs none.
+    """
+
+    def __init__(
+        self, run_dir: Path, state_dir: Path, report: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Start nothing; the directories are the proxy's own, and `report` sends `status`."""
+        self._run_dir, self._state_dir = run_dir, state_dir
+        self._report = report
+        self.proxy: Proxy | None = None
+        self._state = ProxyState()
+        self._settings_version = 0
+        self._network_error = ""
+        self._reported: ProxyStatus | None = None
+        # Held from asking the proxy until its answer is sent, so that it fits the version.
+        self._lock = asyncio.Lock()
+        self._watching: asyncio.Task[None] | None = None
+        self._reporting: asyncio.Task[None] | None = None
+
+    @property
+    def status(self) -> ProxyStatus | None:
+        """What the node's description says of its proxy."""
+        if self.proxy is None:
+            return None
+        own = self.proxy.status
+        return ProxyStatus(
+            settings_version=self._settings_version,
+            is_running=own.is_running,
+            error=own.error or self._network_error,
+        )
+
+    async def adopt(self) -> None:
+        """Take over the HAProxy that an earlier daemon has left."""
+        if self.proxy is None and self._run_dir.is_dir() and any(self._run_dir.iterdir()):
+            await self._started()
+
+    async def follow(self, update: NetworkUpdate, confirm: Confirm, network_error: str) -> None:
+        """Apply an update, after the kernel has it.
+
+        Args:
+            update: the update.
+            confirm: tells the managers that it is applied, with the removed tasks that still have
+                requests in flight. It is called again whenever these change.
+            network_error: why the kernel does not have the update, which is then not confirmed.
+        """
+        async with self._lock:
+            if self._watching is not None:
+                self._watching.cancel()
+            await self._apply(update)
+            self._network_error = network_error
+            self._status_changed()
+            if network_error:
+                return
+            busy = frozenset() if self.proxy is None else await self.proxy.busy()
+            await confirm(sorted(busy))
+            if busy:
+                self._watching = asyncio.create_task(self._watch(busy, confirm))
+
+    async def remove(self) -> None:
+        """Stop HAProxy, as the node leaves its cluster."""
+        await self.adopt()
+        await self._stop()
+
+    async def close(self) -> None:
+        """Stop supervising; HAProxy serves on."""
+        proxy, self.proxy = self.proxy, None
+        tasks = [task for task in (self._watching, self._reporting) if task is not None]
+        self._watching = self._reporting = None
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        self._state, self._settings_version = ProxyState(), 0
+        if proxy is not None:
+            await proxy.close()
+
+    async def _apply(self, update: NetworkUpdate) -> None:
+        if update.proxy is not None:
+            self._state = updated(ProxyState() if update.is_complete else self._state, update.proxy)
+            await (self.proxy or await self._started()).apply(self._state)
+            self._settings_version = update.proxy.settings_version
+        elif update.is_complete:
+            await self._stop()
+
+    async def _started(self) -> Proxy:
+        from worker.proxy.supervisor import Proxy  # noqa: PLC0415 -- only when used
+
+        proxy = self.proxy = Proxy(self._run_dir, self._state_dir, on_status=self._status_changed)
+        await proxy.adopt()
+        return proxy
+
+    async def _stop(self) -> None:
+        self._state, self._settings_version = ProxyState(), 0
+        if (proxy := self.proxy) is not None:
+            await proxy.apply(None)
+            self.proxy = None
+            await proxy.close()
+
+    async def _watch(self, told: frozenset[TaskID], confirm: Confirm) -> None:
+        pause = BUSY_SECONDS_MIN
+        while told:
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, BUSY_SECONDS_MAX)
+            async with self._lock:
+                busy = frozenset() if self.proxy is None else await self.proxy.busy()
+                if busy == told:
+                    continue
+                try:
+                    await confirm(sorted(busy))
+                except SwarmError as error:
+                    # The next session begins with an update, which is confirmed in turn.
+                    log.info("ended_requests_not_reported", reason=error.message)
+                    return
+                told = busy
+
+    def _status_changed(self) -> None:
+        is_idle = self._reporting is None or self._reporting.done()
+        if is_idle and self._is_status_new():
+            self._reporting = asyncio.create_task(self._keep_reported())
+
+    def _is_status_new(self) -> bool:
+        is_starting = self.proxy is not None and not self._settings_version
+        return not is_starting and self.status != self._reported
+
+    async def _keep_reported(self) -> None:
+        while self._is_status_new():
+            self._reported = self.status
+            try:
+                await self._report()
+            except SwarmError as error:
+                # The node's next registration has the status.
+                log.info("proxy_status_not_reported", reason=error.message)
+            await asyncio.sleep(REPORT_SECONDS)
