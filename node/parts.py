@@ -133,7 +133,7 @@ class Parts:
             rng=rng,
         )
         self.proxy = NodeProxy(
-            config.run_dir / "proxy", config.state_dir / "proxy", self.link.switch.describe_now
+            config.run_dir / "proxy", config.state_dir / "proxy", self.link.switch.describe_now, self._standalone_ports
         )
         self._containers = Containers(
             config,
@@ -307,6 +307,15 @@ class Parts:
             self.resources.release_images()
         elif action == "start":
             self.watch_ports([container])
+
+    def _standalone_ports(self) -> dict[int, str]:
+        standalone = self.resources.standalone
+        return {
+            port.published_port: container.name
+            for container in (() if standalone is None else standalone.summaries())
+            for port in (container.ports if container.is_up else ())
+            if port.protocol == "tcp"
+        }
 
     def _agent_state(self) -> AgentState:
         agent = self.resources.agent

@@ -169,7 +169,7 @@ class Overlays(Protocol):
         """Disconnect a container from its networks, before it leaves the NAT bridge; idempotent."""
 
     async def note_bridged(self, container_id: ContainerID, address: str) -> None:
-        """Record a container's address on the NAT bridge, for the proxies; "" before it is freed."""
+        """Record a container's address on the NAT bridge for the proxies; "" before it goes."""
 
     async def close(self) -> None:
         """Close sockets. The kernel stays as it is, so containers keep their networks."""

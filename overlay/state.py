@@ -97,8 +97,7 @@ class NetworkState:
             self._change_service(service.network_id, service.id, service, changes)
         for network_id in update.removed_networks:
             self._remove_network(network_id, changes)
-        if update.is_complete or update.proxy_access is not None:
-            self.proxy_access = update.proxy_access
+        self.proxy_access = update.proxy_access or self.proxy_access
         self.version = update.version
         self.data_path_port = update.data_path_port
         return changes
@@ -142,6 +141,7 @@ class NetworkState:
         assert self._serving.keys() <= self.endpoints.keys()
 
     def _forget_unnamed(self, update: NetworkUpdate, changes: StateChanges) -> None:
+        self.proxy_access = None
         named_endpoints = {(one.network_id, one.id) for one in update.endpoints}
         named_services = {(one.network_id, one.id) for one in update.services}
         _drop(self.peers, _others(self.peers, {one.node_id for one in update.peers}), changes.peers)

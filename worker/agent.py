@@ -254,8 +254,7 @@ class Agent:
         await self.close()
         try:
             db = await self._open_db()
-            if self._proxy is not None:
-                await self._proxy.remove()
+            await self._remove_proxy()
             await self._network.close()  # An earlier attempt may have left it open.
             await self._network.start(frozenset(), self._node_id)
             await self._network.publish(())
@@ -264,6 +263,11 @@ class Agent:
             log.info("node_left", node_id=self._node_id, containers_removed=removed)
         finally:
             await self.close()
+
+    async def _remove_proxy(self) -> None:
+        """Stop the proxy of a node that is no member any more, and must not keep its keys."""
+        if self._proxy is not None:
+            await self._proxy.remove()
 
     async def _halt(self) -> None:
         """Stop all loops and timers, and wait until running operations have ended."""
@@ -588,8 +592,7 @@ class Agent:
                 # Other nodes run this node's tasks by now, and no manager will tell it to stop
                 # them.
                 self._obey(CompleteAssignments(()))
-                if self._proxy is not None:
-                    await self._proxy.remove()  # It must not keep the cluster's keys.
+                await self._remove_proxy()
             except DeniedError as error:
                 backoff.slow_down()
                 self._session_reason = error.message

@@ -8,17 +8,18 @@ sent the state again.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import msgspec
 import structlog
 
 from proto.errors import SwarmError
 from proto.ids import TaskID
 from proto.networks import NetworkUpdate
 from proto.objects import ProxyStatus
-from proto.proxy import ProxyState, ProxyUpdate
+from proto.proxy import ProxyConfig, ProxyState, ProxyUpdate
 
 if TYPE_CHECKING:
     from worker.proxy.supervisor import Proxy
@@ -29,6 +30,8 @@ BUSY_SECONDS_MIN, BUSY_SECONDS_MAX = 0.02, 0.5
 """How often the proxy is asked whether the requests to removed tasks have ended."""
 REPORT_SECONDS = 2.0
 """The pause after a report of the status, since the leader limits their rate."""
+RETRY_SECONDS = 1.0
+"""How soon the proxy takes a port that a container has given up."""
 
 Confirm = Callable[[Sequence[TaskID]], Awaitable[None]]
 
@@ -58,6 +61,10 @@ def updated(state: ProxyState, update: ProxyUpdate) -> ProxyState:
     )
 
 
+def _ports_of(config: ProxyConfig) -> tuple[int, int]:
+    return config.http_port, config.https_port
+
+
 class NodeProxy:
     """This node's proxy, while the managers want one.
 
@@ -66,9 +73,25 @@ class NodeProxy:
     """
 
     def __init__(
-        self, run_dir: Path, state_dir: Path, report: Callable[[], Awaitable[None]]
+        self,
+        run_dir: Path,
+        state_dir: Path,
+        report: Callable[[], Awaitable[None]],
+        published: Callable[[], Mapping[int, str]] = dict,
     ) -> None:
-        """Start nothing; the directories are the proxy's own, and `report` sends `status`."""
+        """Start nothing.
+
+        Args:
+            run_dir: the proxy's own directory for sockets.
+            state_dir: its own directory for logs.
+            report: sends `status` to the managers.
+            published: returns the TCP ports that standalone containers publish, with their names.
+        """
+        self._published = published
+        # The settings that HAProxy was given; they keep the former ports while there is a conflict.
+        self._config: ProxyConfig | None = None
+        self._conflict = ""
+        self._retrying: asyncio.Task[None] | None = None
         self._run_dir, self._state_dir = run_dir, state_dir
         self._report = report
         self.proxy: Proxy | None = None
@@ -90,7 +113,7 @@ class NodeProxy:
         return ProxyStatus(
             settings_version=self._settings_version,
             is_running=own.is_running,
-            error=own.error or self._network_error,
+            error=self._conflict or own.error or self._network_error,
         )
 
     async def adopt(self) -> None:
@@ -122,28 +145,64 @@ class NodeProxy:
 
     async def remove(self) -> None:
         """Stop HAProxy, as the node leaves its cluster."""
-        await self.adopt()
-        await self._stop()
+        async with self._lock:
+            await self.adopt()
+            await self._stop()
 
     async def close(self) -> None:
         """Stop supervising; HAProxy serves on."""
         proxy, self.proxy = self.proxy, None
-        tasks = [task for task in (self._watching, self._reporting) if task is not None]
-        self._watching = self._reporting = None
+        tasks = list(filter(None, (self._watching, self._reporting, self._retrying)))
+        self._watching = self._reporting = self._retrying = None
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        self._state, self._settings_version = ProxyState(), 0
+        self._forget()
         if proxy is not None:
             await proxy.close()
 
     async def _apply(self, update: NetworkUpdate) -> None:
         if update.proxy is not None:
             self._state = updated(ProxyState() if update.is_complete else self._state, update.proxy)
-            await (self.proxy or await self._started()).apply(self._state)
+            await self._serve(self.proxy or await self._started())
             self._settings_version = update.proxy.settings_version
         elif update.is_complete:
             await self._stop()
+
+    async def _serve(self, proxy: Proxy) -> None:
+        """Apply the state, but take no port from a container: HAProxy could bind it all the same."""
+        state, former = self._state, self._config
+        new = set(_ports_of(state.config))
+        if former is not None or proxy.status.is_running:
+            new -= set(_ports_of(former or state.config))
+        published = self._published() if new else {}
+        self._conflict = "; ".join(
+            f"port {port}/tcp is published by container {published[port]}"
+            for port in sorted(new & published.keys())
+        )
+        if self._conflict:
+            if self._retrying is None or self._retrying.done():
+                self._retrying = asyncio.create_task(self._retry())
+            if former is None:
+                return
+            kept = msgspec.structs.replace(
+                state.config, http_port=former.http_port, https_port=former.https_port
+            )
+            state = msgspec.structs.replace(state, config=kept)
+        self._config = state.config
+        await proxy.apply(state)
+
+    async def _retry(self) -> None:
+        while self._conflict:
+            await asyncio.sleep(RETRY_SECONDS)
+            async with self._lock:
+                if self._conflict and self.proxy is not None:
+                    await self._serve(self.proxy)
+                    self._status_changed()
+
+    def _forget(self) -> None:
+        self._state, self._config = ProxyState(), None
+        self._settings_version, self._conflict = 0, ""
 
     async def _started(self) -> Proxy:
         from worker.proxy.supervisor import Proxy  # noqa: PLC0415 -- only when used
@@ -153,7 +212,7 @@ class NodeProxy:
         return proxy
 
     async def _stop(self) -> None:
-        self._state, self._settings_version = ProxyState(), 0
+        self._forget()
         if (proxy := self.proxy) is not None:
             await proxy.apply(None)
             self.proxy = None

@@ -8,19 +8,18 @@ from engine.gate.rights import rights_of
 from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
 from engine.routes.access.common import transact, view_of
 from manager.control import proxy
+from manager.proxy.reach import proxy_state
 from manager.proxy.table import proxy_settings
 from manager.proxy.tls.settings import issuer_info
 from manager.store import View
 from proto.collections import is_within
 from proto.errors import NotFoundError
-from proto.objects import DomainAssignment, Node, NodeState, ProxySettings
+from proto.objects import DomainAssignment, Node, ProxySettings
 from proto.proxywire import ProxySpec, WireDomain, WireProxy, WireProxyNode
 
 
-def _node_to_json(node: Node) -> WireProxyNode:
-    state, error = "running", ""
-    if node.status.state is NodeState.DOWN:
-        state = "down"
+def _node_to_json(settings: ProxySettings, node: Node) -> WireProxyNode:
+    state, error = proxy_state(settings, node)
     return WireProxyNode(
         node_id=node.id,
         name=node.description.hostname,
@@ -42,7 +41,7 @@ def _to_json(view: View) -> WireProxy:
         trusted_proxies=settings.trusted,
         access_log=settings.has_access_log,
         issuer=issuer_info(view),
-        nodes=tuple(sorted(map(_node_to_json, nodes), key=lambda node: node.name)),
+        nodes=tuple(sorted((_node_to_json(settings, node) for node in nodes), key=lambda node: node.name)),
     )
 
 

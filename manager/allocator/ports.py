@@ -20,7 +20,7 @@ from proto.address import split_port
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import ServiceID
 from proto.networks import tunnel_ports
-from proto.objects import DATA_PATH_PORT, EndpointSpec, PortConfig, PortMode, Service
+from proto.objects import DATA_PATH_PORT, EndpointSpec, PortConfig, PortMode, ProxySettings, Service
 from proto.ports import with_allocated_numbers
 
 # Source: swarmkit manager/allocator (dynamicPortStart, dynamicPortEnd).
@@ -49,7 +49,7 @@ def allocate_ports(
         ResourceExhaustedError: no number is free.
     """
     wanted = spec.ports if spec is not None else ()
-    needed = _needed_ports(view) if wanted else {}
+    needed = _needed_ports(view) | _proxy_ports(view) if wanted else {}
     owners = _Owners(view, service_id, len(wanted))
     for port in wanted:
         key = (port.protocol, port.published_port)
@@ -89,6 +89,32 @@ def _needed_ports(view: View) -> dict[_Key, str]:
     return found
 
 
+def _proxy_ports(view: View) -> dict[_Key, str]:
+    return {
+        ("tcp", number): "in use by the cluster's HTTPS proxy (route the service with --route)"
+        for settings in view.table(ProxySettings)
+        for number in (settings.http_port, settings.https_port)
+    }
+
+
+def check_proxy_ports(view: View, settings: ProxySettings) -> None:
+    """Reject ports for the proxy that the cluster needs, or that a service publishes in any mode.
+
+    Raises:
+        PreconditionError: one is such a port.
+    """
+    needed, owners = _needed_ports(view), _Owners(view, ServiceID(""), 1)
+    for flag, number in (("--http-port", settings.http_port), ("--https-port", settings.https_port)):
+        remedy = f"give the proxy another port with {flag}"
+        if purpose := needed.get(("tcp", number)):
+            raise PreconditionError(f"port {number}/tcp is {purpose}: {remedy}")
+        for owner, _ in owners.of(("tcp", number)):
+            raise PreconditionError(
+                f"port {number}/tcp is published by service {owner.spec.name}: remove the port "
+                f"from it, or {remedy}"
+            )
+
+
 def check_port_unused(view: View, number: int) -> None:
     """Reject a TCP port for the managers that the cluster needs, or that a service publishes.
 
@@ -98,6 +124,10 @@ def check_port_unused(view: View, number: int) -> None:
     key = ("tcp", number)
     if purpose := _needed_ports(view).get(key):
         raise PreconditionError(f"port {number}/tcp is {purpose}: choose another port")
+    if key in _proxy_ports(view):
+        raise PreconditionError(
+            f"port {number}/tcp is in use by the cluster's HTTPS proxy: choose another port"
+        )
     for owner, _ in _Owners(view, ServiceID(""), 1).of(key):
         raise PreconditionError(
             f"port {number}/tcp is published by service {owner.spec.name}: choose another port"

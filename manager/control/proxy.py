@@ -6,6 +6,7 @@ import re
 
 import msgspec
 
+from manager.allocator.ports import check_proxy_ports
 from manager.control.access.collections import find_collection
 from manager.proxy.table import proxy_settings, route_table
 from manager.proxy.tls.settings import configure_issuer
@@ -49,6 +50,7 @@ def enable(tx: Transaction, spec: ProxySpec) -> ProxySettings:
         raise InvalidError("the proxy needs different ports for HTTP and HTTPS")
     if settings.node_label and not _NODE_LABEL.fullmatch(settings.node_label):
         raise InvalidError(f"node label {quoted(settings.node_label)} is not KEY or KEY=VALUE")
+    check_proxy_ports(tx, settings)
     configure_issuer(tx, spec.issuer or IssuerChange())
     return tx.create(settings) if former is None else tx.update(settings)
 

@@ -453,7 +453,7 @@ class DispatcherMachine:
             case _:
                 assert_never(event.write)
 
-    def _not_stored(self, event: WriteFailed, now: float) -> None:  # noqa: C901 -- a table
+    def _not_stored(self, event: WriteFailed, now: float) -> None:  # noqa: C901, PLR0912 -- a table
         match event.write:
             case Registration():
                 self._registration_ended(event.write)

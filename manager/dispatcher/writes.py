@@ -41,7 +41,7 @@ LATE_NODES_MAX = 10
 """How many nodes the message of an update names at most."""
 
 
-def operations_of(  # noqa: C901, PLR0911 -- a table
+def operations_of(  # noqa: C901, PLR0911, PLR0912 -- a table
     write: Write, is_present: IsPresent
 ) -> list[Operation]:
     """Return the operations that make up a write; each may be called more than once.

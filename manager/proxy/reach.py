@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from manager.store import View
 from proto.levels import PROXY_LEVEL
-from proto.objects import Node, ProxySettings, Task
+from proto.objects import Node, NodeState, ProxySettings, Task
 
 _NO_NETWORK = "none"
 
@@ -17,6 +17,18 @@ def supports_proxy(node: Node) -> bool:
 def is_proxy_node(settings: ProxySettings | None, node: Node) -> bool:
     """Tell whether a node runs the proxy, and so gets the private keys of the certificates."""
     return settings is not None and supports_proxy(node) and settings.selects(node.spec.labels)
+
+
+def proxy_state(settings: ProxySettings, node: Node) -> tuple[str, str]:
+    """Return whether a selected node's proxy is pending, running, failed or down, and its error."""
+    status = node.description.proxy
+    if node.status.state is NodeState.DOWN:
+        return "down", ""
+    if not supports_proxy(node):
+        return "failed", "it runs an earlier version of swarmd: upgrade it"
+    if status is None or status.settings_version != settings.version:
+        return "pending", ""
+    return "running" if status.is_running else "failed", status.error
 
 
 def is_encrypted(view: View, task: Task) -> bool:

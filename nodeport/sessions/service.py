@@ -30,6 +30,7 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.objects import AttachmentRequest, NodeDescription
+from proto.ids import TaskID
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
 from proto.waiting import until_first
@@ -150,7 +151,7 @@ class _Reader:
                 task.add_done_callback(self._stored)
             case "networks_applied":
                 applied = message.networks_applied
-                busy = [TaskID(task_id) for task_id in applied.busy_tasks]
+                busy = list(map(TaskID, applied.busy_tasks))
                 self._session.networks_applied(applied.version, busy)
             case "node":
                 await self._describe(wire.description_of(message.node.description))

@@ -14,7 +14,7 @@ from proto.networks import tunnel_ports
 Hook = Literal["forward", "input", "output"]
 HOOKS: tuple[Hook, ...] = ("forward", "input", "output")
 Verdict = Literal["accept", "drop", "return", "none"]
-LOCAL_LINKS = ("gwbr", "docker", "br-", "virbr")
+LOCAL_LINKS = ("gwbr", "docker", "br-", "virbr", "swpx", "swpe")
 """Prefixes of links that lead to containers and VMs, not to other nodes."""
 # The kernel's limit for nested jumps (NFT_JUMP_STACK_SIZE).
 _DEPTH_MAX = 16
@@ -27,12 +27,15 @@ class Openings(msgspec.Struct, frozen=True):
         data_path_port: the cluster's VXLAN port; None if there is none, or it is not known yet.
         links: the names of the host's links.
         user_bridges: the bridges of user-defined networks, in place of the instance's own bridge.
+        proxy_ports: the TCP ports of the node's HTTPS proxy; empty if it only leads the proxies to
+            its tasks, and None while the cluster's proxy is off.
     """
 
     instance: Instance
     data_path_port: int | None = None
     links: tuple[str, ...] = ()
     user_bridges: tuple[str, ...] = ()
+    proxy_ports: tuple[int, ...] | None = None
 
     @property
     def bridges(self) -> tuple[str, ...]:

@@ -58,10 +58,11 @@ def files(openings: Openings, other_zones: Iterable[str]) -> dict[str, str]:
     }
     if openings.udp_ports is not None:
         first, last = openings.udp_ports
+        proxy = "".join(f'  <port port="{n}" protocol="tcp"/>\n' for n in openings.proxy_ports or ())
         found[policy_file(instance)] = (
             f'{_HEADER}<policy target="CONTINUE">\n'
             "  <description>Overlay networks of Swarm. swarmd writes this file.</description>\n"
             '  <ingress-zone name="ANY"/>\n  <egress-zone name="HOST"/>\n'
-            f'  <port port="{first}-{last}" protocol="udp"/>\n</policy>\n'
+            f'  <port port="{first}-{last}" protocol="udp"/>\n{proxy}</policy>\n'
         )
     return found

@@ -25,6 +25,7 @@ from overlay.instance import Instance
 from overlay.links import rules_generation
 from overlay.netlink import NetlinkSocket
 from overlay.nft import Nft, closing_soon, open_nft
+from overlay.ports.tables import Table
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -120,7 +121,7 @@ class FirewallOpenings:
     ) -> None:
         port = underlay_rules.port_of(self._instance, found.listing)
         port = port if self._instance.has_peers else None
-        openings = Openings(self._instance, port, links, self._user_bridges)
+        openings = Openings(self._instance, port, links, self._user_bridges, self._proxy_ports())
 
         def changes_of(head: nftables.ChainHead) -> str:
             return nftables.changes(head, nftables.read_chain(head, nft.list_json), openings)
@@ -133,6 +134,11 @@ class FirewallOpenings:
         if found.of_firewalld and (is_retry or "firewalld" not in self._failures):
             with self._reporting("firewalld"):
                 self._configure_firewalld(openings)
+
+    def _proxy_ports(self) -> tuple[int, ...] | None:
+        """Read the ports of the HTTPS proxy from the note of `overlay.proxy.rules`."""
+        notes = Table("inet", self._instance.proxy_table).notes()
+        return next((tuple(map(int, note.split()[1:])) for note in notes), None)
 
     def _change(self, firewall: str, plan: Callable[[], str], run: Callable[[str], None]) -> None:
         with self._reporting(firewall):

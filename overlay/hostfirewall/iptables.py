@@ -20,6 +20,7 @@ from overlay.hostfirewall.chains import (
     Verdict,
 )
 from overlay.instance import Instance
+from proto.proxy import PROXY_UID
 
 _PREFIX = "SWARM-"
 _VERDICTS: dict[str, Verdict] = {
@@ -136,7 +137,7 @@ def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
             return []
         first, last = openings.udp_ports
         untracked = "-m conntrack --ctstate UNTRACKED"
-        return [f" -p udp -m udp --dport {first}:{last} {untracked} -j ACCEPT"]
+        return [f" -p udp -m udp --dport {first}:{last} {untracked} -j ACCEPT", *_proxy_rules(openings, hook)]
     bridges, mesh = openings.bridges, openings.instance.mesh_link
     rules = [f" -o {b} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT" for b in bridges]
     # The rules of `overlay.bridges` decide on the traffic within these bridges and between them.
@@ -159,6 +160,19 @@ def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
     custom = sorted(link for link in named if not link.startswith(("docker", "br-")))
     rules += [f" -o {link} -j RETURN" for link in ("docker+", "br-+", *custom)]
     return [*rules, *(f" -i {bridge} -j ACCEPT" for bridge in bridges)]
+
+
+def _proxy_rules(openings: Openings, hook: Hook) -> list[str]:
+    """Accept the proxy's clients, and its connections, which `overlay.proxy` has checked."""
+    if openings.proxy_ports is None:
+        return []
+    way = "-i" if hook == "input" else "-o"
+    matches = [f"{way} {link}" for link in openings.instance.proxy_links]
+    if hook == "input":
+        matches += [f"-p tcp -m tcp --dport {port}" for port in openings.proxy_ports]
+    elif openings.proxy_ports:
+        matches.append(f"-m owner --uid-owner {PROXY_UID}")
+    return [f" {match} -j ACCEPT" for match in matches]
 
 
 def _tcp_ports(matches: str) -> tuple[tuple[int, int], ...] | None:

@@ -22,6 +22,7 @@ from overlay.hostfirewall.chains import (
     Verdict,
 )
 from overlay.instance import Instance, is_own_table
+from proto.proxy import PROXY_UID
 
 _PREFIX = "swarmd "
 _VERDICTS: dict[str, Verdict] = {
@@ -115,7 +116,8 @@ def removal(head: ChainHead, chain: BaseChain, instance: Instance) -> str:
 def _rules(openings: Openings, hook: Hook) -> list[str]:
     if hook != "forward":
         ports = openings.udp_ports
-        return [] if ports is None else [f"udp dport {ports[0]}-{ports[1]} ct state untracked"]
+        udp = [] if ports is None else [f"udp dport {ports[0]}-{ports[1]} ct state untracked"]
+        return udp + _proxy_rules(openings, hook)
     mesh, names = openings.instance.mesh_link, ", ".join(f'"{name}"' for name in openings.bridges)
     bridges = f"{{ {names} }}" if len(openings.bridges) > 1 else names
     # The networks of dockerd need no exception here, since its own chains see the packet too.
@@ -130,6 +132,17 @@ def _rules(openings: Openings, hook: Hook) -> list[str]:
             f'iifname "{mesh}" ct state established,related',
         ]
     return rules
+
+
+def _proxy_rules(openings: Openings, hook: Hook) -> list[str]:
+    """Accept the proxy's clients, and its connections, which `overlay.proxy` has checked."""
+    if openings.proxy_ports is None:
+        return []
+    way = "i" if hook == "input" else "o"
+    rules = [f'{way}ifname "{link}"' for link in openings.instance.proxy_links]
+    if hook == "input":
+        return rules + [f"tcp dport {port}" for port in openings.proxy_ports]
+    return rules + [f"meta skuid {PROXY_UID}"] * bool(openings.proxy_ports)
 
 
 def _rule(listed: dict[str, Any]) -> FirewallRule:
