@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from manager.proxy.reach import supports_proxy
 from proto.choices import DRAIN_ORDER
 from proto.ids import NodeID
 from proto.objects import Node, NodeAvailability, NodeState
@@ -29,6 +30,7 @@ class Nodes:
             stay there if another can run beside it.
         answering: the nodes that will report how their tasks ended: all but those that are DOWN.
         taking: the nodes that accept new tasks: those that are READY and active.
+        without_proxy: the nodes whose version cannot lead the HTTPS proxies to their tasks.
         fleet: the same nodes as `all`, for the scheduler.
     """
 
@@ -42,6 +44,7 @@ class Nodes:
         "keeping",
         "taking",
         "vacating",
+        "without_proxy",
     )
 
     def __init__(self, nodes: Iterable[Node]) -> None:
@@ -53,6 +56,7 @@ class Nodes:
             node.id for node in self.all if node.status.state is not NodeState.DOWN
         )
         self.down = frozenset(self.by_id) - self.answering
+        self.without_proxy = frozenset(node.id for node in self.all if not supports_proxy(node))
         self.departing = frozenset(node.id for node in self.all if node.is_shutting_down)
         staying = self.answering - self.departing
         self.keeping = frozenset(

@@ -32,6 +32,7 @@ from proto.choices import is_packed
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
 from proto.objects import NetworkAddresses, ServiceSpec, Task
+from proto.routes import route_labels
 from proto.states import Actor, TaskState
 from scheduler import (
     Decision,
@@ -46,6 +47,9 @@ from scheduler import (
 )
 
 NO_LABELS: Mapping[str, str] = {}
+UNROUTED_REJECTIONS = 1_000
+"""As how many rejections it counts that a node cannot serve a route."""
+
 REJECTION_SECONDS = 300.0
 """For how long the node that has rejected a task is the last choice for the next ones of its slot.
 Source: swarmkit manager/scheduler/nodeinfo.go has the same period."""
@@ -287,12 +291,16 @@ def _decide(
 
 def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) -> TaskGroup:
     spec = draft.state.specs[spec_version]
+    rejections = _rejections(draft, spec_version, tasks, usage)
+    if draft.nodes.without_proxy and route_labels(_labels_of(draft, spec)):
+        # These nodes come last, since the proxies could not reach the tasks there.
+        rejections.update(dict.fromkeys(draft.nodes.without_proxy, UNROUTED_REJECTIONS))
     return TaskGroup(
         service_id=ServiceID(draft.state.service_id),
         spec=with_gpus(spec.task),
         task_ids=tuple(task.id for task in tasks),
         host_ports=needs_of(spec).host_ports,
-        rejections=_rejections(draft, spec_version, tasks, usage),
+        rejections=rejections,
         is_packed=is_packed(_labels_of(draft, spec), draft.cluster_labels),
     )
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from manager.store import View
+from proto.ids import ServiceID
 from proto.levels import PROXY_LEVEL
 from proto.objects import Node, NodeState, ProxySettings, Task
+from proto.states import TaskState
 
 _NO_NETWORK = "none"
 
@@ -44,4 +46,23 @@ def obstacle(view: View, task: Task) -> str:
     node = view.nodes.get(task.node_id)
     if node is not None and not supports_proxy(node):
         return f"node {node.name} runs an earlier version of swarmd: upgrade it"
+    return ""
+
+
+def service_obstacle(view: View, settings: ProxySettings, service_id: ServiceID) -> str:
+    """Return why some proxy cannot reach a running task of a service; "" if all can."""
+    tasks = [
+        task
+        for task in view.tasks.find("service_id", service_id)
+        if task.status.state is task.desired_state is TaskState.RUNNING
+    ]
+    if reasons := sorted(filter(None, (obstacle(view, task) for task in tasks))):
+        return reasons[0]
+    if any(is_encrypted(view, task) for task in tasks):
+        proxies = (node for node in view.nodes if is_proxy_node(settings, node))
+        if names := sorted(node.name for node in proxies if not node.description.tunnel_key):
+            return (
+                f"its network is encrypted, and node {names[0]} has no WireGuard: install "
+                "wireguard-tools there, and restart swarmd"
+            )
     return ""
