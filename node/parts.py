@@ -133,7 +133,10 @@ class Parts:
             rng=rng,
         )
         self.proxy = NodeProxy(
-            config.run_dir / "proxy", config.state_dir / "proxy", self.link.switch.describe_now, self._standalone_ports
+            config.run_dir / "proxy",
+            config.state_dir / "proxy",
+            self.link.switch.describe_now,
+            self._standalone_ports,
         )
         self._containers = Containers(
             config,

@@ -41,7 +41,9 @@ def _to_json(view: View) -> WireProxy:
         trusted_proxies=settings.trusted,
         access_log=settings.has_access_log,
         issuer=issuer_info(view),
-        nodes=tuple(sorted((_node_to_json(settings, node) for node in nodes), key=lambda node: node.name)),
+        nodes=tuple(
+            sorted((_node_to_json(settings, node) for node in nodes), key=lambda node: node.name)
+        ),
     )
 
 

@@ -104,7 +104,10 @@ def check_proxy_ports(view: View, settings: ProxySettings) -> None:
         PreconditionError: one is such a port.
     """
     needed, owners = _needed_ports(view), _Owners(view, ServiceID(""), 1)
-    for flag, number in (("--http-port", settings.http_port), ("--https-port", settings.https_port)):
+    for flag, number in (
+        ("--http-port", settings.http_port),
+        ("--https-port", settings.https_port),
+    ):
         remedy = f"give the proxy another port with {flag}"
         if purpose := needed.get(("tcp", number)):
             raise PreconditionError(f"port {number}/tcp is {purpose}: {remedy}")

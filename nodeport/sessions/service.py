@@ -29,8 +29,8 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
-from proto.objects import AttachmentRequest, NodeDescription
 from proto.ids import TaskID
+from proto.objects import AttachmentRequest, NodeDescription
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
 from proto.waiting import until_first

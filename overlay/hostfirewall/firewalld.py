@@ -58,7 +58,9 @@ def files(openings: Openings, other_zones: Iterable[str]) -> dict[str, str]:
     }
     if openings.udp_ports is not None:
         first, last = openings.udp_ports
-        proxy = "".join(f'  <port port="{n}" protocol="tcp"/>\n' for n in openings.proxy_ports or ())
+        proxy = "".join(
+            f'  <port port="{n}" protocol="tcp"/>\n' for n in openings.proxy_ports or ()
+        )
         found[policy_file(instance)] = (
             f'{_HEADER}<policy target="CONTINUE">\n'
             "  <description>Overlay networks of Swarm. swarmd writes this file.</description>\n"

@@ -137,7 +137,10 @@ def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
             return []
         first, last = openings.udp_ports
         untracked = "-m conntrack --ctstate UNTRACKED"
-        return [f" -p udp -m udp --dport {first}:{last} {untracked} -j ACCEPT", *_proxy_rules(openings, hook)]
+        return [
+            f" -p udp -m udp --dport {first}:{last} {untracked} -j ACCEPT",
+            *_proxy_rules(openings, hook),
+        ]
     bridges, mesh = openings.bridges, openings.instance.mesh_link
     rules = [f" -o {b} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT" for b in bridges]
     # The rules of `overlay.bridges` decide on the traffic within these bridges and between them.

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from lab.image import make_web_archive
 from lab.lab import Lab
 from tests.integration.cluster.conftest import Cluster, _eventually, eventually, rootfs
 from tests.labnames import own_name, remove_leftovers
@@ -60,6 +61,10 @@ def proxy_lab():
     remove_leftovers()
     cluster = ProxyCluster(own_name("t2px"), 1, 1, is_formed=True)
     try:
+        archive = cluster.lab.data / "web.tar"
+        make_web_archive(archive)
+        for node in ("m1", "w1"):
+            cluster.docker(node, "load", "-i", os.fspath(archive))
         cluster.enable()
         yield cluster
     finally:
