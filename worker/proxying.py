@@ -170,7 +170,7 @@ class NodeProxy:
             await self._stop()
 
     async def _serve(self, proxy: Proxy) -> None:
-        """Apply the state, but take no port from a container: HAProxy could bind it all the same."""
+        """Apply the state, but take no port from a container, although HAProxy could bind it."""
         state, former = self._state, self._config
         new = set(_ports_of(state.config))
         if former is not None or proxy.status.is_running:

@@ -13,12 +13,13 @@ from tests.integration.cluster.test_encrypted import CAPTURE
 SERVE = r"""
 cd /www/cgi-bin
 printf '#!/bin/sh\necho; hostname\n' > name
-printf '#!/bin/sh\ntouch /tmp/held; until [ -e /tmp/go ]; do sleep .05; done; echo; echo done\n' > held
+printf '#!/bin/sh\ntouch /tmp/held\n' > held
+echo 'until [ -e /tmp/go ]; do sleep .05; done; echo; echo done' >> held
 chmod +x name held
 trap 'exit 0' TERM; httpd -f -p ${PORT:-80} -h /www & wait $!
 """
 CONNECT = """
-import os, socket, sys
+import encodings.idna, os, socket, sys
 os.setuid(int(sys.argv[3]))
 try:
     socket.create_connection((sys.argv[1], int(sys.argv[2])), 30).close()
