@@ -19,6 +19,7 @@ nav:
       - stacks.md
       - networking.md
       - proxy.md
+      - routing.md
       - certificates.md
       - secrets.md
       - volumes.md

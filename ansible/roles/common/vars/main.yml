@@ -12,7 +12,7 @@ common_public_ports: >-
   {{ [(ansible_port | default(22)) ~ '/tcp'] | union(common_ssh_ports) | union(common_open_ports) | sort }}
 common_ssh_ports: "{{ common_login.stdout | regex_findall('port=([0-9]+/tcp)') }}"
 # The daemon's own links, on which its own rules decide.
-common_links: [gwbr, swmesh, swtun, swtu2]
+common_links: [gwbr, swmesh, swtun, swtu2, swpx, swpe]
 common_package_files: >-
   {{ query('fileglob', [inventory_dir, common_packages,
      'swarm-orchestrator_*' ~ ansible_facts.distribution_release ~ '_' ~ common_architecture ~ '.deb'] | path_join) }}

@@ -1,0 +1,138 @@
+"""The pure parts of the proxy: what is let into HAProxy, and in which order it changes."""
+
+import msgspec
+import pytest
+
+from proto.proxy import Backend, HostCertificate, ProxyRoute, ProxyState, RouteCounters, Server
+from proto.routes import RouteOptions
+from worker.proxy import accesslog, config, plan
+from worker.proxy.counters import Row, Tally
+from worker.proxy.target import Target, certificate_of, target_of
+
+WEB = Backend(service_id="web", service_name="web", port=80)
+SHOP = ProxyRoute(host="shop.test", backends=(WEB,))
+
+
+def servers(count, start=0):
+    """Return tasks with addresses of their own."""
+    numbers = range(start, start + count)
+    return tuple(Server(task_id=f"t{i}", address="240.0.0.1", port=1 + i) for i in numbers)
+
+
+def target(*routes, **tasks):
+    """Return the target for routes, and for the servers of each service."""
+    state = ProxyState(
+        routes={route.name: route for route in routes},
+        servers={(service, 80): given for service, given in tasks.items()},
+    )
+    return target_of(state, Target())
+
+
+def verbs(commands):
+    """Return the first two words of each command."""
+    return [" ".join(command.split()[:2]) for command in commands]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"host": "a.test\n  bind :22"},
+        {"host": "a.test\n"},
+        {"path": "/a;shutdown frontend https"},
+        {"path": "/a:b"},
+        {"options": RouteOptions(allowed=("fe80::1%\nx",))},
+        {"options": RouteOptions(rate=1, rate_seconds=7)},
+    ],
+)
+def test_unsafe_route_is_left_out_and_named(fields):
+    """Managers check routes too, but the node does not rely on that."""
+    result = target(SHOP, ProxyRoute(**{"host": "a.test"} | fields))
+    assert (list(result.routes), len(result.problems)) == (["shop.test"], 1)
+
+
+def test_unsafe_users_are_left_out():
+    """A quote or a line break would end the word."""
+    users = (("a'b", "x" * 13), ("c\nd", "x" * 13), ("e", "x" * 13 + "'"), ("ok", "x" * 13))
+    wanted = target(ProxyRoute(host="a.test", users=users))
+    text = config.render_users(
+        wanted.routes["a.test"], plan.fresh_layout(wanted, ""), is_rejected=False
+    )
+    assert text == "userlist users_r0\n    user 'ok' password 'xxxxxxxxxxxxx'\n"
+
+
+def test_only_pem_blocks_of_a_certificate_reach_the_socket():
+    """An empty line would end the payload, and the rest would be commands."""
+    chain = "-----BEGIN CERTIFICATE-----\nAAAA\n\nAAAA\n-----END CERTIFICATE-----\n\nquit\n"
+    key = "-----BEGIN PRIVATE KEY-----\nBBBB\n-----END PRIVATE KEY-----"
+    loaded = certificate_of(HostCertificate(host="a.test", chain_pem=chain, key_pem=key))
+    assert "\n\n" not in loaded.pem
+    assert "quit" not in loaded.pem
+    assert "BBBB" not in repr(loaded)
+    assert certificate_of(HostCertificate(host="a.test", chain_pem=chain, key_pem="")) is None
+
+
+@pytest.mark.parametrize(
+    ("weight", "few", "many"), [(1, 1, 50), (1, 50, 1), (50, 3, 7), (99, 1, 9)]
+)
+def test_share_of_a_service_follows_its_weight(weight, few, many):
+    """HAProxy's weights end at 256, which must not inflate a small share on many tasks."""
+    backends = (
+        msgspec.structs.replace(WEB, weight=100 - weight),
+        Backend(service_id="next", service_name="next", port=80, weight=weight),
+    )
+    route = ProxyRoute(host="a.test", backends=backends)
+    canaries = servers(many, start=few)
+    endpoints = target(route, web=servers(few), next=canaries).routes["a.test"].servers.values()
+    tasks = {server.task_id for server in canaries}
+    share = sum(e.weight for e in endpoints if e.task_id in tasks) / sum(
+        e.weight for e in endpoints
+    )
+    assert share == pytest.approx(weight / 100, abs=0.003)
+    assert max(endpoint.weight for endpoint in endpoints) == 256
+
+
+def test_servers_are_added_before_the_maps_change_and_disabled_after():
+    """In any other order a request could find no server. The same target again changes nothing."""
+    layout = plan.fresh_layout(target(SHOP, web=servers(1)), "")
+    wanted = target(SHOP, ProxyRoute(host="shop.test", path="/a"), web=servers(1, start=1))
+    planned = plan.plan_routes(layout, wanted)
+    assert verbs(planned.commands) == [
+        *("add server", "enable health", "enable server"),
+        *("add map", "add map", "set map", "disable server"),
+    ]
+    assert planned.is_complete
+    assert plan.plan_routes(planned.layout, wanted).commands == []
+
+
+def test_task_at_another_address_needs_a_reload():
+    """Pooled connections would still lead to the old one."""
+    layout = plan.fresh_layout(target(SHOP, web=servers(1)), "")
+    moved = (Server(task_id="t0", address="240.0.0.2", port=1),)
+    assert not plan.plan_routes(layout, target(SHOP, web=moved)).is_complete
+
+
+def test_reload_is_due_when_disabled_servers_pile_up():
+    """They are never deleted from a running process."""
+    layout = plan.fresh_layout(target(SHOP, web=servers(plan.DISABLED_SERVERS_MAX + 1)), "")
+    assert not plan.is_worn(layout)
+    assert plan.is_worn(plan.plan_routes(layout, target(SHOP)).layout)
+
+
+def test_request_in_flight_is_not_counted_for_the_proxy_later():
+    """A server counts a response when it begins, and its backend when it ends."""
+    layout = plan.fresh_layout(target(SHOP, web=servers(1)), "")
+    served = Row("r0", next(iter(layout.servers["r0"])), 0, 2, 1, 0.5)
+    tally = Tally()
+    first = tally.advance([served, Row("r0", "BACKEND", 1, 1, 0, 0)], layout)
+    assert first == [RouteCounters("shop.test", "t0", 2, 1, 1.0)]
+    assert tally.advance([served, Row("r0", "BACKEND", 0, 2, 1, 0)], layout) == []
+
+
+def test_full_access_log_is_moved_and_its_writer_goes_on(tmp_path):
+    """HAProxy keeps its descriptor."""
+    path = tmp_path / accesslog.NAME
+    with path.open("ab", buffering=0) as writer:
+        for line in (b"one\n", b"two\n", b"new\n"):
+            writer.write(line)
+            accesslog.rotate(path, bytes_max=8)
+    assert (path.read_text(), (tmp_path / "access.log.1").read_text()) == ("new\n", "one\ntwo\n")
