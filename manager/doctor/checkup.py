@@ -12,6 +12,7 @@ from manager.doctor import cluster
 from manager.doctor.images import image_checks
 from manager.doctor.logshippers import log_shipper_checks
 from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
+from manager.doctor.proxies import proxy_checks
 from manager.store import View
 from nodeport.claims import checked_text
 from proto.checks import Check, or_else_ok
@@ -88,6 +89,7 @@ async def check_cluster(
         *cluster.growth_checks(view),
         *image_checks(view),
         *await _certificate_checks(view, clock.wall()),
+        *proxy_checks(view),
         *port_checks(view),
         *log_shipper_checks(service.spec for service in view.services),
         *or_else_ok(

@@ -11,6 +11,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from manager.proxy.reach import proxy_state
 from manager.proxy.table import RouteTable, content_of, proxy_settings
 from manager.proxy.tls.schedule import blocked_time, order_time, renewal_time, retry_time
 from manager.proxy.tls.settings import acme_account, issuer_settings
@@ -131,6 +132,14 @@ def _named_source(view: View, settings: IssuerSettings, host: str, options: Rout
     return Source(SUPPLIED, supplied=supplied)
 
 
+def proxy_states(view: View) -> set[str]:
+    """Return the states of the proxies, which answer HTTP-01 challenges."""
+    proxy = proxy_settings(view)
+    if proxy is None:
+        return set()
+    return {proxy_state(proxy, node)[0] for node in view.nodes if proxy.selects(node.spec.labels)}
+
+
 def managed(view: View, issuer: str, host: str) -> ManagedCertificate | None:
     """Return the row of a host's certificate from one issuer."""
     return view.table(ManagedCertificate).get(certificate_id(issuer, host))
@@ -158,10 +167,16 @@ def host_certificates(view: View, table: RouteTable) -> Mapping[str, HostCertifi
 def certificate_statuses(view: View, table: RouteTable, now: float) -> dict[str, CertificateStatus]:
     """Describe the certificates of all hosts; routes have none while the proxy is off."""
     sources = sources_of(view, table)
-    return {host: _status(view, host, sources[host], now) for host in sorted(sources)}
+    has_proxy = not proxy_states(view).isdisjoint({"running", "pending"})
+    return {
+        host: _status(view, host, sources[host], now, has_proxy=has_proxy)
+        for host in sorted(sources)
+    }
 
 
-def _status(view: View, host: str, source: Source, now: float) -> CertificateStatus:
+def _status(
+    view: View, host: str, source: Source, now: float, *, has_proxy: bool
+) -> CertificateStatus:
     status = CertificateStatus(host=host, issuer=source.issuer, message="it is being issued")
     if (served := served_for(view, host, source)) is not None:
         row = served if isinstance(served, ManagedCertificate) else None
@@ -182,6 +197,9 @@ def _status(view: View, host: str, source: Source, now: float) -> CertificateSta
         )
     elif source.issuer == ACME:
         status = _with_order(view, status, now)
+        if status.renew_at <= now and not has_proxy and not issuer_settings(view).uses_dns(host):
+            message = "no proxy runs that could answer the challenge: see swarm proxy status"
+            status = replace(status, state="failed", message=message, reason="settings")
     elif status.served == CLUSTER and not status.renew_at:
         status = replace(status, state="pending", message="it is being issued")
     if status.served and status.not_after <= now:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from manager.proxy.certificates import Source, managed
+from manager.proxy.certificates import Source, managed, proxy_states
 from manager.proxy.table import proxy_settings
 from manager.proxy.tls import schedule
 from manager.proxy.tls.settings import acme_account, issuer_settings
@@ -18,6 +18,8 @@ from proto.objects.tls import ManagedCertificate, certificate_id
 
 SETTLE_SECONDS = 2.0
 """How long proxies get to learn new settings before a server is asked to validate a host."""
+START_SECONDS_MAX = 30.0
+"""How long orders wait for proxies that are starting, once one is running."""
 
 
 class Due(msgspec.Struct, frozen=True, order=True):
@@ -75,19 +77,28 @@ def tidy(tx: Transaction, row_id: str, sources: Mapping[str, Source]) -> None:
         tx.delete(ManagedCertificate, row_id)
 
 
+def _ready_time(view: View, now: float) -> float:
+    """Return when proxies may be able to answer challenges. Failed validations are rate-limited."""
+    proxy, states = proxy_settings(view), proxy_states(view)
+    if proxy is None or "running" not in states:
+        return now + 1
+    if "pending" in states and 0 <= now - proxy.updated_at < START_SECONDS_MAX:
+        return now + 1
+    changed_at = issuer_settings(view).updated_at
+    return changed_at + SETTLE_SECONDS if changed_at <= now else now
+
+
 def acme_agenda(view: View, sources: Mapping[str, Source], now: float) -> list[Due]:
     """Return the next request for each host; of those that are due, renewals come first."""
-    settings, account, proxy = issuer_settings(view), acme_account(view), proxy_settings(view)
+    settings, account, ready_at = issuer_settings(view), acme_account(view), _ready_time(view, now)
     agenda: list[tuple[float, bool, Due]] = []
     for host, source in sources.items():
         row = managed(view, ACME, host)
         if source != Source(ACME) or row is None or account is None:
             continue
         due = Due(schedule.order_time(row, settings, account), host, is_order=True)
-        if proxy is not None and not settings.uses_dns(host):
-            changed_at = max(proxy.updated_at, settings.updated_at)
-            if changed_at <= now:
-                due = replace(due, at=max(due.at, changed_at + SETTLE_SECONDS))
+        if not settings.uses_dns(host):
+            due = replace(due, at=max(due.at, ready_at))
         check_at = max(row.check_at, schedule.retry_time(account.retry, settings))
         if max(check_at, now) < schedule.renewal_time(row, settings):
             due = Due(check_at, host, is_order=False)

@@ -17,11 +17,13 @@ from aiohttp import web as http
 from msgspec.structs import replace
 
 from manager.proxy.certificates import acme_thumbprint, host_certificates, managed
-from manager.proxy.table import route_table
+from manager.proxy.table import proxy_settings, route_table
 from manager.proxy.tls import privateca, schedule, upkeep
 from node.tls.loop import CertificateKeeper
 from proto.clock import SystemClock
 from proto.levels import FEATURE_LEVEL
+from proto.objects import EngineDescription
+from proto.objects.proxy import ProxyStatus
 from tests.integration.engine.signin.conftest import free_port, web  # noqa: F401 -- a fixture
 
 DEADLINE_SECONDS = 120
@@ -132,7 +134,20 @@ class Cluster:
         """Enable the proxy, and start the loop."""
         await self.web.admin("POST", "/proxy/v1", {"Issuer": issuer})
         if self._task is None:
-            await self.fail_over()
+            await self.run_proxy()
+
+    async def run_proxy(self):
+        """Let the worker report a running proxy, and start the loop."""
+
+        def report(tx):
+            node, engine = tx.nodes.get("w1"), EngineDescription(feature_level=FEATURE_LEVEL)
+            status = ProxyStatus(proxy_settings(tx).version, is_running=True)
+            description = replace(node.description, engine=engine, proxy=status)
+            spec = replace(node.spec, labels={"edge": ""})
+            tx.update(replace(node, description=description, spec=spec))
+
+        await self.store.update(report)
+        await self.fail_over()
 
     async def route(self, name, text, status=None):
         """Create a service with routes."""

@@ -40,6 +40,9 @@ async def test_route_gets_a_certificate(cluster, acme):
     assert acme.directory in await run("swarm", "proxy", "enable", "--node-label", "edge", *flags)
     await cluster.fail_over()
     await cluster.route("shop", f"{HOST}:80 {HOST}/api:81")
+    await until(lambda: cluster.row(HOST))
+    assert ("no proxy runs" in (await cluster.status(HOST))["Error"], acme.requests) == (True, [])
+    await cluster.run_proxy()
     first = await cluster.issued(HOST)
     assert cluster.served(HOST).chain_pem == first.chain_pem
     assert payload_of(acme.bodies("/sign-me-up")[0])["contact"] == ["mailto:ops@example.com"]
