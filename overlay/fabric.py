@@ -416,8 +416,8 @@ class Fabric:
             return
         if self._has_proxy_tunnel and self._tunnel is not None:
             self._has_proxy_tunnel = self._tunnel.is_up(self._home)
-        is_repaired = self._follow_proxy(is_thorough=have_rules_changed)
-        if is_repaired or (self._proxy is not None and self._proxy.ensure_links(self.state)):
+        links = self._proxy
+        if self._follow_proxy(is_thorough=have_rules_changed) or links.ensure_links(self.state):
             log.warning("proxy_links_repaired")
             self._repairs += 1
 

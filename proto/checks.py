@@ -26,6 +26,7 @@ Topic = Literal[
     "security",
     "logs",
     "images",
+    "proxy",
 ]
 
 _NAMED_MAX = 5

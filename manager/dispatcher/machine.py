@@ -678,7 +678,7 @@ class DispatcherMachine:
             return
         nodes = filter(None, map(self._view.nodes.get, proxy.proxies))
         sessions = {node.id: self._of_node.get(node.id) for node in nodes if not is_unheard(node)}
-        proxies = {node_id: session and session.confirmed for node_id, session in sessions.items()}
+        proxies = {node_id: s.confirmed if s else None for node_id, s in sessions.items()}
         for task in routed:
             service, node = (
                 self._view.services.get(task.service_id),

@@ -91,7 +91,7 @@ class ProxyDirectory:
         self._encrypted: set[TaskID] = set()
         self._access: dict[NodeID, ProxyAccess] = {}
         # The nodes whose row of `ProxyTargets` has to be written.
-        self._unnumbered = {row.id for row in view.table(ProxyTargets) if row.id not in view.nodes}
+        self._unnumbered = {NodeID(row.id) for row in view.table(ProxyTargets) if row.id not in view.nodes}
         self._concerned: set[NodeID] = set()
         self._are_proxies_concerned = False
         self._read_routes()
@@ -242,7 +242,7 @@ class ProxyDirectory:
         servers = {} if task is None or after is None else self._servers_of(task, after)
         for port in sorted(servers.keys() | (before.targets.keys() if before else ())):
             key, server = (service_id, port, task_id), servers.get(port)
-            entry = server and RoutedServer(service_id, port, server)
+            entry = None if server is None else RoutedServer(service_id, port, server)
             if self._servers.put(key, entry, self._version):
                 self.servers_version, self._are_proxies_concerned = self._version, True
         if before == after:

@@ -7,7 +7,7 @@ knew. Until then its node is told that it is to run on.
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from enum import Enum, auto
 
 import msgspec
@@ -61,7 +61,7 @@ class _Drain(msgspec.Struct):
         return bool(found)
 
 
-class ProxyDrains(Container[TaskID]):
+class ProxyDrains:
     """The routed tasks that are to stop, with the proxies that they wait for."""
 
     def __init__(self) -> None:

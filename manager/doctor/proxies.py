@@ -5,10 +5,10 @@ from __future__ import annotations
 from manager.doctor.cluster import names_of
 from manager.proxy import reach
 from manager.store import View
-from proto.checks import Check, Grade, or_else_ok, some_of
+from proto.checks import Check, Grade, Topic, or_else_ok, some_of
 from proto.objects import Node, ProxySettings
 
-_TOPIC = "proxy"
+_TOPIC: Topic = "proxy"
 
 
 def proxy_checks(view: View) -> list[Check]:

@@ -61,7 +61,9 @@ def chains(
     unreachable = (
         [] if has_tunnel else [f"ip daddr {encrypted} ip daddr != {addresses[1]} {_RESET}"]
     )
-    is_proxy, translate = f"meta skuid {PROXY_UID}", f"{to_node} jump translate"
+    is_proxy = f"meta skuid {PROXY_UID}"
+    # The reset that refuses a connection passes the NAT chains too, in the state related.
+    translate = f"{to_node} ct state new jump translate"
     listening = " ".join(map(str, access.listening))
     return [
         chain("from_link", "", *admitted, "drop"),
