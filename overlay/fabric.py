@@ -9,14 +9,12 @@ compared with the kernel as a whole before anything else happens to it.
 from __future__ import annotations
 
 import ipaddress
-import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import structlog
 
-from overlay import forwarding, names, netns, segment
+from overlay import forwarding, names, segment
 from overlay.api import Attachment, Outlook
 from overlay.deserted import Tracker, deserted
 from overlay.inspection import KnownNetwork, NetworkInspection, inspect_network, inspect_node
@@ -29,7 +27,7 @@ from overlay.nft import Nft
 from overlay.offers import NOTHING, Offer, offer_of, seen_by
 from overlay.placerecords import PlaceRecords
 from overlay.ports import shadows
-from overlay.ports.tables import table_names
+from overlay.proxy.path import ProxyPath
 from overlay.removal import Removals
 from overlay.rtnetlink import IPAddress
 from overlay.state import NetworkState, StateChanges
@@ -40,9 +38,6 @@ from overlay.underlay import Underlay
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networks import NetworkUpdate, OverlayNetwork, tunnel_ends
-
-if TYPE_CHECKING:
-    from overlay.proxy.links import ProxyLinks
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -91,17 +86,15 @@ class Fabric:
         self._members = NetworkMembers(self.state, self._segments, self._parents, home)
         self._records = PlaceRecords(run)
         self._mesh = Mesh(instance, node_id, nft, home)
-        # The addresses of the containers on the NAT bridge, to which the proxies' targets lead.
-        self.bridged: dict[ContainerID, str] = {}
-        self._proxy: ProxyLinks | None = None
-        self._has_proxy_tunnel = False
-        self._proxy_tunnel_error = ""
+        self.proxy = ProxyPath(
+            instance, node_id, nft, home, state=self.state, use_tunnel=self._use_tunnel_of_routes
+        )
         self._repairs = 0
 
     @property
     def repairs(self) -> int:
         """How often a check found something that another program had changed."""
-        return self._repairs + self._mesh.repairs
+        return self._repairs + self._mesh.repairs + self.proxy.repairs
 
     @property
     def networks(self) -> Sequence[NetworkID]:
@@ -121,9 +114,7 @@ class Fabric:
         Networks that are kept go on working, and count as unknown.
         """
         self._underlay.adopt()
-        self.bridged.update((container_id, found.address) for container_id, found in live.items())
-        if self._has_proxy_objects():
-            self._proxy_links().follow_containers(self.state)
+        self.proxy.adopt({container_id: found.address for container_id, found in live.items()})
         leftovers: dict[Path, int] = {}
         for namespace in self._namespaces():
             found = segment.find(namespace)
@@ -181,13 +172,10 @@ class Fabric:
             try:
                 self._mesh.follow(self.state, changes)  # It needs none of these networks.
             finally:
-                if (
-                    changes.peers
-                    or update.is_complete
-                    or update.proxy_access
-                    or self._is_proxy_stale
-                ):
-                    self._follow_proxy(is_thorough=bool(changes.peers))
+                self.proxy.follow(
+                    have_targets_changed=update.is_complete or update.proxy_access is not None,
+                    have_peers_changed=bool(changes.peers),
+                )
         clients = {
             network_id: [self.members[name].attachment.netns_path for name in one.containers]
             for network_id, one in self._segments.items()
@@ -264,7 +252,7 @@ class Fabric:
         """Compare everything with the kernel, and repair what other programs have changed."""
         # A change that another program makes during a repair looks like one of ours, so everything
         # is repaired twice.
-        is_changed = self._generation != segment.generation(self._home)
+        have_rules_changed = is_changed = self._generation != segment.generation(self._home)
         if is_changed or self._was_changed:
             self._restate_rules()
         self._was_changed = is_changed
@@ -274,7 +262,6 @@ class Fabric:
         if encrypted and self._tunnel is not None and not self._tunnel.is_up(self._home):
             for network in encrypted:
                 self._segments[network.id].is_known = False
-        self._check_proxy(have_rules_changed=is_changed)
         self._each(self._check_one)
         for member in list(self.members.values()):
             if self._members.is_known(member):
@@ -282,9 +269,10 @@ class Fabric:
                 if is_changed or member.was_changed:
                     self._members.equip(member)
                 member.was_changed = is_changed
+        self.proxy.check(have_rules_changed=have_rules_changed, is_tunnel_up=self._is_tunnel_up)
         # Last, as it may fail: it runs a program.
         own = self.state.peers.get(self._node_id)
-        if (encrypted or self._has_proxy_tunnel) and own is not None and self._tunnel is not None:
+        if (encrypted or self.proxy.has_tunnel) and own is not None and self._tunnel is not None:
             known = (own.tunnel_key, own.spare_tunnel_key)
             if self._tunnel.renew(self._home, known):
                 self._use_tunnel(encrypted[0].name if encrypted else _OF_ROUTE)
@@ -294,8 +282,7 @@ class Fabric:
         self._removals.begin(dict.fromkeys(self._namespaces(), 0))
         self._removals.wait()
         self._mesh.remove()
-        if self._has_proxy_objects():
-            self._proxy_links().remove()
+        self.proxy.remove()
         self._parents.remove()
         self._records.adopt(())
         if self._tunnel is not None:
@@ -345,81 +332,6 @@ class Fabric:
                 for network_id, place in member.places.items()
             },
         )
-
-    # --- the HTTPS proxies ---
-
-    def is_target(self, container_id: ContainerID) -> bool:
-        """Tell whether `follow_containers` is needed when a container comes or goes."""
-        access = self.state.proxy_access
-        if self._proxy is None or access is None:
-            return self._proxy is not None
-        is_listed = any(target.container_id == container_id for target in access.targets)
-        return is_listed or self._is_proxy_stale
-
-    def follow_containers(self) -> None:
-        """Lead the proxies' targets to the containers in `bridged`."""
-        if self._proxy is not None:
-            self._proxy.follow_containers(self.state)
-
-    @property
-    def _is_proxy_stale(self) -> bool:
-        return self._proxy is not None and not self._proxy.is_known()
-
-    def _has_proxy_objects(self) -> bool:
-        netns.enter_namespace(self._home)
-        links = {name for _, name in socket.if_nameindex()}
-        return self._instance.proxy_links[0] in links or (
-            self._instance.proxy_table in table_names("inet")
-        )
-
-    def _proxy_links(self) -> ProxyLinks:
-        if self._proxy is None:
-            from overlay.proxy.links import ProxyLinks  # noqa: PLC0415 -- only when used
-
-            self._proxy = ProxyLinks(
-                self._instance, self._node_id, self._nft, self._home, self.bridged
-            )
-        return self._proxy
-
-    def _follow_proxy(self, *, is_thorough: bool) -> bool:
-        """Apply the state to the proxies' links; tell whether they or their chains differed."""
-        access = self.state.proxy_access
-        if access is None or not access.needs_encryption:
-            self._has_proxy_tunnel = False
-        elif is_thorough or not self._has_proxy_tunnel:
-            self._has_proxy_tunnel = self._try_proxy_tunnel()
-        if access is not None:
-            return self._proxy_links().follow(
-                self.state, has_tunnel=self._has_proxy_tunnel, is_thorough=is_thorough
-            )
-        if self._proxy is not None:
-            self._proxy.remove()
-            self._proxy = None
-        return False
-
-    def _try_proxy_tunnel(self) -> bool:
-        """Set the tunnels up; a failure concerns the routes to encrypted networks only."""
-        if self._node_id not in self.state.peers:
-            return False
-        try:
-            self._use_tunnel(_OF_ROUTE)
-        except (OSError, SwarmError) as error:
-            if reason_of(error) != self._proxy_tunnel_error:
-                log.warning("encrypted_routes_not_served", reason=reason_of(error))
-            self._proxy_tunnel_error = reason_of(error)
-            return False
-        self._proxy_tunnel_error = ""
-        return True
-
-    def _check_proxy(self, *, have_rules_changed: bool) -> None:
-        if self._proxy is None or self.state.version == 0:
-            return
-        if self._has_proxy_tunnel and self._tunnel is not None:
-            self._has_proxy_tunnel = self._tunnel.is_up(self._home)
-        links = self._proxy
-        if self._follow_proxy(is_thorough=have_rules_changed) or links.ensure_links(self.state):
-            log.warning("proxy_links_repaired")
-            self._repairs += 1
 
     # --- networks ---
 
@@ -663,6 +575,12 @@ class Fabric:
             underlay=self._own_address(),
             peers=tunnel_peers(self.state.peers, self._node_id, port),
         )
+
+    def _use_tunnel_of_routes(self) -> None:
+        self._use_tunnel(_OF_ROUTE)
+
+    def _is_tunnel_up(self) -> bool:
+        return self._tunnel is not None and self._tunnel.is_up(self._home)
 
     def _update_tunnel(self, encrypted: Sequence[OverlayNetwork]) -> None:
         """Tell the tunnels of changed nodes; a failure concerns the encrypted networks only."""

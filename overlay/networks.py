@@ -295,12 +295,14 @@ class OverlayNetworks(Overlays):
         if fabric is None:
             return
         if address:
-            fabric.bridged[container_id] = address
+            fabric.proxy.bridged[container_id] = address
         else:
-            fabric.bridged.pop(container_id, None)
-        if fabric.is_target(container_id):
+            fabric.proxy.bridged.pop(container_id, None)
+        if fabric.proxy.is_target(container_id):
             async with self._lock:
-                await self._kernel("change the proxy's targets", self._started().follow_containers)
+                await self._kernel(
+                    "change the proxy's targets", self._started().proxy.follow_containers
+                )
 
     @override
     async def close(self) -> None:

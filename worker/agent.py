@@ -47,6 +47,7 @@ from proto.ids import ContainerID, ImageID, NodeID, TaskID, container_id_of
 from proto.logs import LogOptions, LogRecord
 from proto.networks import NetworkUpdate
 from proto.objects import Driver, Node, NodeDescription, ownership_of
+from proto.states import TaskState
 from proto.text import time_of_day
 from proto.waiting import Changes, closing
 from worker.api import AssignmentMessage, CompleteAssignments, DispatcherAccess, StatusUpdate
@@ -191,6 +192,7 @@ class Agent:
             emit=self._take,
             contents=self._contents,
             networks=self._networks,
+            is_wanted=self._is_wanted,
         )
         self.meter = UsageMeter(
             measure, self._running_tasks, partial(dispatcher.report_usage, node_id), clock
@@ -391,6 +393,12 @@ class Agent:
     def _has_container(self, task_id: TaskID) -> bool:
         machine = self._table.machines.get(task_id)
         return machine is not None and machine.prepared is not None
+
+    def _is_wanted(self, task_id: TaskID) -> bool:
+        machine = self._table.machines.get(task_id)
+        if self._is_closing or machine is None or not machine.is_assigned:
+            return False
+        return machine.assignment.task.desired_state <= TaskState.RUNNING
 
     def _is_over(self, task_id: TaskID) -> bool:
         machine = self._table.machines.get(task_id)

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 
 from proto.ids import ContainerID
 from proto.networks import NetworkUpdate, merged
+from proto.proxy import Target
 
 PAUSE_SHARE = 2.0
 """How long to pause after an update, as a multiple of the time that it took."""
@@ -53,17 +54,15 @@ class NetworkFollower:
         self._urgent = 0
         self._is_urgent = asyncio.Event()
         self._has_applied = asyncio.Event()
-        # The containers with routed ports, and those of them that still lack a number.
-        self._targets: frozenset[ContainerID] = frozenset()
-        self._unnumbered: frozenset[ContainerID] = frozenset()
+        self._targets: dict[ContainerID, list[Target]] = {}
 
     def follow(self, update: NetworkUpdate) -> None:
         """Apply an update as soon as the earlier ones are applied."""
         self.followed += 1
         if update.is_complete or update.proxy_access is not None:
-            targets = update.proxy_access.targets if update.proxy_access else ()
-            self._targets = frozenset(target.container_id for target in targets)
-            self._unnumbered = frozenset(t.container_id for t in targets if not t.number)
+            self._targets = {}
+            for target in update.proxy_access.targets if update.proxy_access else ():
+                self._targets.setdefault(target.container_id, []).append(target)
         both = merged(self._waiting[-1][1], update) if self._waiting else None
         if both is not None:
             del self._waiting[-1]
@@ -85,13 +84,17 @@ class NetworkFollower:
                 while self._applied < wanted:
                     await self._has_applied.wait()
 
+    def routed_ports(self, container_id: ContainerID) -> frozenset[int]:
+        """Return the ports of a container to which routes lead."""
+        return frozenset(target.port for target in self._targets.get(container_id, ()))
+
     async def reach_targets(self, container_id: ContainerID, seconds: float) -> None:
         """Wait until proxies can reach a container if it is routed, for some seconds at most."""
         if container_id not in self._targets:
             return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                while container_id in self._unnumbered:
+                while not all(target.number for target in self._targets.get(container_id, ())):
                     await self._has_applied.wait()
                 await self.reach(self.followed, seconds)
 

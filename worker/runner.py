@@ -50,6 +50,7 @@ from worker.container import (
 from worker.contents import FileContents
 from worker.following import NetworkFollower
 from worker.images.api import Image
+from worker.listening import until_listening
 from worker.networking import ContainerNetworks, NameSettings
 from worker.ports import ports_of
 from worker.runtime.api import NEW_NAMESPACE, ContainerMount, Runtime, UserNamespace
@@ -134,11 +135,14 @@ class Runner:
         networks: NetworkFollower,
         fetch_stored: FetchStored | None = None,
         api_sockets: ApiSockets | None = None,
+        is_wanted: Callable[[TaskID], bool] = lambda _: True,
     ) -> None:
         """Begin without running instructions.
 
         `networks` applies what the managers say of networks, for which new containers wait.
+        `is_wanted` tells whether a task is still to run.
         """
+        self._is_wanted = is_wanted
         self._api_sockets = api_sockets
         self._networks = networks
         self._runtime = runtime
@@ -453,7 +457,18 @@ class Runner:
         except _WorkFailedError as failure:
             self._emit(StartFailed(task_id, failure.sentence))
         else:
+            await self._until_listening(task_id, pid)
             self._emit(Started(task_id, pid))
+
+    async def _until_listening(self, task_id: TaskID, pid: int) -> None:
+        def wanted() -> frozenset[int]:
+            ports = self._networks.routed_ports(container_id_of(task_id))
+            return ports if ports and self._is_wanted(task_id) else frozenset()
+
+        if ports := wanted():
+            names = " and ".join(map(str, sorted(ports)))
+            with self.waits.on(task_id, f"its program to listen on 0.0.0.0 at routed port {names}"):
+                await until_listening(pid, wanted)
 
     async def _wait(self, instruction: Wait) -> None:
         task_id = instruction.task_id

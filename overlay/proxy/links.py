@@ -1,6 +1,6 @@
 """Keeps this node's links and rules for the HTTPS proxies in line with the cluster's state.
 
-Everything here blocks, and only one call may run at a time, as in `overlay.fabric`, which uses it.
+Everything here blocks, and only one call may run at a time, as in `path`, which uses it.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import ipaddress
 from collections.abc import Mapping
 
 import msgspec
+import structlog
 
 from overlay import forwarding, names, neighbours, netns, tunnel_config
 from overlay import rtnetlink as rt
@@ -22,6 +23,8 @@ from overlay.proxy import rules
 from overlay.state import NetworkState
 from proto.ids import ContainerID, NodeID
 from proto.networks import OverlayPeer, proxy_address, proxy_network, tunnel_ends
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _ANY = ipaddress.IPv4Address(0)
 
@@ -199,6 +202,7 @@ def _ensure(route: NetlinkSocket, name: str, port: int, wanted: _Link) -> bool:
         assert link is not None
         route.request(rt.add_address(link.index, wanted.interface), rt.bring_up(link.index))
         route.request(rt.set_alias(name, alias))
+        log.info("proxy_link_created", link=name, address=str(wanted.interface))
     changes = forwarding.changes(read_entries(route, link.index), wanted.entries, link.index)
     if link.mtu != wanted.mtu:
         changes.append(rt.set_mtu(link.index, wanted.mtu))

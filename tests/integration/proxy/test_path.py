@@ -16,7 +16,7 @@ printf '#!/bin/sh\necho; hostname\n' > name
 printf '#!/bin/sh\ntouch /tmp/held\n' > held
 echo 'until [ -e /tmp/go ]; do sleep .05; done; echo; echo done' >> held
 chmod +x name held
-trap 'exit 0' TERM; httpd -f -p ${PORT:-80} -h /www & wait $!
+trap 'exit 0' TERM; sleep ${DELAY:-0}; httpd -f -p ${PORT:-80} -h /www & wait $!
 """
 CONNECT = """
 import encodings.idna, os, socket, sys
@@ -31,8 +31,10 @@ else:
 
 
 def create(cluster, name, *flags):
-    """Create a service of the web server, and wait for it."""
-    cluster.swarm("m1", "service", "create", "--name", name, *flags, "web:1", "sh", "-c", SERVE)
+    """Create a service of the web server."""
+    cluster.swarm(
+        "m1", "service", "create", "-d", "--name", name, *flags, "web:1", "sh", "-c", SERVE
+    )
 
 
 def tasks(cluster, service):
@@ -59,11 +61,14 @@ def targets(cluster, node):
 
 
 @pytest.fixture(scope="module")
-def shop(proxy_lab):
+def shop(proxy_lab, eventually):
     """A service without networks or ports, on both nodes, that gets its route while it runs."""
     create(proxy_lab, "shop", "--mode", "global")
+    eventually(lambda: len(tasks(proxy_lab, "shop")) == 2)
     before = {task["ID"] for task in tasks(proxy_lab, "shop")}
-    proxy_lab.swarm("m1", "service", "update", "--label-add", "swarm.route=shop.test:80", "shop")
+    proxy_lab.swarm(
+        "m1", "service", "update", "-d", "--label-add", "swarm.route=shop.test:80", "shop"
+    )
     proxy_lab.wait_for("https://shop.test/")
     assert {task["ID"] for task in tasks(proxy_lab, "shop")} == before
     return proxy_lab
@@ -100,20 +105,21 @@ def test_only_the_proxy_reaches_targets_and_it_reaches_nothing_else(shop):
 
 
 def test_request_in_flight_ends_before_its_task_is_stopped(proxy_lab, eventually):
-    """Also through the proxy of the task's own node, and while the route's port changes."""
+    """Nor does a request fail on the way to a slow successor, which has another port."""
     cluster = proxy_lab
     create(
         *(cluster, "slow", "--route", "slow.test:80,timeout=2m", "--stop-grace-period", "2m"),
-        *("--constraint", "node.hostname==w1", "--update-monitor", "1ms"),
+        *("--constraint", "node.hostname==w1"),
     )
     cluster.wait_for("https://slow.test/")
     (old,) = tasks(cluster, "slow")
     inside = ("w1", "exec", container_of(old))
-    command = cluster.curl("w1", "https://slow.test/cgi-bin/held", "--max-time", "120", "-d", "x")
+    command = cluster.curl("w1", "https://slow.test/cgi-bin/held", "--max-time", "60", "-d", "x")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as held:
         eventually(lambda: not cluster.docker(*inside, "ls", "/tmp/held", check=False).returncode)
         cluster.swarm(
             *("m1", "service", "update", "--detach", "--env-add", "PORT=81"),
+            *("--env-add", "DELAY=1"),
             *("--label-add", "swarm.route=slow.test:81,timeout=2m", "slow"),
         )
 
