@@ -548,7 +548,7 @@ class SwarmNode:
         """Return the figures of this node, and on a manager those of the cluster."""
         from node.metrics import figures_of  # noqa: PLC0415 -- not every node is asked for them
 
-        return await figures_of(
+        found = await figures_of(
             self.facts(),
             self.containers(),
             self.usage,
@@ -556,6 +556,7 @@ class SwarmNode:
             manager=self._manager,
             certificate=self._parts.certificate.credentials,
         )
+        return [*found, *self._parts.proxy.families()]
 
     async def processes(
         self, container_id: ContainerID, options: Sequence[str]

@@ -137,6 +137,7 @@ class Parts:
             config.state_dir / "proxy",
             self.link.switch.describe_now,
             self._standalone_ports,
+            self.link.switch.report_traffic,
         )
         self._containers = Containers(
             config,

@@ -22,6 +22,8 @@ from proto.objects import ProxyStatus
 from proto.proxy import ProxyConfig, ProxyState, ProxyUpdate
 
 if TYPE_CHECKING:
+    from proto.metrics import Family
+    from worker.proxy.meter import Report, TrafficMeter
     from worker.proxy.supervisor import Proxy
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -78,6 +80,7 @@ class NodeProxy:
         state_dir: Path,
         report: Callable[[], Awaitable[None]],
         published: Callable[[], Mapping[int, str]] = dict,
+        report_traffic: Report | None = None,
     ) -> None:
         """Start nothing.
 
@@ -86,7 +89,11 @@ class NodeProxy:
             state_dir: its own directory for logs.
             report: sends `status` to the managers.
             published: returns the TCP ports that standalone containers publish, with their names.
+            report_traffic: sends the proxy's counts to the managers; without it none are read.
         """
+        self._report_traffic = report_traffic
+        self._meter: TrafficMeter | None = None
+        self._metering: asyncio.Task[None] | None = None
         self._published = published
         # The settings that HAProxy was given; they keep the former ports while there is a conflict.
         self._config: ProxyConfig | None = None
@@ -115,6 +122,10 @@ class NodeProxy:
             is_running=own.is_running,
             error=self._conflict or own.error or self._network_error,
         )
+
+    def families(self) -> list[Family]:
+        """Return the metrics of the routes."""
+        return [] if self._meter is None else self._meter.families()
 
     async def adopt(self) -> None:
         """Take over the HAProxy that an earlier daemon has left."""
@@ -157,6 +168,7 @@ class NodeProxy:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        await self._stop_meter()
         self._forget()
         if proxy is not None:
             await proxy.close()
@@ -209,10 +221,25 @@ class NodeProxy:
 
         proxy = self.proxy = Proxy(self._run_dir, self._state_dir, on_status=self._status_changed)
         await proxy.adopt()
+        if self._report_traffic is not None:
+            from worker.proxy.meter import TrafficMeter  # noqa: PLC0415 -- likewise
+
+            self._meter = TrafficMeter(proxy.counters, self._route_names, self._report_traffic)
+            self._metering = asyncio.create_task(self._meter.run())
         return proxy
+
+    def _route_names(self) -> Mapping[str, object] | None:
+        return self._state.routes if self._settings_version else None
+
+    async def _stop_meter(self) -> None:
+        metering, self._metering, self._meter = self._metering, None, None
+        if metering is not None:
+            metering.cancel()
+            await asyncio.wait([metering])
 
     async def _stop(self) -> None:
         self._forget()
+        await self._stop_meter()
         if (proxy := self.proxy) is not None:
             await proxy.apply(None)
             self.proxy = None

@@ -15,6 +15,7 @@ from engine.requests import CLOCK, backend_of, json_response
 from manager.control.service_changes import status_of
 from manager.dispatcher.mesh import is_serving
 from manager.proxy.certificates import certificate_statuses
+from manager.proxy.reach import obstacle, service_obstacle
 from manager.proxy.table import Claim, proxy_settings, route_table
 from manager.store import View
 from proto.ids import ServiceID
@@ -50,7 +51,9 @@ def _rows(
     for claim in table.claims:
         claims.setdefault(claim.service_id, []).append(claim)
     for service in filter(None, map(view.services.get, traffic)):
-        healthy = sum(is_serving(view, task) for task in view.tasks.find("service_id", service.id))
+        tasks = view.tasks.find("service_id", service.id)
+        healthy = sum(is_serving(view, task) and not obstacle(view, task) for task in tasks)
+        unreached = service_obstacle(view, settings, service.id) if settings else ""
         desired = status_of(view, service).desired_tasks
         for claim in claims.get(service.id, ()):
             route, error = claim.route, claim.error or ("" if settings else _DISABLED)
@@ -68,7 +71,7 @@ def _rows(
                 options=option_words(route),
                 healthy_tasks=healthy,
                 desired_tasks=desired,
-                error=error,
+                error=error or unreached,
                 certificate=None
                 if status is None
                 else certificate_to_json(status, is_admin=is_admin),

@@ -10,7 +10,7 @@ from proto.text import decoded_text, lines_of
 USERS_MAX = 100
 """How many users one route may have."""
 BCRYPT_COST_MAX = 10
-"""A proxy checks the hash for each request, and its thread serves no other meanwhile."""
+"""A proxy computes the hash for each wrong password, and its thread serves no other meanwhile."""
 
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@+-]{0,63}")
 # Source: crypt(5). SHA hashes with `rounds=` are left out, since they can cost any time.
