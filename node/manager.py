@@ -73,6 +73,7 @@ from proto.objects import (
 from proto.usage import LatestUsage
 
 if TYPE_CHECKING:
+    from manager.dispatcher.hosting.host import SessionHost
     from nodeport.raft.transport import Transport
     from raft.settings import Transport as RaftTransport
 
@@ -341,24 +342,37 @@ class Manager:
                 me, address, view, self.store.row_changed, rng=self._rng, subscriber=subscriber
             )
             connector = Connector(me, address, view, rng=self._rng, subscriber=subscriber)
+            from manager.dispatcher.hosting.host import SessionHost  # noqa: PLC0415 -- only now
+
+            host = SessionHost(
+                self.store,
+                self.dispatcher,
+                own_id=me,
+                leader_id=self.leader_node_id,
+                connect=lambda leader: connections.uplink(
+                    ManagerPeer(leader, self.leader_node_port())
+                ),
+                clock=self._clock,
+            )
             self._transport, gate = await connections.listen(
                 node_port_address(self._identity.listen_addr),
                 me=self._identity.node_id,
                 address=address,
                 member=self.raft,
-                served=self._served(logs, connector),
+                served=self._served(logs, connector, host),
                 clock=self._clock,
             )
             self.logs, self.connector = logs, connector
             self.raft.connect(cast("RaftTransport", self._transport))
             self._supervisor.start("log requests", logs.run)
+            self._supervisor.start("hosted sessions", host.run)
             self._supervisor.start("callers", gate.run)
             log.info("node_port_opened", address=node_port_address(self._identity.listen_addr))
 
-    def _served(self, logs: Collector, connector: Connector) -> Served:
+    def _served(self, logs: Collector, connector: Connector, host: SessionHost) -> Served:
         return Served(
             authority=self.authority,
-            dispatcher=self.dispatcher,
+            dispatcher=host,
             group=self,
             readings=logs,
             offers=connector,

@@ -47,6 +47,7 @@ AUTHORIZED: dict[str, frozenset[str]] = {
     "/swarm.v1.Raft/Messages": MANAGERS,
     "/swarm.v1.Raft/Snapshot": MANAGERS,
     "/swarm.v1.Dispatcher/Session": NODES,
+    "/swarm.v1.Dispatcher/Uplink": MANAGERS,
     "/swarm.v1.CA/Renew": NODES,
     "/swarm.v1.Logs/Ask": MANAGERS,
     "/swarm.v1.Logs/Publish": NODES,

@@ -23,8 +23,12 @@ from proto.ids import ClusterID, NodeID
 from proto.objects import NodeDescription
 
 if TYPE_CHECKING:
+    from contextlib import AbstractAsyncContextManager
+
     from nodeport.authorize import Authorizer
     from nodeport.raft.transport import Transport
+    from nodeport.sessions.uplink import UplinkClient
+    from proto.managers import ManagerPeer
     from raft.node import RaftNode
 
 
@@ -76,6 +80,12 @@ class Connections:
             state=state,
             address=address,
         )
+
+    def uplink(self, leader: ManagerPeer) -> AbstractAsyncContextManager[UplinkClient]:
+        """Open this manager's uplink to the leader; see `open_uplink`."""
+        from nodeport.sessions.uplink import open_uplink  # noqa: PLC0415 -- a worker never loads it
+
+        return open_uplink(leader, self._cluster_id, self._credentials())
 
     async def listen(
         self,

@@ -15,7 +15,7 @@ from nodeport.channel import ChannelLimits, open_channel
 from nodeport.errors import error_of_call
 from nodeport.remotes import Remotes
 from pki.identity import CredentialsSource
-from proto.errors import NotLeaderError, SwarmError, UnavailableError
+from proto.errors import NotLeaderError, RedirectedError, SwarmError, UnavailableError
 from proto.ids import ClusterID
 from proto.levels import FEATURE_LEVEL
 from proto.managers import ManagerPeer
@@ -65,6 +65,8 @@ class LeaderSearch:
             self._remotes.observe(peer.address, is_good=True)
             if error.leader_address and error.leader_address not in self._tried:
                 self._named = error.leader_address
+        elif isinstance(error, RedirectedError):
+            self._named = "" if error.address in self._tried else error.address
         elif isinstance(error, UnavailableError):
             self._remotes.observe(peer.address, is_good=False)
 

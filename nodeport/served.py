@@ -14,6 +14,7 @@ from proto.assignments import AgentState, Outgoing, StatusUpdate
 from proto.connections import TaskRequest
 from proto.errors import SwarmError
 from proto.examination import ExaminationAnswer
+from proto.hosting import FromHost, FromLeader, Greeting
 from proto.ids import NodeID, TaskID
 from proto.logs import LogRecord, LogRequest
 from proto.objects import AttachmentRequest, NodeDescription
@@ -84,8 +85,21 @@ class OpenSession(Protocol):
         """End the session; if it has ended already, do nothing."""
 
 
+class HostLink(Protocol):
+    """The leader's end of an uplink; `send` and `receive` raise the reason if it has ended."""
+
+    async def send(self, messages: Sequence[FromHost]) -> None:
+        """Pass on a batch of the host."""
+
+    async def receive(self) -> Sequence[FromLeader]:
+        """Wait for the next batch for the host."""
+
+    def close(self) -> None:
+        """End the uplink, if it is open."""
+
+
 class Dispatcher(Protocol):
-    """The part of the leader that keeps the sessions of all nodes."""
+    """The part of a manager that keeps the sessions of nodes."""
 
     async def register(
         self,
@@ -97,8 +111,12 @@ class Dispatcher(Protocol):
         certificate_until: float,
         instance: str,
         state: AgentState = ...,
+        greeting: Greeting = ...,
     ) -> OpenSession:
         """Open a node's session."""
+
+    async def open_uplink(self, host_id: NodeID) -> HostLink:
+        """Open the uplink of another manager, which hosts sessions for the leader."""
 
 
 class Subscribers(Protocol):

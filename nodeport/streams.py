@@ -1,9 +1,14 @@
-"""How the server of a stream tells the client that the stream is accepted."""
+"""How the server of a stream tells the client that the stream is accepted, and writes to it."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Any, Protocol
+
+from grpc import aio
+
+from proto.errors import UnavailableError
 
 _ADMITTED = "swarm-admitted"
 # The initial metadata of an accepted stream; a refusal does not have it. A client waits for it
@@ -25,3 +30,15 @@ async def admit(context: Admits) -> None:
 def is_admitted(metadata: Iterable[tuple[str, object]]) -> bool:
     """Tell by a call's initial metadata whether the server has accepted it."""
     return any(key == _ADMITTED for key, _ in metadata)
+
+
+async def write(context: aio.ServicerContext[Any, Any], message: object) -> None:
+    """Send a message on a stream that this node serves.
+
+    Raises:
+        UnavailableError: the stream has ended, perhaps during the write.
+    """
+    try:
+        await context.write(message)
+    except (aio.BaseError, asyncio.InvalidStateError) as error:
+        raise UnavailableError("the connection was lost") from error

@@ -158,6 +158,8 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
             has found the managers busy.
         measures_usage: whether the node has to report what its tasks use.
         cached_registries: those whose images the node gets from the pull-through cache.
+        move_to: the manager to which the node should move its session, or
+            `proto.hosting.ANY_MANAGER`; "" if it should stay.
     """
 
     session_id: str
@@ -169,6 +171,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
     spread_seconds: float = 0.0
     measures_usage: bool = False
     cached_registries: tuple[str, ...] = ()
+    move_to: str = ""
 
     def says_the_same(self, other: SessionInfo) -> bool:
         """Tell whether another message would tell the node nothing new.
@@ -187,6 +190,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
             and self.spread_seconds == other.spread_seconds
             and self.measures_usage is other.measures_usage
             and self.cached_registries == other.cached_registries
+            and self.move_to == other.move_to
         )
 
 

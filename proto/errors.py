@@ -206,6 +206,15 @@ class NotLeaderError(UnavailableError):
         self.leader_address = leader_address
 
 
+class RedirectedError(UnavailableError):
+    """The leader asks a node to open its session with the manager at `address`."""
+
+    def __init__(self, address: str) -> None:
+        """Name the other manager's address."""
+        super().__init__(f"the leader leaves sessions to the other managers, such as {address}")
+        self.address = address
+
+
 class LockedError(UnavailableError):
     """The manager's keys are sealed and the unlock key was not given yet."""
 

@@ -223,6 +223,11 @@ class FailureDetector:
                 self._timeouts.extend(node_id, now + OWN_SECONDS)
         self._presence[node_id] = Presence.DISCONNECTED
 
+    def stranded(self, node_id: NodeID, until: float) -> None:
+        """Give a disconnected node until then to come back, since its manager was lost."""
+        if node_id not in self.suspects:
+            self._timeouts.extend(node_id, until)
+
     def left(self, node_id: NodeID) -> None:
         """Record that a node has left because it is shutting down."""
         self._timeouts.forget(node_id)

@@ -24,6 +24,7 @@ from proto.assignments import AgentState, Outgoing, SessionInfo, StatusUpdate
 from proto.connections import TaskRequest
 from proto.errors import SwarmError
 from proto.examination import Examination, ExaminationAnswer
+from proto.hosting import Greeting, Ticket
 from proto.ids import NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.objects import AttachmentRequest, NodeDescription
@@ -73,6 +74,9 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
         certificate_until: when the certificate expires, in seconds since the epoch.
         instance: a random text that the node's program draws when it starts; "" if it sends none.
         state: what the node's agent says about itself.
+        greeting: what it adds if it can use any manager.
+        host_id: the manager that hosts the session; "" if the node is connected to the leader.
+        is_kept: whether that host has had the session since an earlier uplink.
     """
 
     node_id: NodeID
@@ -83,6 +87,9 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
     certificate_until: float = float("inf")
     instance: str = ""
     state: AgentState = AgentState()
+    greeting: Greeting = Greeting()
+    host_id: NodeID = NodeID("")
+    is_kept: bool = False
 
 
 class DescriptionReport(msgspec.Struct, frozen=True):
@@ -137,9 +144,10 @@ class NodeDelayed(msgspec.Struct, frozen=True):
 
 
 class LostSessions(msgspec.Struct, frozen=True):
-    """Nodes have lost their session with the former leader, and cannot open another one yet."""
+    """Nodes have lost their session with a manager, and cannot open another one yet."""
 
     node_ids: tuple[NodeID, ...]
+    reason: str = "the node has not reconnected since the leader changed"
 
 
 class LostTasks(msgspec.Struct, frozen=True):
@@ -243,6 +251,20 @@ class SessionEnded(msgspec.Struct, frozen=True):
     is_goodbye: bool = False
 
 
+class HostHeard(msgspec.Struct, frozen=True):
+    """A manager that hosts sessions has sent a batch."""
+
+    host_id: NodeID
+    is_behind: bool = False
+
+
+class HostLost(msgspec.Struct, frozen=True):
+    """The uplink of a manager has ended, and with it these sessions."""
+
+    host_id: NodeID
+    session_ids: tuple[SessionID, ...]
+
+
 class StoreChanged(msgspec.Struct, frozen=True):
     """Objects in the store have changed."""
 
@@ -293,6 +315,8 @@ Event = (
     | ReadyToSend
     | NetworksApplied
     | SessionEnded
+    | HostHeard
+    | HostLost
     | StoreChanged
     | LogSubscribed
     | LogUnsubscribed
@@ -335,7 +359,7 @@ class Send(msgspec.Struct, frozen=True):
     """Send a message to a node; the session's connection is ready for one."""
 
     session_id: SessionID
-    message: Outgoing
+    message: Outgoing | Ticket
 
 
 class Close(msgspec.Struct, frozen=True):

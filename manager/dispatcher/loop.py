@@ -16,7 +16,7 @@ import gc
 import itertools
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Any, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 
 import structlog
 
@@ -81,8 +81,9 @@ from proto.assignments import (
 )
 from proto.clock import Clock
 from proto.connections import TaskRequest
-from proto.errors import RuntimeFailedError, SwarmError, UnavailableError
+from proto.errors import RedirectedError, RuntimeFailedError, SwarmError, UnavailableError
 from proto.examination import RESULTS, Examination, ExaminationAnswer, ExaminationResult
+from proto.hosting import Greeting, Ticket
 from proto.ids import NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.metrics import Histogram
@@ -102,7 +103,13 @@ from proto.states import TaskState
 from proto.usage import REPORTED_MAX, LatestUsage, TaskUsage
 from proto.waiting import until_first
 
+if TYPE_CHECKING:
+    from manager.dispatcher.hosting.link import HostLink
+
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+WATCHED_KINDS = (Task, Node, Cluster, Service, Network, *PROXY_KINDS)
+"""The objects whose changes can concern a node."""
 
 START_SECONDS_MAX = 2.0
 """How long a registration waits for a new leader's dispatcher to start before it is refused."""
@@ -185,8 +192,8 @@ class Dispatcher:
         """
         self._check_leader()
         term = self._store.term
-        async with self._store.watch(Task, Node, Cluster, Service, Network, *PROXY_KINDS) as watch:
-            networks = await _read_networks(watch)
+        async with self._store.watch(*WATCHED_KINDS) as watch:
+            networks = await read_networks(watch)
             leadership = _Leadership(
                 self._clock,
                 self._rng,
@@ -195,6 +202,7 @@ class Dispatcher:
                 self.sending,
                 usage=self._usage,
                 networks=networks,
+                is_leading=lambda: self._store.term == term,
             )
             self._leadership = leadership
             self._started.set()
@@ -220,6 +228,7 @@ class Dispatcher:
         certificate_until: float = float("inf"),
         instance: str = "",
         state: AgentState = AgentState(),  # noqa: B008 -- frozen
+        greeting: Greeting = Greeting(),  # noqa: B008 -- frozen
     ) -> OpenSession:
         """Open a session for a node, which is READY from then on.
 
@@ -231,8 +240,7 @@ class Dispatcher:
             RemovedError: the node is not in the cluster, or no longer.
             UnavailableError: the node registers too often, or the change could not be stored.
         """
-        leadership = await self._started_leadership()
-        session = await leadership.ask(
+        return await self.open_session(
             Registration(
                 node_id=node_id,
                 description=description,
@@ -242,10 +250,31 @@ class Dispatcher:
                 certificate_until=certificate_until,
                 instance=instance,
                 state=state,
+                greeting=greeting,
             )
         )
-        assert isinstance(session, OpenSession)
-        return session
+
+    async def open_session(self, registration: Registration) -> OpenSession:
+        """Do what `register` does, for a node that is connected to this manager.
+
+        Raises:
+            RedirectedError: the cluster is large, and a follower should take the node.
+        """
+        leadership = await self._started_leadership()
+        if registration.greeting.attempt and not registration.greeting.insists:
+            other = leadership.machine.other_host(self._clock.monotonic())
+            if other is not None and other.node_id != registration.node_id:
+                raise RedirectedError(other.address)
+        return await leadership.open_session(registration)
+
+    async def open_uplink(self, host_id: NodeID) -> HostLink:
+        """Open the uplink of a manager that hosts sessions; its former one ends.
+
+        Raises:
+            NotLeaderError: another manager leads.
+            UnavailableError: the dispatcher has not begun yet.
+        """
+        return (await self._started_leadership()).open_uplink(host_id)
 
     async def stand_in(self, node_id: NodeID, ended: frozenset[TaskID]) -> bool:
         """Take a heartbeat of a restarting daemon's stand-in; return whether it is still needed.
@@ -327,7 +356,7 @@ class Dispatcher:
         )
 
 
-async def _read_networks(watch: Watch) -> NetworkDirectory | None:
+async def read_networks(watch: Watch) -> NetworkDirectory | None:
     """Return the networks of the state that the watch's events follow; None if that is small."""
     while len(watch.view.tasks) > READ_TASKS_MAX:
         networks = await asyncio.to_thread(NetworkDirectory, watch.view, Breaks())
@@ -336,6 +365,23 @@ async def _read_networks(watch: Watch) -> NetworkDirectory | None:
         # The machine would read them again, in the event loop.
         watch.drain()
     return None
+
+
+def measure_sending(histogram: Histogram, message: Outgoing | Ticket, wall: float) -> None:
+    """Measure how long new tasks have waited; a new session's whole list says nothing of it."""
+    if isinstance(message, Numbered) and message.applies_to:
+        assignments = (
+            message.content.updated if isinstance(message.content, AssignmentChanges) else ()
+        )
+        for status in (assignment.task.status for assignment in assignments):
+            if status.state is TaskState.ASSIGNED:
+                histogram.observe(wall - status.timestamp)
+
+
+def tune_collector(session_count: int) -> None:
+    """Set `GC_THRESHOLDS` when the sessions have become so many."""
+    if session_count == GC_SESSIONS_MIN:
+        gc.set_threshold(*GC_THRESHOLDS)
 
 
 class _Leadership:
@@ -351,7 +397,10 @@ class _Leadership:
         *,
         usage: LatestUsage,
         networks: NetworkDirectory | None,
+        is_leading: Callable[[], bool] = lambda: True,
     ) -> None:
+        self.is_leading = is_leading
+        self._uplinks: dict[NodeID, HostLink] = {}
         self._usage = usage
         self.machine = DispatcherMachine(facts(), clock.monotonic(), rng, networks)
         self.subscribers = Subscribers(self)
@@ -371,6 +420,32 @@ class _Leadership:
     def facts(self) -> ClusterFacts:
         """The present facts about the cluster, for an event."""
         return self._facts()
+
+    @property
+    def version(self) -> int:
+        """The version of the committed state."""
+        return self._facts().view.version
+
+    async def open_session(self, registration: Registration) -> OpenSession:
+        """Register a node; raises as `Dispatcher.register`."""
+        session = await self.ask(registration)
+        assert isinstance(session, OpenSession)
+        return session
+
+    def open_uplink(self, host_id: NodeID) -> HostLink:
+        """Open a host's uplink, and end its former one."""
+        from manager.dispatcher.hosting.link import HostLink  # noqa: PLC0415 -- only with followers
+
+        if host_id in self._uplinks:
+            self._uplinks[host_id].close()
+        link = self._uplinks[host_id] = HostLink(self, host_id)
+        return link
+
+    def raise_bug_of(self, task: asyncio.Task[None]) -> None:
+        """Have `keep_time` raise the exception of a task that nobody awaits."""
+        if not task.cancelled() and (bug := task.exception()) and not self._bug.done():
+            self._bug.set_exception(bug)
+            self._is_sooner.set()
 
     def note_usage(self, node_id: NodeID, usages: Sequence[TaskUsage]) -> None:
         """Remember what tasks use, as far as they are the node's own."""
@@ -419,6 +494,9 @@ class _Leadership:
     def end(self, reason: Callable[[], SwarmError]) -> None:
         """End all sessions and subscriptions, and answer all waiting callers with an error."""
         self._is_over = True
+        # First, so that the hosts are not told that their sessions end.
+        for link in self._uplinks.values():
+            link.close(reason())
         self.subscribers.end()
         for session in self._sessions.values():
             session.end_with(reason())
@@ -455,7 +533,7 @@ class _Leadership:
             match instruction:
                 case Send(session_id=session_id, message=message):
                     self._sessions[session_id].deliver(message)
-                    self._measure(message)
+                    measure_sending(self._sending, message, self._clock.wall())
                 case StoreWrite(call=call, write=write):
                     self._write(call, write)
                 case Open(call=call, info=info):
@@ -478,15 +556,6 @@ class _Leadership:
                 case _:
                     assert_never(instruction)
             _log(instruction)
-
-    def _measure(self, message: Outgoing) -> None:
-        """Measure how long new tasks have waited; a new session's whole list says nothing of it."""
-        if isinstance(message, Numbered) and isinstance(message.content, AssignmentChanges):
-            now = self._clock.wall()
-            for assignment in message.content.updated:
-                status = assignment.task.status
-                if status.state is TaskState.ASSIGNED:
-                    self._sending.observe(now - status.timestamp)
 
     def _later(self, event: Event) -> None:
         """Handle an event in a callback; `keep_time` raises an exception that occurs here."""
@@ -518,8 +587,7 @@ class _Leadership:
     def _open(self, call: CallID, info: SessionInfo) -> None:
         session = OpenSession(self, info, self._clock)
         self._sessions[session.session_id] = session
-        if len(self._sessions) == GC_SESSIONS_MIN:
-            gc.set_threshold(*GC_THRESHOLDS)
+        tune_collector(len(self._sessions))
         caller = self._callers.get(call)
         if caller is not None and not caller.done():
             caller.set_result(session)
@@ -561,6 +629,7 @@ class OpenSession:
         self._is_ready = False
         self._message: Outgoing | None = None
         self._waiter: asyncio.Future[None] | None = None
+        self._carrier: Callable[[Outgoing | Ticket | SwarmError], None] | None = None
 
     # --- from the node ---
 
@@ -663,8 +732,20 @@ class OpenSession:
         self._is_ready = False
         return message
 
-    def deliver(self, message: Outgoing) -> None:
+    def carry(self, carrier: Callable[[Outgoing | Ticket | SwarmError], None]) -> None:
+        """Pass all messages of a hosted session to a function, and last the reason it ended."""
+        self._carrier = carrier
+        if self.end is None:
+            self._leadership.handle(ReadyToSend(self.session_id))
+        else:
+            carrier(self.end)
+
+    def deliver(self, message: Outgoing | Ticket) -> None:
         """Pass a message to the reader; called at most once after each `ReadyToSend`."""
+        if self._carrier is not None:
+            self._carrier(message)
+            return
+        assert not isinstance(message, Ticket), "only hosted sessions have tickets"
         assert self._message is None, "the node was not ready for a message"
         if isinstance(message, SessionInfo):
             self.info = message
@@ -674,6 +755,8 @@ class OpenSession:
     def end_with(self, reason: SwarmError) -> None:
         """Record the reason why the session has ended, and wake the reader."""
         self.end = reason
+        if self._carrier is not None:
+            self._carrier(reason)
         self._wake()
 
     def _wake(self) -> None:

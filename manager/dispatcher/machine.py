@@ -8,7 +8,7 @@ instruction, whose outcome is another event. Whatever has to happen later waits 
 The parts of the machine decide on one thing each, and none calls another: `detector` which nodes
 have failed, `slowness` how much extra time they get, `session` what one node has yet to be sent,
 `subscriptions` which managers read which output, `draining` and `proxy_drains` when a task may be
-stopped, `allowance` how much a node may have stored.
+stopped, `allowance` how much a node may have stored, `hosting.hosts` at which manager it should be.
 
 The shell carries out the instructions in their order.
 """
@@ -46,6 +46,8 @@ from manager.dispatcher.events import (
     ExaminationAnswered,
     ExaminationAsked,
     HeartbeatReceived,
+    HostHeard,
+    HostLost,
     Instruction,
     LogSubscribed,
     LogUnsubscribed,
@@ -78,7 +80,9 @@ from manager.dispatcher.events import (
     WriteFailed,
     WriteStored,
 )
-from manager.dispatcher.liveness import HeartbeatSettings
+from manager.dispatcher.hosting.hosts import Hosts
+from manager.dispatcher.hosting.tickets import TicketSession
+from manager.dispatcher.liveness import GRACE_FACTOR, HeartbeatSettings
 from manager.dispatcher.networks import NetworkDirectory, is_unheard
 from manager.dispatcher.proxy_drains import Confirmation, ProxyDrains
 from manager.dispatcher.session import Session
@@ -110,8 +114,8 @@ from proto.examination import ExaminationRequest
 from proto.ids import NodeID, ServiceID, TaskID, new_id
 from proto.levels import ABSENCE_LEVEL
 from proto.managers import ManagerPeer
-from proto.objects import Cluster, Departure, Node, NodeRole, Task, root_certificates_pem
-from proto.spread import spread_seconds
+from proto.objects import Cluster, Departure, Node, NodeRole, NodeState, Task, root_certificates_pem
+from proto.spread import return_seconds, spread_seconds
 from proto.states import TaskState
 
 REVIEW_SECONDS = 1.0
@@ -151,6 +155,16 @@ class _Common(msgspec.Struct, frozen=True):
     cached_registries: tuple[str, ...]
 
 
+class _Where:
+    """The nodes for which a test holds."""
+
+    def __init__(self, test: Callable[[NodeID], bool]) -> None:
+        self._test = test
+
+    def __contains__(self, node_id: object) -> bool:
+        return isinstance(node_id, str) and self._test(NodeID(node_id))
+
+
 class DispatcherMachine:
     """The dispatcher of one leadership; the module's docstring describes it."""
 
@@ -186,6 +200,10 @@ class DispatcherMachine:
         self._last_heard: dict[NodeID, tuple[str, float]] = {}
         self._sessions: dict[SessionID, Session] = {}
         self._of_node: dict[NodeID, Session] = {}
+        self._hosts = Hosts(facts.own_id)
+        # What the last review has seen, and when the first session's certificate expires.
+        self._reviewed: tuple[_Common, frozenset[NodeID]] | None = None
+        self._first_expiry = float("inf")
         self._registering: dict[NodeID, int] = {}
         self._registrations = Allowance(self._heartbeats.registrations())
         self._status_allowance = Allowance(STATUSES_RATE)
@@ -230,6 +248,12 @@ class DispatcherMachine:
         """Tell whether a node has a session, or its registration is being stored."""
         return node_id in self._of_node or node_id in self._registering
 
+    def other_host(self, now: float) -> ManagerPeer | None:
+        """Return the manager that should take a node in place of the leader, if any."""
+        timeout = self._heartbeats.timeout_seconds
+        host_id = self._hosts.least_loaded(len(self._view.nodes), now, timeout)
+        return next((peer for peer in self._facts.managers if peer.node_id == host_id), None)
+
     def check(self) -> None:
         """Verify the invariants that hold between two events."""
         self._detector.check()
@@ -244,7 +268,7 @@ class DispatcherMachine:
 
     # --- events ---
 
-    def handle(  # noqa: C901, PLR0912 -- one case for each event
+    def handle(  # noqa: C901, PLR0912, PLR0915 -- one case for each event
         self, event: Event, now: float
     ) -> list[Instruction]:
         """Handle an event, and return instructions, which are to be carried out in their order.
@@ -281,6 +305,13 @@ class DispatcherMachine:
                     self._stop(self._draining.applied(session.node_id, version), now)
             case SessionEnded():
                 self._session_ended(event, now)
+            case HostHeard(host_id=host_id, is_behind=is_behind):
+                self._hosts.heard(
+                    host_id, now, self._heartbeats.timeout_seconds, is_behind=is_behind
+                )
+                return []
+            case HostLost():
+                self._host_lost(event, now)
             case StoreChanged(events=events, facts=facts):
                 self._see(facts, now)
                 self._store_changed(events, now)
@@ -358,7 +389,8 @@ class DispatcherMachine:
             UnavailableError: the node registers too often.
         """
         node_id = request.node_id
-        if not request.is_local and self._registrations.take(node_id, now):
+        self._check_latest(request)
+        if not (request.is_local or request.is_kept) and self._registrations.take(node_id, now):
             raise UnavailableError(
                 f"node {node_id} registers too often; it may register again in a moment"
             )
@@ -370,6 +402,19 @@ class DispatcherMachine:
         description = accepted(node_id, request.description)
         self._registering[node_id] = self._registering.get(node_id, 0) + 1
         return msgspec.structs.replace(request, description=description)
+
+    def _check_latest(self, request: Registration) -> None:
+        """Refuse a session that its node has left, or that it has to open again itself."""
+        older, node = self._of_node.get(request.node_id), self._view.nodes.get(request.node_id)
+        present = None if older is None else older.registration
+        if (
+            present
+            and present.instance == request.instance
+            and (present.greeting.attempt > request.greeting.attempt > 0)
+        ):
+            raise UnavailableError(f"node {request.node_id} has opened another session")
+        if request.is_kept and node is not None and node.status.state is NodeState.DOWN:
+            raise UnavailableError(f"node {node.id} was marked down, and has to register again")
 
     def _reporting(self, session_id: SessionID, now: float) -> Session:
         """Return the session by which a report came; the report counts as a heartbeat.
@@ -397,8 +442,14 @@ class DispatcherMachine:
             detector.heartbeat(node_id, now)
             if now - before < session.heartbeat_seconds + DELAY_SECONDS_MIN:
                 return False
-        self._note_gap(node_id, before, now)
+        if not self._is_excused(session, now):
+            self._note_gap(node_id, before, now)
         return True
+
+    def _is_excused(self, session: Session | None, now: float) -> bool:
+        """Tell whether a session's host may be the cause of its missing heartbeats."""
+        host_id = session.registration.host_id if session else NodeID("")
+        return self._hosts.is_excused(host_id, now, self._heartbeats.timeout_seconds)
 
     def _note_gap(self, node_id: NodeID, before: float, now: float) -> None:
         """Count a node's silence as its delay, unless this manager was held up meanwhile."""
@@ -494,6 +545,11 @@ class DispatcherMachine:
         if node.id not in self._view.nodes:
             self._out.append(Refuse(call, RemovedError(node.id, is_known=True)))
             return
+        try:
+            self._check_latest(registration)
+        except UnavailableError as error:
+            self._out.append(Refuse(call, error))
+            return
         older = self._of_node.get(node.id)
         if older is not None:
             self._close(older, UnavailableError(f"node {node.id} has opened another session"))
@@ -502,7 +558,10 @@ class DispatcherMachine:
             node=node,
             heartbeat_seconds=self._heartbeats.drawn(self._rng),
         )
-        session = Session(registration, info)
+        session = (TicketSession if registration.host_id else Session)(registration, info)
+        self._first_expiry = min(self._first_expiry, registration.certificate_until)
+        if registration.greeting.attempt:
+            self._hosts.add(registration.host_id, node.id)
         session.info = self._info_for(session, node)
         self._sessions[session.id] = self._of_node[node.id] = session
         session.heard_at = now
@@ -511,7 +570,8 @@ class DispatcherMachine:
         if node.role is NodeRole.MANAGER:
             self._note_delay(node.id, registration.state.pause_seconds, now)
         instance, before = self._last_heard.pop(node.id, ("", now))
-        if instance and instance == registration.instance:
+        is_moved = older is not None and self._is_excused(older, now)
+        if instance and instance == registration.instance and not is_moved:
             self._note_gap(node.id, before, now)  # The same program was silent, not restarted.
         self._out.append(Open(call, session.info))
         self._connection_changed(node.id)
@@ -520,6 +580,7 @@ class DispatcherMachine:
         del self._sessions[session.id]
         del self._of_node[session.node_id]
         self._unaware.discard(session.node_id)
+        self._hosts.remove(session.registration.host_id, session.node_id)
         if session.node_id in self._view.nodes:
             self._last_heard[session.node_id] = (session.registration.instance, session.heard_at)
         self._out.append(Close(session.id, session.node_id, reason))
@@ -542,13 +603,39 @@ class DispatcherMachine:
             self._detector.disconnected(session.node_id, now)
         self._connection_changed(session.node_id)
 
+    def _host_lost(self, event: HostLost, now: float) -> None:
+        """End the sessions of a host, and give their nodes time to find another."""
+        timeout, count = self._heartbeats.timeout_seconds, len(self._view.nodes)
+        heard_at = self._hosts.lost(event.host_id, now)
+        until = max(heard_at + GRACE_FACTOR * timeout, now + timeout) + return_seconds(count)
+        reason = UnavailableError(f"the connection to manager {event.host_id} was lost")
+        stranded = []
+        for session in filter(None, map(self._sessions.get, event.session_ids)):
+            self._session_ended(SessionEnded(session.id, reason), now)
+            self._detector.stranded(session.node_id, until)
+            self._last_heard.pop(session.node_id, None)  # The gap is not the node's delay.
+            stranded.append(session.node_id)
+        if stranded and spread_seconds(count):
+            # They come back one after another, and new tasks should not wait for that.
+            lost = LostSessions(
+                tuple(stranded), "the node has lost its manager, and looks for another"
+            )
+            self._out.append(StoreWrite(NOBODY, lost))
+
     def _fail(self, node_ids: tuple[NodeID, ...], reason: str) -> None:
         if node_ids:
             self._out.append(StoreWrite(NOBODY, NodeFailures(node_ids, reason)))
 
     def _send(self, session: Session) -> None:
         """Send a session's next message, if there is one and the connection can take it."""
-        if session.is_ready:
+        if isinstance(session, TicketSession):
+            # A host takes any number of messages.
+            parts = (self._view, self._networks, self._proxy_drains)
+            while session.is_ready and (
+                order := session.next_ticket(*parts) or session.next_message(*parts)
+            ):
+                self._out.append(Send(session.id, order))
+        elif session.is_ready:
             message = session.next_message(self._view, self._networks, self._proxy_drains)
             if message is not None:
                 session.is_ready = False
@@ -560,18 +647,21 @@ class DispatcherMachine:
     def _view(self) -> View:
         return self._facts.view
 
-    def _info_for(self, session: Session, node: Node) -> SessionInfo:
-        common = self._common
-        if common is None:
+    def _common_info(self) -> _Common:
+        if self._common is None:
             view = self._view
             roots = root_certificates_pem(view.cluster) if view.cluster is not None else ""
-            common = self._common = _Common(
+            self._common = _Common(
                 self._facts.managers,
                 roots.encode(),
                 spread_seconds(len(view.nodes)),
                 self._is_measuring(),
                 cached_registries(view),
             )
+        return self._common
+
+    def _info_for(self, session: Session, node: Node) -> SessionInfo:
+        common = self._common_info()
         return SessionInfo(
             session_id=session.id,
             node=node,
@@ -581,6 +671,7 @@ class DispatcherMachine:
             spread_seconds=common.spread_seconds,
             measures_usage=common.measures_usage,
             cached_registries=common.cached_registries,
+            move_to=session.move_to,
             renew_certificate=node.id in self._facts.renewing
             or session.has_certificate_of_other_role(node),
         )
@@ -608,6 +699,9 @@ class DispatcherMachine:
     def _review(self, now: float) -> None:
         """Send nodes the information that has changed; end sessions with expired certificates."""
         wall = now + self._wall_offset
+        self._reviewed = (self._common_info(), self._facts.renewing)
+        expiries = (session.registration.certificate_until for session in self._sessions.values())
+        self._first_expiry = min((at for at in expiries if at > wall), default=float("inf"))
         for session in list(self._sessions.values()):
             node_id = session.node_id
             if wall >= session.registration.certificate_until:
@@ -618,6 +712,20 @@ class DispatcherMachine:
             node = self._view.nodes.get(node_id)
             if node is not None:
                 self._update_info(session, node)
+
+    def _review_if_changed(self, now: float) -> None:
+        """Review the sessions only if that can change something: there may be thousands."""
+        is_same = self._reviewed == (self._common_info(), self._facts.renewing)
+        if not is_same or now + self._wall_offset >= self._first_expiry:
+            self._review(now)
+
+    def _balance(self, now: float) -> None:
+        """Advise some nodes to move, so that the followers have even shares."""
+        timeout = self._heartbeats.timeout_seconds
+        for node_id, host_id in self._hosts.moves(len(self._view.nodes), now, timeout).items():
+            session = self._of_node[node_id]
+            session.move_to = host_id
+            self._update_info(session, self._view.nodes.get(node_id) or session.info.node)
 
     # --- changes in the store ---
 
@@ -779,6 +887,7 @@ class DispatcherMachine:
                 self._update_info(session, node)
             return
         self._detector.removed(node_id)
+        self._hosts.forget(node_id)
         self._last_heard.pop(node_id, None)
         if session is not None:
             self._close(session, RemovedError(node_id, is_known=True))
@@ -860,7 +969,8 @@ class DispatcherMachine:
         if now >= self._patient_until:
             self._end_failed(now)
         if now >= self._next_review:
-            self._review(now)
+            self._review_if_changed(now)
+            self._balance(now)
             self._next_review = now + REVIEW_SECONDS
         self._give_up_tasks(now + self._wall_offset)
         while self._deferred and self._deferred[0][0] <= now:
@@ -907,7 +1017,12 @@ class DispatcherMachine:
         expired = self._detector.expired(
             now,
             unreachable=self._facts.unreachable,
-            registering=self._registering,
+            registering=_Where(
+                lambda node_id: (
+                    node_id in self._registering
+                    or self._is_excused(self._of_node.get(node_id), now)
+                )
+            ),
             extra=self._extra_time(now),
         )
         if expired.suspected:

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Container
 from itertools import islice
 
+import msgspec
+
 from manager.dispatcher.assignments import CHANGES_MAX, assignment_changes, complete_assignments
 from manager.dispatcher.events import Registration, SessionID
 from manager.dispatcher.files import KnownFiles, file_update
@@ -22,6 +24,7 @@ from proto.connections import TaskRequest
 from proto.examination import ExaminationRequest
 from proto.ids import NodeID, TaskID
 from proto.objects import Node, NodeRole
+from proto.resuming import changes_since
 
 
 class Session:
@@ -36,6 +39,7 @@ class Session:
         heartbeat_seconds: the period of the node's heartbeats.
         is_ready: whether the connection can take a message now.
         heard_at: when the node was heard last; seconds, monotonic.
+        move_to: the manager to which the node is advised to move; "" if none.
         confirmed: the last change of networks that the node has applied.
     """
 
@@ -49,6 +53,7 @@ class Session:
         self.heartbeat_seconds = info.heartbeat_seconds
         self.is_ready = False
         self.heard_at = 0.0
+        self.move_to = ""
         self.confirmed = Confirmation()
         self._has_new_info = True
         self._needs_complete = True
@@ -72,6 +77,16 @@ class Session:
         """Send the node new information about itself and the managers."""
         self.info = info
         self._has_new_info = True
+
+    def take_info(self) -> SessionInfo | None:
+        """Return the information if the node has yet to be sent it, and count it as sent."""
+        is_new, self._has_new_info = self._has_new_info, False
+        return self.info if is_new else None
+
+    @property
+    def networks_version(self) -> int:
+        """The version of the networks that the node was sent last; 0 if none."""
+        return self._known_networks.version
 
     def task_changed(self, task_id: TaskID) -> None:
         """Record that a task of the node has changed; the change is sent after `release`."""
@@ -127,9 +142,8 @@ class Session:
 
         The node is not told yet that the `held` tasks are to stop.
         """
-        if self._has_new_info:
-            self._has_new_info = False
-            return self.info
+        if (info := self.take_info()) is not None:
+            return info
         if self._has_new_networks:
             # Networks come before tasks, because the containers of tasks join them.
             self._has_new_networks = False
@@ -158,6 +172,9 @@ class Session:
             self._needs_complete = False
             self._changed_tasks.clear()
             complete = complete_assignments(view, self.node_id, held)
+            if not before and (known := self.registration.greeting.tasks):
+                self.registration = _without_tasks(self.registration)
+                return Numbered(changes_since(known, complete), False, before, self._number)
             return Numbered(complete, True, before, self._number)
         taken = tuple(islice(self._changed_tasks, CHANGES_MAX))
         for task_id in taken:
@@ -165,3 +182,9 @@ class Session:
         self._is_released = bool(self._changed_tasks)
         changes = assignment_changes(view, self.node_id, taken, held)
         return Numbered(changes, False, before, self._number)
+
+
+def _without_tasks(registration: Registration) -> Registration:
+    """Drop the fingerprints, which would take memory for as long as the session lasts."""
+    greeting = msgspec.structs.replace(registration.greeting, tasks={})
+    return msgspec.structs.replace(registration, greeting=greeting)

@@ -75,7 +75,9 @@ def operations_of(  # noqa: C901, PLR0911, PLR0912 -- a table
             return [partial(store_delay, node_id=write.node_id, seconds=write.seconds)]
         case LostSessions():
             return [
-                partial(mark_disconnected, node_id=node_id, is_present=is_present)
+                partial(
+                    mark_disconnected, node_id=node_id, is_present=is_present, reason=write.reason
+                )
                 for node_id in write.node_ids
             ]
         case LostTasks():
@@ -116,12 +118,13 @@ def name_late_nodes(tx: Transaction, late: LateNodes) -> None:
     tx.update(msgspec.structs.replace(service, update_status=status))
 
 
-def mark_disconnected(tx: Transaction, node_id: NodeID, is_present: IsPresent) -> None:
+def mark_disconnected(
+    tx: Transaction, node_id: NodeID, is_present: IsPresent, reason: str = LostSessions(()).reason
+) -> None:
     """Mark a node as DISCONNECTED, unless it has come back meanwhile, or is known to be DOWN."""
     node = tx.nodes.get(node_id)
     if node is None or is_present(node_id) or node.status.state is not NodeState.READY:
         return
-    reason = "the node has not reconnected since the leader changed"
     status = msgspec.structs.replace(node.status, state=NodeState.DISCONNECTED, message=reason)
     tx.update(msgspec.structs.replace(node, status=status))
 

@@ -18,7 +18,7 @@ from nodeport.errors import abort
 from nodeport.logs.wire import REQUEST_KEY, asked_of, lines_of
 from nodeport.peer import identity_of
 from nodeport.served import Reading, Readings, Subscribers
-from nodeport.streams import admit
+from nodeport.streams import admit, write
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -120,7 +120,7 @@ class _Conversation:
 
     async def write(self) -> None:
         while True:
-            await self._context.write(await self._answers.get())
+            await write(self._context, await self._answers.get())
 
 
 async def _take(reading: Reading, context: Context) -> None:

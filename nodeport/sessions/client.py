@@ -1,14 +1,18 @@
 """The agent's end of a session with the dispatcher, over gRPC.
 
-The client looks for the leader among the managers that it knows. It sends heartbeats as often as
-the manager asks for, and the node's description whenever that changes. It notices a dead manager
-within two seconds, by pings of the connection and by data that is not acknowledged. In a large
-cluster it pings more rarely. After a session has ended, the agent decides when to register again.
+The client opens its session with any manager that accepts it; one of an earlier version names the
+leader instead. It sends heartbeats as often as the manager asks for, and the node's description
+whenever that changes. It notices a dead manager within two seconds, by pings of the connection and
+by data that is not acknowledged. In a large cluster it pings more rarely. After a session has
+ended, the agent decides when to register again.
+
+If its manager advises it to move, it opens the next session first, and then ends the present one.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 
@@ -26,15 +30,32 @@ from nodeport.sessions.describing import keep_described
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
 from nodeport.streams import is_admitted
 from pki.identity import CredentialsSource
-from proto.assignments import AgentState, Chain, Orders, SessionInfo, StatusUpdate
+from proto.assignments import (
+    AgentState,
+    AssignmentChanges,
+    Chain,
+    CompleteAssignments,
+    Orders,
+    SessionInfo,
+    StatusUpdate,
+)
 from proto.clock import Clock
 from proto.connections import TaskRequest
-from proto.errors import DuplicateNodeError, NotLeaderError, SwarmError, UnavailableError
+from proto.errors import (
+    DuplicateNodeError,
+    NotLeaderError,
+    RedirectedError,
+    SwarmError,
+    UnavailableError,
+    reason_of,
+)
 from proto.examination import ExaminationAnswer, ExaminationRequest
+from proto.hosting import ANY_MANAGER, Greeting
 from proto.ids import ClusterID, NodeID, TaskID, new_id
 from proto.managers import ManagerPeer
 from proto.objects import AttachmentRequest, Node, NodeDescription
 from proto.proxy import RouteCounters
+from proto.resuming import KnownAssignments
 from proto.usage import TaskUsage
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
@@ -54,6 +75,13 @@ CUT_SECONDS_MAX = 30.0
 ACK_SECONDS_MAX = 5.0
 GOODBYE_SECONDS_MAX = 1.0
 MESSAGES_MAX = 64
+
+ANSWER_SECONDS_WITH_OTHERS = 1.0
+"""How long a manager may take to answer a ping if there are others. The node then has another
+session before the leader misses its third heartbeat."""
+MOVE_SECONDS_MAX = 2.0
+"""How long a move waits for a manager; the node takes no orders meanwhile."""
+MOVE_PAUSE_SECONDS = 0.5
 
 RARER_FACTOR_MIN = 2.5
 """A new session is opened again if its pings could be so many times rarer. Their period is a
@@ -125,6 +153,14 @@ class DispatcherClient:
         self._doubtful = ""
         self._turn = Turn(rng)
         self._register_seconds = REGISTER_SECONDS
+        self._attempts = itertools.count(1)
+        self._known = KnownAssignments()
+        # The manager's advice, the task that follows it, and the session that it has opened.
+        self._move_to = ""
+        self._moving: asyncio.Task[None] | None = None
+        self._opening = asyncio.Lock()
+        self._moved: tuple[_ClientSession, Node] | None = None
+        self._is_interrupted = False
 
     async def close(self, *, is_goodbye: bool = False) -> None:
         """End the session and open no more.
@@ -135,17 +171,28 @@ class DispatcherClient:
         await self._end_session(is_goodbye=is_goodbye)
 
     async def _end_session(self, *, is_goodbye: bool = False) -> None:
+        await self._stop_moving()
+        moved, self._moved = self._moved, None
         session, self._session = self._session, None
+        if moved is not None:
+            await moved[0].close(is_goodbye=is_goodbye)
         if session is not None:
             await session.close(is_goodbye=is_goodbye)
 
+    async def _stop_moving(self) -> None:
+        moving, self._moving, self._move_to = self._moving, None, ""
+        if moving is not None:
+            moving.cancel()
+            await asyncio.wait([moving])
+
     def interrupt(self, reason: str) -> None:
         """End the session, so that the agent opens a new one with the present certificate."""
+        self._is_interrupted = True
         if self._session is not None:
             self._session.fail(UnavailableError(reason))
 
     async def register(self, node_id: NodeID, description: NodeDescription) -> Node:
-        """Open a session with the leader; see `worker.api.DispatcherAccess`.
+        """Open a session with a manager; see `worker.api.DispatcherAccess`.
 
         Raises:
             DuplicateNodeError: another daemon with this node's ID has a session.
@@ -155,6 +202,12 @@ class DispatcherClient:
         assert node_id == self._node_id
         if self._is_closed:
             raise UnavailableError("this node is leaving its cluster, or stopping")
+        if not self._is_interrupted:
+            async with self._opening:  # A move may have ended the last session.
+                pass
+        if self._moved is not None and not self._is_interrupted:
+            (self._session, node), self._moved = self._moved, None
+            return node
         await self._end_session()
         try:
             return await self._find_leader(description)
@@ -170,17 +223,19 @@ class DispatcherClient:
         return await self._find_leader(description)
 
     async def _find_leader(self, description: NodeDescription) -> Node:
-        """Open a session with the former leader, or else with the new one in this node's turn."""
+        """Open a session with the former manager, or else with another in this node's turn."""
         pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
         former, self._leader = self._leader, None
-        if former is not None and pause > self._heartbeat_seconds:
+        is_interrupted, self._is_interrupted = self._is_interrupted, False
+        if former is not None and (is_interrupted or pause > self._heartbeat_seconds):
             # If only this node has lost its session, it would be taken for dead during the pause.
-            await asyncio.sleep(self._rng.uniform(0, self._heartbeat_seconds))
+            await asyncio.sleep(self._rng.uniform(0, min(self._heartbeat_seconds, pause)))
             try:
                 return await self._open(former, description, timeout=REGISTER_SECONDS / 2)
             except (TimeoutError, UnavailableError):
-                self._doubtful = former.address
                 pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
+        if former is not None:
+            self._doubtful = former.address
         await asyncio.sleep(pause)
         began = self._clock.monotonic()
         try:
@@ -193,11 +248,16 @@ class DispatcherClient:
         """Ask one manager after the other for a session."""
         search = LeaderSearch(self._remotes, self._rng, doubtful=self._doubtful)
         reason = "this node has no manager addresses"
-        while (peer := search.next()) is not None:
+        redirecting: list[ManagerPeer] = []
+        while (peer := search.next() or next(iter(redirecting), None)) is not None:
+            # The leader has named another manager, but no other has taken this node.
+            insists = peer in redirecting
+            if insists:
+                redirecting.clear()
             # To give up costs more in a large cluster: the next turn is far away.
             seconds = min(max(self._register_seconds, self._spread_seconds), REGISTER_SECONDS_MAX)
             try:
-                return await self._open(peer, description, timeout=seconds)
+                return await self._open(peer, description, timeout=seconds, insists=insists)
             except TimeoutError:
                 self._register_seconds = min(seconds * 2, REGISTER_SECONDS_MAX)
                 search.failed(peer, UnavailableError("the manager did not respond in time"))
@@ -206,17 +266,36 @@ class DispatcherClient:
                 raise
             except UnavailableError as error:
                 search.failed(peer, error)
+                if isinstance(error, RedirectedError) and not insists:
+                    redirecting.append(peer)
                 reason = f"{peer.address}: {error.message}"
         raise UnavailableError(f"no manager accepts this node ({reason})")
 
     async def _open(
-        self, peer: ManagerPeer, description: NodeDescription, *, timeout: float
+        self,
+        peer: ManagerPeer,
+        description: NodeDescription,
+        *,
+        timeout: float,
+        insists: bool = True,
     ) -> Node:
+        self._session, node = await self._opened(
+            peer, description, timeout=timeout, insists=insists
+        )
+        return node
+
+    async def _opened(
+        self, peer: ManagerPeer, description: NodeDescription, *, timeout: float, insists: bool
+    ) -> tuple[_ClientSession, Node]:
+        """Return a new session that sends its heartbeats, and this node's row."""
         while True:
             silence_seconds, began = self._silence_seconds(), self._clock.monotonic()
             session = self._new_session(peer, silence_seconds)
+            greeting = Greeting(
+                attempt=next(self._attempts), insists=insists, tasks=self._known.fingerprints()
+            )
             info = await session.open(
-                description, self._address, timeout=timeout, state=self._state()
+                description, self._address, timeout=timeout, state=self._state(), greeting=greeting
             )
             self._spread_seconds = info.spread_seconds
             is_busy = self._clock.monotonic() - began > BUSY_SECONDS_MIN
@@ -224,14 +303,48 @@ class DispatcherClient:
                 break
             await session.close()
         self._remotes.observe(peer.address, is_good=True)
-        self._session, self._leader = session, peer
-        self._doubtful = ""
+        self._leader, self._doubtful = peer, ""
         self._turn.reset()
         self._register_seconds = REGISTER_SECONDS
         self._take(info)
         session.start(description)
         log.info("dispatcher_found", address=peer.address, session_id=info.session_id)
-        return info.node
+        return session, info.node
+
+    async def _move(self) -> None:
+        """Follow the advice: ask a named manager once, or else the others until one agrees."""
+        while self._move_to:
+            is_urgent = self._move_to == ANY_MANAGER
+            await asyncio.sleep(self._rng.uniform(0, self._spread_seconds) * is_urgent)
+            session, present = self._session, self._leader
+            others = [
+                peer
+                for peer in self._remotes.peers()
+                if present
+                and peer.address != present.address
+                and self._move_to in {ANY_MANAGER, peer.node_id}
+            ]
+            self._rng.shuffle(others)
+            for peer in others:
+                if session is None or session is not self._session or not self._move_to:
+                    break
+                if await self._try_move(session, peer):
+                    return
+            if not is_urgent:
+                return
+            await asyncio.sleep(MOVE_PAUSE_SECONDS)
+
+    async def _try_move(self, session: _ClientSession, peer: ManagerPeer) -> bool:
+        async with self._opening:
+            try:
+                self._moved = await self._opened(
+                    peer, self._describe(), timeout=MOVE_SECONDS_MAX, insists=True
+                )
+            except (TimeoutError, SwarmError) as error:
+                log.debug("session_not_moved", address=peer.address, reason=reason_of(error))
+                return False
+            session.fail(UnavailableError("the session has moved to another manager"))
+            return True
 
     def _silence_seconds(self) -> float:
         """Return after how much silence the manager gets a ping.
@@ -244,6 +357,9 @@ class DispatcherClient:
 
     def _new_session(self, peer: ManagerPeer, silence_seconds: float) -> _ClientSession:
         limits = msgspec.structs.replace(self._limits, silence_seconds=silence_seconds)
+        if len(self._remotes.peers()) > 1 and not self._spread_seconds:
+            answer_seconds = min(limits.answer_seconds, ANSWER_SECONDS_WITH_OTHERS)
+            limits = msgspec.structs.replace(limits, answer_seconds=answer_seconds)
         channel = open_channel(peer, self._cluster_id, self._credentials(), limits)
         return _ClientSession(
             channel,
@@ -258,6 +374,10 @@ class DispatcherClient:
         self._remotes.replace(info.managers)
         self._spread_seconds = info.spread_seconds
         self._heartbeat_seconds = info.heartbeat_seconds
+        is_new, self._move_to = info.move_to != self._move_to, info.move_to
+        if is_new and info.move_to and (self._moving is None or self._moving.done()):
+            self._moving = asyncio.create_task(self._move())
+            self._moving.add_done_callback(_report_bug)
         self._on_session(info)
 
     async def assignments(self, node_id: NodeID) -> AsyncIterator[Orders]:
@@ -270,11 +390,23 @@ class DispatcherClient:
         session = self._session
         if session is None:
             raise UnavailableError("there is no session with a manager")
+        is_first = True
         try:
             while True:
-                yield await session.next()
-        except NotLeaderError:
-            self._leader = None
+                message = await session.next()
+                # The session that is being opened may be at an older state than this message.
+                async with self._opening:
+                    if self._moved is not None:
+                        return
+                if isinstance(message, CompleteAssignments | AssignmentChanges):
+                    message, is_first = self._known.take(message, is_first=is_first), False
+                yield message
+        except UnavailableError as error:
+            async with self._opening:
+                if self._moved is not None:
+                    return
+            if isinstance(error, NotLeaderError):
+                self._leader = None
             raise
         finally:
             if self._session is session:
@@ -342,6 +474,11 @@ class DispatcherClient:
         await self._session.examined(answer)
 
 
+def _report_bug(task: asyncio.Task[None]) -> None:
+    if not task.cancelled() and (bug := task.exception()) is not None:
+        task.get_loop().call_exception_handler({"message": "a move failed", "exception": bug})
+
+
 class _ClientSession:
     """One session: a stream with a channel of its own."""
 
@@ -380,6 +517,7 @@ class _ClientSession:
         *,
         timeout: float,
         state: AgentState | None = None,
+        greeting: Greeting | None = None,
     ) -> SessionInfo:
         """Open the session, and close the channel again if that fails.
 
@@ -387,6 +525,9 @@ class _ClientSession:
             TimeoutError: the manager did not answer in time.
             SwarmError: the manager refused the session.
         """
+        if greeting is not None and greeting.tasks:
+            # The first message may be the changes since these tasks.
+            self._chain.accept(is_complete=True, applies_to=0, results_in=0)
         try:
             stub: dispatcher_pb2_grpc.DispatcherAsyncStub = dispatcher_pb2_grpc.DispatcherStub(
                 self._channel
@@ -394,7 +535,7 @@ class _ClientSession:
             self._call = stub.Session(None)
             async with asyncio.timeout(timeout):
                 info = await self._say_hello(
-                    self._call, wire.hello(description, address, self._instance, state)
+                    self._call, wire.hello(description, address, self._instance, state, greeting)
                 )
         except aio.AioRpcError as error:
             await self.close()

@@ -21,7 +21,8 @@ from nodeport.errors import abort
 from nodeport.peer import address_of, identity_of
 from nodeport.served import Dispatcher, OpenSession
 from nodeport.sessions import wire
-from nodeport.streams import admit
+from nodeport.sessions.uplink import serve_uplink
+from nodeport.streams import admit, write
 from proto.errors import (
     InvalidError,
     NotLeaderError,
@@ -75,6 +76,19 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
         except SwarmError as error:
             await abort(context, error)
 
+    @override
+    async def Uplink(self, request_iterator: object, context: Context) -> None:  # type: ignore[override]  # as above
+        """Serve the uplink of another manager until it ends."""
+        try:
+            link = await self._dispatcher.open_uplink(identity_of(context).node_id)
+            try:
+                await admit(context)
+                await serve_uplink(link, context)
+            finally:
+                link.close()
+        except SwarmError as error:
+            await abort(context, error)
+
     async def _open(self, context: Context) -> OpenSession:
         identity = identity_of(context)
         await admit(context)
@@ -85,7 +99,11 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
             raise UnavailableError("the agent did not say hello in time") from error
         if not isinstance(first, pb.FromAgent) or first.WhichOneof("kind") != "hello":
             raise InvalidError("a session begins with a hello")
-        state = {"state": wire.state_of(first.hello.state)} if first.hello.state else {}
+        state: dict[str, Any] = (
+            {"state": wire.state_of(first.hello.state)} if first.hello.state else {}
+        )
+        if first.hello.greeting:
+            state["greeting"] = wire.greeting_of(first.hello.greeting)
         return await self._dispatcher.register(
             identity.node_id,
             wire.description_of(first.hello.description),
@@ -108,7 +126,7 @@ async def _write_all(session: OpenSession, context: Context, writing: asyncio.Lo
     while True:
         message = wire.to_agent(await session.next())
         async with writing:
-            await context.write(message)
+            await write(context, message)
 
 
 class _Reader:
@@ -187,7 +205,7 @@ class _Reader:
             log.warning("statuses_not_stored", node_id=self._session.node_id, error=error.message)
             return
         async with self._writing:
-            await self._context.write(wire.ack(report.number))
+            await write(self._context, wire.ack(report.number))
 
     def _stored(self, task: asyncio.Task[None]) -> None:
         self._storing.discard(task)

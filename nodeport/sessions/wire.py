@@ -27,6 +27,7 @@ from proto.assignments import (
 )
 from proto.connections import ConnectionRequest, TaskRequest
 from proto.examination import ExaminationAnswer, ExaminationRequest
+from proto.hosting import Greeting
 from proto.ids import NodeID, TaskID
 from proto.managers import ManagerPeer
 from proto.networks import NetworkUpdate
@@ -39,6 +40,7 @@ T = TypeVar("T")
 
 _encoder = msgspec.msgpack.Encoder()
 _counters = msgspec.msgpack.Decoder(list[RouteCounters])
+_greetings = msgspec.msgpack.Decoder(Greeting)
 _usages = msgspec.msgpack.Decoder(list[TaskUsage])
 _nodes = msgspec.msgpack.Decoder(Node)
 _descriptions = msgspec.msgpack.Decoder(NodeDescription)
@@ -85,7 +87,11 @@ def usages_of(data: bytes) -> list[TaskUsage]:
 
 
 def hello(
-    description: NodeDescription, address: str, instance: str, state: AgentState | None = None
+    description: NodeDescription,
+    address: str,
+    instance: str,
+    state: AgentState | None = None,
+    greeting: Greeting | None = None,
 ) -> pb.FromAgent:
     """Return the first message of an agent."""
     return pb.FromAgent(
@@ -94,6 +100,7 @@ def hello(
             address=address,
             instance=instance,
             state=b"" if state in {None, AgentState()} else _encoder.encode(state),
+            greeting=b"" if greeting is None else _encoder.encode(greeting),
         )
     )
 
@@ -105,6 +112,11 @@ def state_of(data: bytes) -> AgentState:
         InvalidError: the data cannot be read.
     """
     return _decoded(_states, data)
+
+
+def greeting_of(data: bytes) -> Greeting:
+    """Decode what an agent adds to its registration; raises as `state_of`."""
+    return _decoded(_greetings, data)
 
 
 def node_report(description: NodeDescription) -> pb.FromAgent:
@@ -193,6 +205,7 @@ def _info(session: SessionInfo) -> pb.SessionInfo:
         spread_milliseconds=round(session.spread_seconds * 1000),
         measures_usage=session.measures_usage,
         cached_registries=session.cached_registries,
+        move_to=session.move_to,
     )
 
 
@@ -214,6 +227,7 @@ def session_of(info: pb.SessionInfo) -> SessionInfo:
         spread_seconds=info.spread_milliseconds / 1000,
         measures_usage=info.measures_usage,
         cached_registries=tuple(info.cached_registries),
+        move_to=info.move_to,
     )
 
 

@@ -25,47 +25,49 @@ _sym_db = _symbol_database.Default()
 from proto.v1 import logs_pb2 as proto_dot_v1_dot_logs__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19proto/v1/dispatcher.proto\x12\x08swarm.v1\x1a\x13proto/v1/logs.proto\"\xed\x02\n\tFromAgent\x12 \n\x05hello\x18\x01 \x01(\x0b\x32\x0f.swarm.v1.HelloH\x00\x12(\n\theartbeat\x18\x02 \x01(\x0b\x32\x13.swarm.v1.HeartbeatH\x00\x12*\n\x08statuses\x18\x03 \x01(\x0b\x32\x16.swarm.v1.StatusReportH\x00\x12$\n\x04node\x18\x04 \x01(\x0b\x32\x14.swarm.v1.NodeReportH\x00\x12$\n\x07goodbye\x18\x05 \x01(\x0b\x32\x11.swarm.v1.GoodbyeH\x00\x12\x35\n\x10networks_applied\x18\x06 \x01(\x0b\x32\x19.swarm.v1.NetworksAppliedH\x00\x12,\n\x0b\x61ttachments\x18\x07 \x01(\x0b\x32\x15.swarm.v1.AttachmentsH\x00\x12/\n\x08\x65xamined\x18\x08 \x01(\x0b\x32\x1b.swarm.v1.ExaminationAnswerH\x00\x42\x06\n\x04kind\"#\n\x11\x45xaminationAnswer\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\"\x1d\n\x0b\x41ttachments\x12\x0e\n\x06wanted\x18\x01 \x01(\x0c\"6\n\x0fNetworksApplied\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x12\n\nbusy_tasks\x18\x02 \x03(\t\"N\n\x05Hello\x12\x13\n\x0b\x64\x65scription\x18\x01 \x01(\x0c\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x10\n\x08instance\x18\x03 \x01(\t\x12\r\n\x05state\x18\x04 \x01(\x0c\"+\n\tHeartbeat\x12\r\n\x05usage\x18\x01 \x01(\x0c\x12\x0f\n\x07traffic\x18\x02 \x01(\x0c\"/\n\x0cStatusReport\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0f\n\x07updates\x18\x02 \x01(\x0c\"\t\n\x07Goodbye\"!\n\nNodeReport\x12\x13\n\x0b\x64\x65scription\x18\x01 \x01(\x0c\"\xf4\x02\n\x07ToAgent\x12(\n\x07session\x18\x01 \x01(\x0b\x32\x15.swarm.v1.SessionInfoH\x00\x12,\n\x0b\x61ssignments\x18\x02 \x01(\x0b\x32\x15.swarm.v1.AssignmentsH\x00\x12\"\n\x03\x61\x63k\x18\x03 \x01(\x0b\x32\x13.swarm.v1.StatusAckH\x00\x12+\n\x0blog_request\x18\x04 \x01(\x0b\x32\x14.swarm.v1.LogRequestH\x00\x12&\n\x08networks\x18\x05 \x01(\x0b\x32\x12.swarm.v1.NetworksH\x00\x12 \n\x05\x66iles\x18\x06 \x01(\x0b\x32\x0f.swarm.v1.FilesH\x00\x12\x39\n\x12\x63onnection_request\x18\x07 \x01(\x0b\x32\x1b.swarm.v1.ConnectionRequestH\x00\x12\x33\n\x0b\x65xamination\x18\x08 \x01(\x0b\x32\x1c.swarm.v1.ExaminationRequestH\x00\x42\x06\n\x04kind\"%\n\x12\x45xaminationRequest\x12\x0f\n\x07request\x18\x01 \x01(\x0c\"\x17\n\x05\x46iles\x12\x0e\n\x06update\x18\x01 \x01(\x0c\"\x1a\n\x08Networks\x12\x0e\n\x06update\x18\x01 \x01(\x0c\"\xf6\x01\n\x0bSessionInfo\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\x0c\x12\'\n\x08managers\x18\x03 \x03(\x0b\x32\x15.swarm.v1.ManagerPeer\x12\x1e\n\x16heartbeat_milliseconds\x18\x04 \x01(\r\x12\x11\n\troots_pem\x18\x05 \x01(\x0c\x12\x19\n\x11renew_certificate\x18\x06 \x01(\x08\x12\x1b\n\x13spread_milliseconds\x18\x07 \x01(\r\x12\x16\n\x0emeasures_usage\x18\x08 \x01(\x08\x12\x19\n\x11\x63\x61\x63hed_registries\x18\t \x03(\t\"?\n\x0bManagerPeer\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0e\n\x06weight\x18\x03 \x01(\r\"[\n\x0b\x41ssignments\x12\x13\n\x0bis_complete\x18\x01 \x01(\x08\x12\x12\n\napplies_to\x18\x02 \x01(\x04\x12\x12\n\nresults_in\x18\x03 \x01(\x04\x12\x0f\n\x07\x63ontent\x18\x04 \x01(\x0c\"\x1b\n\tStatusAck\x12\x0e\n\x06number\x18\x01 \x01(\x04\x32\x43\n\nDispatcher\x12\x35\n\x07Session\x12\x13.swarm.v1.FromAgent\x1a\x11.swarm.v1.ToAgent(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19proto/v1/dispatcher.proto\x12\x08swarm.v1\x1a\x13proto/v1/logs.proto\",\n\x0bUplinkPiece\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0f\n\x07is_last\x18\x02 \x01(\x08\"\xed\x02\n\tFromAgent\x12 \n\x05hello\x18\x01 \x01(\x0b\x32\x0f.swarm.v1.HelloH\x00\x12(\n\theartbeat\x18\x02 \x01(\x0b\x32\x13.swarm.v1.HeartbeatH\x00\x12*\n\x08statuses\x18\x03 \x01(\x0b\x32\x16.swarm.v1.StatusReportH\x00\x12$\n\x04node\x18\x04 \x01(\x0b\x32\x14.swarm.v1.NodeReportH\x00\x12$\n\x07goodbye\x18\x05 \x01(\x0b\x32\x11.swarm.v1.GoodbyeH\x00\x12\x35\n\x10networks_applied\x18\x06 \x01(\x0b\x32\x19.swarm.v1.NetworksAppliedH\x00\x12,\n\x0b\x61ttachments\x18\x07 \x01(\x0b\x32\x15.swarm.v1.AttachmentsH\x00\x12/\n\x08\x65xamined\x18\x08 \x01(\x0b\x32\x1b.swarm.v1.ExaminationAnswerH\x00\x42\x06\n\x04kind\"#\n\x11\x45xaminationAnswer\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\"\x1d\n\x0b\x41ttachments\x12\x0e\n\x06wanted\x18\x01 \x01(\x0c\"6\n\x0fNetworksApplied\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x12\n\nbusy_tasks\x18\x02 \x03(\t\"`\n\x05Hello\x12\x13\n\x0b\x64\x65scription\x18\x01 \x01(\x0c\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x10\n\x08instance\x18\x03 \x01(\t\x12\r\n\x05state\x18\x04 \x01(\x0c\x12\x10\n\x08greeting\x18\x05 \x01(\x0c\"+\n\tHeartbeat\x12\r\n\x05usage\x18\x01 \x01(\x0c\x12\x0f\n\x07traffic\x18\x02 \x01(\x0c\"/\n\x0cStatusReport\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0f\n\x07updates\x18\x02 \x01(\x0c\"\t\n\x07Goodbye\"!\n\nNodeReport\x12\x13\n\x0b\x64\x65scription\x18\x01 \x01(\x0c\"\xf4\x02\n\x07ToAgent\x12(\n\x07session\x18\x01 \x01(\x0b\x32\x15.swarm.v1.SessionInfoH\x00\x12,\n\x0b\x61ssignments\x18\x02 \x01(\x0b\x32\x15.swarm.v1.AssignmentsH\x00\x12\"\n\x03\x61\x63k\x18\x03 \x01(\x0b\x32\x13.swarm.v1.StatusAckH\x00\x12+\n\x0blog_request\x18\x04 \x01(\x0b\x32\x14.swarm.v1.LogRequestH\x00\x12&\n\x08networks\x18\x05 \x01(\x0b\x32\x12.swarm.v1.NetworksH\x00\x12 \n\x05\x66iles\x18\x06 \x01(\x0b\x32\x0f.swarm.v1.FilesH\x00\x12\x39\n\x12\x63onnection_request\x18\x07 \x01(\x0b\x32\x1b.swarm.v1.ConnectionRequestH\x00\x12\x33\n\x0b\x65xamination\x18\x08 \x01(\x0b\x32\x1c.swarm.v1.ExaminationRequestH\x00\x42\x06\n\x04kind\"%\n\x12\x45xaminationRequest\x12\x0f\n\x07request\x18\x01 \x01(\x0c\"\x17\n\x05\x46iles\x12\x0e\n\x06update\x18\x01 \x01(\x0c\"\x1a\n\x08Networks\x12\x0e\n\x06update\x18\x01 \x01(\x0c\"\x87\x02\n\x0bSessionInfo\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\x0c\x12\'\n\x08managers\x18\x03 \x03(\x0b\x32\x15.swarm.v1.ManagerPeer\x12\x1e\n\x16heartbeat_milliseconds\x18\x04 \x01(\r\x12\x11\n\troots_pem\x18\x05 \x01(\x0c\x12\x19\n\x11renew_certificate\x18\x06 \x01(\x08\x12\x1b\n\x13spread_milliseconds\x18\x07 \x01(\r\x12\x16\n\x0emeasures_usage\x18\x08 \x01(\x08\x12\x19\n\x11\x63\x61\x63hed_registries\x18\t \x03(\t\x12\x0f\n\x07move_to\x18\n \x01(\t\"?\n\x0bManagerPeer\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0e\n\x06weight\x18\x03 \x01(\r\"[\n\x0b\x41ssignments\x12\x13\n\x0bis_complete\x18\x01 \x01(\x08\x12\x12\n\napplies_to\x18\x02 \x01(\x04\x12\x12\n\nresults_in\x18\x03 \x01(\x04\x12\x0f\n\x07\x63ontent\x18\x04 \x01(\x0c\"\x1b\n\tStatusAck\x12\x0e\n\x06number\x18\x01 \x01(\x04\x32\x7f\n\nDispatcher\x12\x35\n\x07Session\x12\x13.swarm.v1.FromAgent\x1a\x11.swarm.v1.ToAgent(\x01\x30\x01\x12:\n\x06Uplink\x12\x15.swarm.v1.UplinkPiece\x1a\x15.swarm.v1.UplinkPiece(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'proto.v1.dispatcher_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_FROMAGENT']._serialized_start=61
-  _globals['_FROMAGENT']._serialized_end=426
-  _globals['_EXAMINATIONANSWER']._serialized_start=428
-  _globals['_EXAMINATIONANSWER']._serialized_end=463
-  _globals['_ATTACHMENTS']._serialized_start=465
-  _globals['_ATTACHMENTS']._serialized_end=494
-  _globals['_NETWORKSAPPLIED']._serialized_start=496
-  _globals['_NETWORKSAPPLIED']._serialized_end=550
-  _globals['_HELLO']._serialized_start=552
-  _globals['_HELLO']._serialized_end=630
-  _globals['_HEARTBEAT']._serialized_start=632
-  _globals['_HEARTBEAT']._serialized_end=675
-  _globals['_STATUSREPORT']._serialized_start=677
-  _globals['_STATUSREPORT']._serialized_end=724
-  _globals['_GOODBYE']._serialized_start=726
-  _globals['_GOODBYE']._serialized_end=735
-  _globals['_NODEREPORT']._serialized_start=737
-  _globals['_NODEREPORT']._serialized_end=770
-  _globals['_TOAGENT']._serialized_start=773
-  _globals['_TOAGENT']._serialized_end=1145
-  _globals['_EXAMINATIONREQUEST']._serialized_start=1147
-  _globals['_EXAMINATIONREQUEST']._serialized_end=1184
-  _globals['_FILES']._serialized_start=1186
-  _globals['_FILES']._serialized_end=1209
-  _globals['_NETWORKS']._serialized_start=1211
-  _globals['_NETWORKS']._serialized_end=1237
-  _globals['_SESSIONINFO']._serialized_start=1240
-  _globals['_SESSIONINFO']._serialized_end=1486
-  _globals['_MANAGERPEER']._serialized_start=1488
-  _globals['_MANAGERPEER']._serialized_end=1551
-  _globals['_ASSIGNMENTS']._serialized_start=1553
-  _globals['_ASSIGNMENTS']._serialized_end=1644
-  _globals['_STATUSACK']._serialized_start=1646
-  _globals['_STATUSACK']._serialized_end=1673
-  _globals['_DISPATCHER']._serialized_start=1675
-  _globals['_DISPATCHER']._serialized_end=1742
+  _globals['_UPLINKPIECE']._serialized_start=60
+  _globals['_UPLINKPIECE']._serialized_end=104
+  _globals['_FROMAGENT']._serialized_start=107
+  _globals['_FROMAGENT']._serialized_end=472
+  _globals['_EXAMINATIONANSWER']._serialized_start=474
+  _globals['_EXAMINATIONANSWER']._serialized_end=509
+  _globals['_ATTACHMENTS']._serialized_start=511
+  _globals['_ATTACHMENTS']._serialized_end=540
+  _globals['_NETWORKSAPPLIED']._serialized_start=542
+  _globals['_NETWORKSAPPLIED']._serialized_end=596
+  _globals['_HELLO']._serialized_start=598
+  _globals['_HELLO']._serialized_end=694
+  _globals['_HEARTBEAT']._serialized_start=696
+  _globals['_HEARTBEAT']._serialized_end=739
+  _globals['_STATUSREPORT']._serialized_start=741
+  _globals['_STATUSREPORT']._serialized_end=788
+  _globals['_GOODBYE']._serialized_start=790
+  _globals['_GOODBYE']._serialized_end=799
+  _globals['_NODEREPORT']._serialized_start=801
+  _globals['_NODEREPORT']._serialized_end=834
+  _globals['_TOAGENT']._serialized_start=837
+  _globals['_TOAGENT']._serialized_end=1209
+  _globals['_EXAMINATIONREQUEST']._serialized_start=1211
+  _globals['_EXAMINATIONREQUEST']._serialized_end=1248
+  _globals['_FILES']._serialized_start=1250
+  _globals['_FILES']._serialized_end=1273
+  _globals['_NETWORKS']._serialized_start=1275
+  _globals['_NETWORKS']._serialized_end=1301
+  _globals['_SESSIONINFO']._serialized_start=1304
+  _globals['_SESSIONINFO']._serialized_end=1567
+  _globals['_MANAGERPEER']._serialized_start=1569
+  _globals['_MANAGERPEER']._serialized_end=1632
+  _globals['_ASSIGNMENTS']._serialized_start=1634
+  _globals['_ASSIGNMENTS']._serialized_end=1725
+  _globals['_STATUSACK']._serialized_start=1727
+  _globals['_STATUSACK']._serialized_end=1754
+  _globals['_DISPATCHER']._serialized_start=1756
+  _globals['_DISPATCHER']._serialized_end=1883
 # @@protoc_insertion_point(module_scope)

@@ -39,6 +39,11 @@ class DispatcherStub:
                 request_serializer=proto_dot_v1_dot_dispatcher__pb2.FromAgent.SerializeToString,
                 response_deserializer=proto_dot_v1_dot_dispatcher__pb2.ToAgent.FromString,
                 _registered_method=True)
+        self.Uplink = channel.stream_stream(
+                '/swarm.v1.Dispatcher/Uplink',
+                request_serializer=proto_dot_v1_dot_dispatcher__pb2.UplinkPiece.SerializeToString,
+                response_deserializer=proto_dot_v1_dot_dispatcher__pb2.UplinkPiece.FromString,
+                _registered_method=True)
 
 
 class DispatcherServicer:
@@ -46,8 +51,15 @@ class DispatcherServicer:
 
     def Session(self, request_iterator, context):
         """One session of one node, for as long as both live. The agent begins with `hello`. The newest
-        session of a node ends the one before it. A manager that does not lead refuses with UNAVAILABLE
-        and tells the leader in the trailing metadata.
+        session of a node ends the one before it. A manager that cannot serve the node refuses with
+        UNAVAILABLE and tells the leader in the trailing metadata. Without a `greeting`, only the leader can.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')  # generated: our service overrides it
+
+    def Uplink(self, request_iterator, context):
+        """A manager passes the sessions that it hosts to the leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -60,6 +72,11 @@ def add_DispatcherServicer_to_server(servicer, server):
                     servicer.Session,
                     request_deserializer=proto_dot_v1_dot_dispatcher__pb2.FromAgent.FromString,
                     response_serializer=proto_dot_v1_dot_dispatcher__pb2.ToAgent.SerializeToString,
+            ),
+            'Uplink': grpc.stream_stream_rpc_method_handler(
+                    servicer.Uplink,
+                    request_deserializer=proto_dot_v1_dot_dispatcher__pb2.UplinkPiece.FromString,
+                    response_serializer=proto_dot_v1_dot_dispatcher__pb2.UplinkPiece.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -89,6 +106,33 @@ class Dispatcher:
             '/swarm.v1.Dispatcher/Session',
             proto_dot_v1_dot_dispatcher__pb2.FromAgent.SerializeToString,
             proto_dot_v1_dot_dispatcher__pb2.ToAgent.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Uplink(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/swarm.v1.Dispatcher/Uplink',
+            proto_dot_v1_dot_dispatcher__pb2.UplinkPiece.SerializeToString,
+            proto_dot_v1_dot_dispatcher__pb2.UplinkPiece.FromString,
             options,
             channel_credentials,
             insecure,

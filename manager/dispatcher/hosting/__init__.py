@@ -1,0 +1,1 @@
+"""Sessions of nodes at managers other than the leader."""
