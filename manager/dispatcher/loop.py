@@ -16,7 +16,7 @@ import gc
 import itertools
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import Any, assert_never
 
 import structlog
 
@@ -103,9 +103,6 @@ from proto.states import TaskState
 from proto.usage import REPORTED_MAX, LatestUsage, TaskUsage
 from proto.waiting import until_first
 
-if TYPE_CHECKING:
-    from manager.dispatcher.hosting.link import HostLink
-
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 WATCHED_KINDS = (Task, Node, Cluster, Service, Network, *PROXY_KINDS)
@@ -181,7 +178,7 @@ class Dispatcher:
         self._unreachable = unreachable
         self._writer = Writer(store)
         self.sending = Histogram()
-        self._leadership: _Leadership | None = None
+        self._leadership: Leadership | None = None
         self._started = asyncio.Event()
 
     async def run(self) -> None:
@@ -194,7 +191,7 @@ class Dispatcher:
         term = self._store.term
         async with self._store.watch(*WATCHED_KINDS) as watch:
             networks = await read_networks(watch)
-            leadership = _Leadership(
+            leadership = Leadership(
                 self._clock,
                 self._rng,
                 self._writer,
@@ -267,14 +264,14 @@ class Dispatcher:
                 raise RedirectedError(other.address)
         return await leadership.open_session(registration)
 
-    async def open_uplink(self, host_id: NodeID) -> HostLink:
-        """Open the uplink of a manager that hosts sessions; its former one ends.
+    async def leadership(self) -> Leadership:
+        """Return the present leadership, for the uplink of a manager that hosts sessions.
 
         Raises:
             NotLeaderError: another manager leads.
             UnavailableError: the dispatcher has not begun yet.
         """
-        return (await self._started_leadership()).open_uplink(host_id)
+        return await self._started_leadership()
 
     async def stand_in(self, node_id: NodeID, ended: frozenset[TaskID]) -> bool:
         """Take a heartbeat of a restarting daemon's stand-in; return whether it is still needed.
@@ -324,7 +321,7 @@ class Dispatcher:
         """The machine of this leadership, for reading; None if this manager does not lead."""
         return None if self._leadership is None else self._leadership.machine
 
-    async def _started_leadership(self) -> _Leadership:
+    async def _started_leadership(self) -> Leadership:
         self._check_leader()
         try:
             async with asyncio.timeout(START_SECONDS_MAX):
@@ -384,7 +381,7 @@ def tune_collector(session_count: int) -> None:
         gc.set_threshold(*GC_THRESHOLDS)
 
 
-class _Leadership:
+class Leadership:
     """The machine of one leadership, with its callers, sessions and subscribers."""
 
     def __init__(
@@ -400,7 +397,7 @@ class _Leadership:
         is_leading: Callable[[], bool] = lambda: True,
     ) -> None:
         self.is_leading = is_leading
-        self._uplinks: dict[NodeID, HostLink] = {}
+        self._uplinks: dict[NodeID, Callable[[SwarmError], None]] = {}
         self._usage = usage
         self.machine = DispatcherMachine(facts(), clock.monotonic(), rng, networks)
         self.subscribers = Subscribers(self)
@@ -432,14 +429,11 @@ class _Leadership:
         assert isinstance(session, OpenSession)
         return session
 
-    def open_uplink(self, host_id: NodeID) -> HostLink:
-        """Open a host's uplink, and end its former one."""
-        from manager.dispatcher.hosting.link import HostLink  # noqa: PLC0415 -- only with followers
-
+    def add_uplink(self, host_id: NodeID, close: Callable[[SwarmError], None]) -> None:
+        """End a host's former uplink; `close` is called when the new one has to end."""
         if host_id in self._uplinks:
-            self._uplinks[host_id].close()
-        link = self._uplinks[host_id] = HostLink(self, host_id)
-        return link
+            self._uplinks[host_id](UnavailableError("the manager has opened another uplink"))
+        self._uplinks[host_id] = close
 
     def raise_bug_of(self, task: asyncio.Task[None]) -> None:
         """Have `keep_time` raise the exception of a task that nobody awaits."""
@@ -495,8 +489,8 @@ class _Leadership:
         """End all sessions and subscriptions, and answer all waiting callers with an error."""
         self._is_over = True
         # First, so that the hosts are not told that their sessions end.
-        for link in self._uplinks.values():
-            link.close(reason())
+        for close in self._uplinks.values():
+            close(reason())
         self.subscribers.end()
         for session in self._sessions.values():
             session.end_with(reason())
@@ -616,7 +610,7 @@ class OpenSession:
         said_goodbye: whether the agent ended the session because its node is shutting down.
     """
 
-    def __init__(self, leadership: _Leadership, info: SessionInfo, clock: Clock) -> None:
+    def __init__(self, leadership: Leadership, info: SessionInfo, clock: Clock) -> None:
         """Begin a session; `info` is its first message."""
         self.session_id = SessionID(info.session_id)
         self.node_id: NodeID = info.node.id
@@ -775,7 +769,7 @@ class Subscribers:
         ended: set when the leadership is over, and all subscriptions with it.
     """
 
-    def __init__(self, leadership: _Leadership) -> None:
+    def __init__(self, leadership: Leadership) -> None:
         """Begin without subscriptions."""
         self.ended = asyncio.Event()
         self._leadership = leadership

@@ -130,8 +130,8 @@ class SessionHost:
         return len(self._sessions)
 
     async def open_uplink(self, host_id: NodeID) -> HostLink:
-        """Open another manager's uplink, if this one leads; see `Dispatcher.open_uplink`."""
-        return await self._dispatcher.open_uplink(host_id)
+        """Open a manager's uplink to this one; raises as `Dispatcher.leadership`."""
+        return HostLink(await self._dispatcher.leadership(), host_id)
 
     async def run(self) -> None:
         """Work until cancelled, and end all sessions then."""
@@ -255,7 +255,7 @@ class SessionHost:
     async def _try_uplink(self, leader: NodeID) -> None:
         try:
             if leader == self._own_id:
-                with contextlib.closing(await self._dispatcher.open_uplink(leader)) as link:
+                with contextlib.closing(await self.open_uplink(leader)) as link:
                     await self._use(link, is_own=True)
             else:
                 async with self._connect(leader) as uplink:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, assert_never
+from typing import assert_never
 
 from manager.dispatcher.events import HostHeard, HostLost, Registration
+from manager.dispatcher.loop import Leadership, OpenSession
 from proto.assignments import Outgoing, SessionInfo
 from proto.connections import ConnectionRequest
 from proto.errors import SwarmError, UnavailableError
@@ -33,9 +34,6 @@ from proto.hosting import (
 from proto.ids import NodeID
 from proto.logs import LogRequest
 
-if TYPE_CHECKING:
-    from manager.dispatcher.loop import OpenSession, _Leadership
-
 QUEUED_MAX = 200_000
 """How many messages may wait for a host that does not read; then its uplink ends."""
 
@@ -43,8 +41,8 @@ QUEUED_MAX = 200_000
 class HostLink:
     """One uplink during one leadership."""
 
-    def __init__(self, leadership: _Leadership, host_id: NodeID) -> None:
-        """Begin without sessions."""
+    def __init__(self, leadership: Leadership, host_id: NodeID) -> None:
+        """Begin without sessions, and end the host's former uplink."""
         self._leadership = leadership
         self._host_id = host_id
         self._sessions: dict[int, OpenSession] = {}
@@ -54,6 +52,7 @@ class HostLink:
         self._has_news = asyncio.Event()
         self._end: SwarmError | None = None
         self._is_behind = True
+        leadership.add_uplink(host_id, self.close)
 
     async def send(self, messages: Sequence[FromHost]) -> None:
         """Take a batch of the host.

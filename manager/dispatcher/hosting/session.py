@@ -5,23 +5,42 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import msgspec
 
 from manager.dispatcher.events import Registration
 from manager.dispatcher.hosting.feed import Feed
 from proto.assignments import AgentState, Outgoing, StatusUpdate
+from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.examination import ExaminationAnswer
-from proto.hosting import Answered, Applied, Examined, Joined, Measured, Report, Told
+from proto.hosting import Answered, Applied, Examined, FromHost, Joined, Measured, Report, Told
 from proto.ids import TaskID
 from proto.objects import AttachmentRequest, NodeDescription
 from proto.proxy import RouteCounters
 from proto.usage import TaskUsage
 
-if TYPE_CHECKING:
-    from manager.dispatcher.hosting.host import SessionHost
+
+class Host(Protocol):
+    """What a session needs of `host.SessionHost`, which describes these members."""
+
+    clock: Clock
+
+    def post(self, message: FromHost) -> None:
+        """Send the leader a message."""
+
+    def post_latest(self, message: Applied | Measured, kind: str) -> None:
+        """Send a message in place of an older one that still waits."""
+
+    def beat(self, key: int) -> None:
+        """Pass a heartbeat on."""
+
+    def remove(self, session: HostedSession, *, is_goodbye: bool) -> None:
+        """Forget a session."""
+
+    def next_message(self, session: HostedSession, feed: Feed) -> Outgoing | None:
+        """Return a session's next message."""
 
 
 class HostedSession:
@@ -35,7 +54,7 @@ class HostedSession:
         end: why it has ended; None while it is open.
     """
 
-    def __init__(self, host: SessionHost, key: int, registration: Registration) -> None:
+    def __init__(self, host: Host, key: int, registration: Registration) -> None:
         """Begin a session that the leader has yet to accept."""
         self.key = key
         self.node_id = registration.node_id

@@ -12,6 +12,7 @@ from typing_extensions import override
 
 from manager.authority.issue import issue_certificate
 from manager.authority.root import create_root
+from manager.dispatcher.hosting.host import SessionHost
 from manager.dispatcher.loop import Dispatcher
 from manager.logbroker.collector import Collector
 from manager.logbroker.connector import Connector
@@ -210,7 +211,16 @@ class Manager:
             pass
 
     def _add(self, server):
-        service = DispatcherService(self.dispatcher, lambda: self.leader)
+        # It does not run, and so hosts nothing itself.
+        host = SessionHost(
+            self.store,
+            self.dispatcher,
+            own_id=self.node_id,
+            leader_id=str,
+            connect=None,
+            clock=SystemClock(),
+        )
+        service = DispatcherService(host, lambda: self.leader)
         dispatcher_pb2_grpc.add_DispatcherServicer_to_server(service, server)
         logs = LogsService(self.collector, self.dispatcher.log_subscriptions, lambda: self.leader)
         logs_pb2_grpc.add_LogsServicer_to_server(logs, server)

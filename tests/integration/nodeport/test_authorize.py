@@ -23,6 +23,7 @@ from proto.errors import (
     NotImplementedYetError,
     UnavailableError,
 )
+from proto.hosting import Beats
 from proto.managers import ManagerPeer
 from proto.objects import NodeDescription, NodeRole, RemovedNode
 from proto.v1 import (
@@ -43,6 +44,9 @@ SERIALIZED = {
     "/swarm.v1.Dispatcher/Session": dispatcher_pb2.FromAgent(
         hello=dispatcher_pb2.Hello(description=b"\x90")
     ),
+    "/swarm.v1.Dispatcher/Uplink": dispatcher_pb2.UplinkPiece(
+        data=msgspec.msgpack.encode([Beats(is_ping=True)]), is_last=True
+    ),
     "/swarm.v1.CA/Renew": ca_pb2.RenewRequest(),
     "/swarm.v1.Logs/Ask": logs_pb2.LogAsk(
         subscribe=logs_pb2.LogRequest(id="request", options=b"\x80", manager_id="peer")
@@ -53,7 +57,12 @@ SERIALIZED = {
     "/swarm.v1.Managers/Leave": managers_pb2.ManagerLeaveRequest(),
 }
 METHODS = sorted(AUTHORIZED)
-BOTH_WAYS = {"/swarm.v1.Dispatcher/Session", "/swarm.v1.Logs/Ask", "/swarm.v1.Relay/Connect"}
+BOTH_WAYS = {
+    "/swarm.v1.Dispatcher/Uplink",
+    "/swarm.v1.Dispatcher/Session",
+    "/swarm.v1.Logs/Ask",
+    "/swarm.v1.Relay/Connect",
+}
 STREAMS = {"/swarm.v1.Raft/Messages", "/swarm.v1.Raft/Snapshot", "/swarm.v1.Logs/Publish"}
 METADATA = (
     ("swarm-to", "manager"),
