@@ -381,6 +381,7 @@ class Manager:
             is_heard=self.is_heard,
             store=lambda: self.store,
             knows_members=self.knows_members,
+            managers=self.peers,
         )
 
     def credentials_changed(self) -> None:

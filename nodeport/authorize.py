@@ -52,6 +52,7 @@ AUTHORIZED: dict[str, frozenset[str]] = {
     "/swarm.v1.Logs/Ask": MANAGERS,
     "/swarm.v1.Logs/Publish": NODES,
     "/swarm.v1.Relay/Connect": NODES,
+    "/swarm.v1.Relay/Detour": NODES,
     "/swarm.v1.Managers/Join": MANAGERS,
     "/swarm.v1.Managers/Leave": MANAGERS,
 }

@@ -7,8 +7,9 @@ known, the TLS handshake demands exactly that node, otherwise any manager of thi
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 
 import msgspec
 from grpc import aio
@@ -56,17 +57,34 @@ def open_channel(
     )
 
 
+Opener = Callable[[ManagerPeer], contextlib.AbstractAsyncContextManager[aio.Channel]]
+
+
+class _Shared:
+    """One channel with its users; the first of them opens it."""
+
+    def __init__(self) -> None:
+        self.users = 0
+        self.channel: aio.Channel | None = None
+        self.opening = asyncio.Lock()
+        self.closing = contextlib.AsyncExitStack()
+
+
 class SharedChannels:
     """Channels to managers that several streams use at the same time."""
 
     def __init__(
-        self, cluster_id: ClusterID, credentials: CredentialsSource, limits: ChannelLimits
+        self,
+        cluster_id: ClusterID,
+        credentials: CredentialsSource,
+        limits: ChannelLimits,
+        opener: Opener | None = None,
     ) -> None:
-        """Begin without channels; `credentials` is called for each new one."""
-        self._cluster_id = cluster_id
-        self._credentials = credentials
-        self._limits = limits
-        self._channels: dict[ManagerPeer, tuple[aio.Channel, int]] = {}
+        """Begin without channels; `opener` opens them, or else they are direct ones."""
+        self._opener: Opener = opener or (
+            lambda peer: open_channel(peer, cluster_id, credentials(), limits)
+        )
+        self._channels: dict[ManagerPeer, _Shared] = {}
 
     def __len__(self) -> int:
         return len(self._channels)
@@ -74,16 +92,15 @@ class SharedChannels:
     @contextlib.asynccontextmanager
     async def to(self, peer: ManagerPeer) -> AsyncGenerator[aio.Channel]:
         """Return the channel to a manager; the last stream that uses it closes it."""
-        channel, users = self._channels.get(peer, (None, 0))
-        if channel is None:
-            channel = open_channel(peer, self._cluster_id, self._credentials(), self._limits)
-        self._channels[peer] = (channel, users + 1)
+        shared = self._channels.setdefault(peer, _Shared())
+        shared.users += 1
         try:
-            yield channel
+            async with shared.opening:
+                if shared.channel is None:
+                    shared.channel = await shared.closing.enter_async_context(self._opener(peer))
+            yield shared.channel
         finally:
-            channel, users = self._channels[peer]
-            if users > 1:
-                self._channels[peer] = (channel, users - 1)
-            else:
+            shared.users -= 1
+            if not shared.users:
                 del self._channels[peer]
-                await channel.close(None)
+                await shared.closing.aclose()

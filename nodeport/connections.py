@@ -6,10 +6,12 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
+from nodeport.channel import ChannelLimits
 from nodeport.leader import LeaderClient
 from nodeport.logs.publisher import LogPublisher, Read
 from nodeport.logs.subscriber import LogSubscriber
 from nodeport.relay.api import Accept
+from nodeport.relay.detour import Detours
 from nodeport.relay.offering import ConnectionOffers
 from nodeport.remotes import Remotes
 from nodeport.served import Served, Subscribers
@@ -51,6 +53,7 @@ class Connections:
         self._credentials = credentials
         self._remotes = remotes
         self._rng = rng
+        self._detours = Detours(cluster_id, credentials, remotes.peers, ChannelLimits())
         self.leader = LeaderClient(credentials, remotes, cluster_id, rng=rng)
 
     def session(
@@ -133,11 +136,13 @@ class Connections:
 
     def log_publisher(self, read: Read) -> LogPublisher:
         """Create the client that sends managers the output of this node's tasks, read by `read`."""
-        return LogPublisher(self._cluster_id, self._credentials, read)
+        return LogPublisher(self._cluster_id, self._credentials, read, opener=self._detours.channel)
 
     def connection_offers(self, accept: Accept) -> ConnectionOffers:
         """Create the client that connects managers with this node's API, served by `accept`."""
-        return ConnectionOffers(self._cluster_id, self._credentials, accept)
+        return ConnectionOffers(
+            self._cluster_id, self._credentials, accept, opener=self._detours.channel
+        )
 
     def log_subscriber(
         self,

@@ -17,6 +17,7 @@ from proto.examination import ExaminationAnswer
 from proto.hosting import FromHost, FromLeader, Greeting
 from proto.ids import NodeID, TaskID
 from proto.logs import LogRecord, LogRequest
+from proto.managers import ManagerPeer
 from proto.objects import AttachmentRequest, NodeDescription
 from proto.proxy import RouteCounters
 from proto.usage import TaskUsage
@@ -170,6 +171,7 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
         is_heard: returns whether a node may take part in the replicated log.
         store: returns the store with the cluster's state.
         knows_members: returns whether the store is as new as what is known of the log's members.
+        managers: returns the managers, to which nodes may ask for a detour.
     """
 
     authority: Authority
@@ -182,3 +184,4 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
     is_heard: Callable[[NodeID], bool]
     store: Callable[[], Store | None]
     knows_members: Callable[[], bool]
+    managers: Callable[[], Sequence[ManagerPeer]] = tuple

@@ -36,7 +36,7 @@ async def serve(
     dispatcher = DispatcherService(served.dispatcher, served.leader)
     authority = CAService(served.authority, clock)
     managers = ManagersService(served.group)
-    relay = RelayService(served.offers)
+    relay = RelayService(served.offers, served.managers)
     authorizer = authorizing_interceptor(
         cluster_id, served.store, clock, knows_members=served.knows_members
     )

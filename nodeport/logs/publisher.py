@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Callable
 import structlog
 from grpc import aio
 
-from nodeport.channel import ChannelLimits, SharedChannels
+from nodeport.channel import ChannelLimits, Opener, SharedChannels
 from nodeport.errors import error_of_call
 from nodeport.logs.wire import REQUEST_KEY, end_to_wire, lines_to_wire
 from nodeport.streams import is_admitted
@@ -47,6 +47,7 @@ class LogPublisher:
         credentials: CredentialsSource,
         read: Read,
         limits: ChannelLimits = ChannelLimits(),  # noqa: B008 -- frozen
+        opener: Opener | None = None,
     ) -> None:
         """Create the publisher; it connects with the first request.
 
@@ -55,10 +56,11 @@ class LogPublisher:
             credentials: returns this node's credentials; called for each connection.
             read: yields the output of one of this node's tasks.
             limits: the limits of the connections.
+            opener: opens the channel to a manager; by default a direct one.
         """
         self._read = read
         self._running: dict[str, asyncio.Task[None]] = {}
-        self._channels = SharedChannels(cluster_id, credentials, limits)
+        self._channels = SharedChannels(cluster_id, credentials, limits, opener)
 
     def take(self, request: LogRequest) -> None:
         """Begin to answer a request, unless it is being answered already."""

@@ -14,7 +14,7 @@ from collections.abc import Collection
 import structlog
 from grpc import aio
 
-from nodeport.channel import ChannelLimits, SharedChannels
+from nodeport.channel import ChannelLimits, Opener, SharedChannels
 from nodeport.errors import error_of, error_of_call
 from nodeport.relay.api import CONNECTIONS_MAX, Accept
 from nodeport.relay.line import carry
@@ -42,6 +42,7 @@ class ConnectionOffers:
         credentials: CredentialsSource,
         accept: Accept,
         limits: ChannelLimits = ChannelLimits(),  # noqa: B008 -- frozen
+        opener: Opener | None = None,
     ) -> None:
         """Begin without connections; the first one is opened at a manager's request.
 
@@ -50,9 +51,10 @@ class ConnectionOffers:
             credentials: returns this node's credentials.
             accept: serves the node's API on a socket.
             limits: the limits of the connections.
+            opener: opens the channel to a manager; by default a direct one.
         """
         self._accept = accept
-        self._channels = SharedChannels(cluster_id, credentials, limits)
+        self._channels = SharedChannels(cluster_id, credentials, limits, opener)
         self._open: dict[asyncio.Task[None], ManagerPeer] = {}
 
     def take(self, request: ConnectionRequest) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import structlog
@@ -15,10 +16,12 @@ from typing_extensions import override
 from nodeport.errors import abort
 from nodeport.peer import identity_of
 from nodeport.relay.api import Offers
+from nodeport.relay.detour import DETOURS_MAX, pass_on
 from nodeport.relay.line import AHEAD_BYTES_MAX, carry
 from nodeport.streams import admit
-from proto.errors import SwarmError, UnavailableError
+from proto.errors import ResourceExhaustedError, SwarmError, UnavailableError
 from proto.ids import NodeID
+from proto.managers import ManagerPeer
 from proto.v1 import relay_pb2 as pb
 from proto.v1 import relay_pb2_grpc
 from proto.waiting import until_first
@@ -112,9 +115,27 @@ class OfferedConnection:
 class RelayService(relay_pb2_grpc.RelayServicer):
     """Keeps the connections of nodes, and offers them to clients while they are free."""
 
-    def __init__(self, offers: Offers) -> None:
-        """Create the service; `offers` hands the connections to clients."""
+    def __init__(
+        self, offers: Offers, managers: Callable[[], Sequence[ManagerPeer]] = tuple
+    ) -> None:
+        """Create the service; `offers` hands connections to clients; detours end at `managers`."""
         self._offers = offers
+        self._managers = managers
+        self._detours: Counter[NodeID] = Counter()
+
+    @override
+    async def Detour(self, request_iterator: object, context: Context) -> None:  # type: ignore[override]  # as below
+        """Pass a connection of the calling node on to another manager."""
+        own = Counter([identity_of(context).node_id])
+        self._detours += own
+        try:
+            if any(self._detours[node_id] > DETOURS_MAX for node_id in own):
+                await abort(context, ResourceExhaustedError("this node has too many detours"))
+            await pass_on(context, self._managers())
+        except SwarmError as error:
+            await abort(context, error)
+        finally:
+            self._detours -= own
 
     @override
     async def Connect(self, request_iterator: object, context: Context) -> None:  # type: ignore[override]  # grpc.aio takes a coroutine, too

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14proto/v1/relay.proto\x12\x08swarm.v1\"\x83\x01\n\nRelayPiece\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0f\n\x07is_last\x18\x02 \x01(\x08\x12\x11\n\tis_closed\x18\x03 \x01(\x08\x12\x15\n\rneeds_another\x18\x04 \x01(\x08\x12\x17\n\x0f\x61head_bytes_max\x18\x05 \x01(\r\x12\x13\n\x0btaken_bytes\x18\x06 \x01(\r2B\n\x05Relay\x12\x39\n\x07\x43onnect\x12\x14.swarm.v1.RelayPiece\x1a\x14.swarm.v1.RelayPiece(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14proto/v1/relay.proto\x12\x08swarm.v1\"\x83\x01\n\nRelayPiece\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0f\n\x07is_last\x18\x02 \x01(\x08\x12\x11\n\tis_closed\x18\x03 \x01(\x08\x12\x15\n\rneeds_another\x18\x04 \x01(\x08\x12\x17\n\x0f\x61head_bytes_max\x18\x05 \x01(\r\x12\x13\n\x0btaken_bytes\x18\x06 \x01(\r2|\n\x05Relay\x12\x39\n\x07\x43onnect\x12\x14.swarm.v1.RelayPiece\x1a\x14.swarm.v1.RelayPiece(\x01\x30\x01\x12\x38\n\x06\x44\x65tour\x12\x14.swarm.v1.RelayPiece\x1a\x14.swarm.v1.RelayPiece(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,5 +34,5 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RELAYPIECE']._serialized_start=35
   _globals['_RELAYPIECE']._serialized_end=166
   _globals['_RELAY']._serialized_start=168
-  _globals['_RELAY']._serialized_end=234
+  _globals['_RELAY']._serialized_end=292
 # @@protoc_insertion_point(module_scope)

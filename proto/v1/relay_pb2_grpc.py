@@ -39,6 +39,11 @@ class RelayStub:
                 request_serializer=proto_dot_v1_dot_relay__pb2.RelayPiece.SerializeToString,
                 response_deserializer=proto_dot_v1_dot_relay__pb2.RelayPiece.FromString,
                 _registered_method=True)
+        self.Detour = channel.stream_stream(
+                '/swarm.v1.Relay/Detour',
+                request_serializer=proto_dot_v1_dot_relay__pb2.RelayPiece.SerializeToString,
+                response_deserializer=proto_dot_v1_dot_relay__pb2.RelayPiece.FromString,
+                _registered_method=True)
 
 
 class RelayServicer:
@@ -54,11 +59,24 @@ class RelayServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')  # generated: our service overrides it
 
+    def Detour(self, request_iterator, context):
+        """The bytes of a TCP connection from the calling node to the node port of the manager whose ID is in
+        the metadata `swarm-detour-to`. Pieces have only `data`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')  # generated: our service overrides it
+
 
 def add_RelayServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'Connect': grpc.stream_stream_rpc_method_handler(
                     servicer.Connect,
+                    request_deserializer=proto_dot_v1_dot_relay__pb2.RelayPiece.FromString,
+                    response_serializer=proto_dot_v1_dot_relay__pb2.RelayPiece.SerializeToString,
+            ),
+            'Detour': grpc.stream_stream_rpc_method_handler(
+                    servicer.Detour,
                     request_deserializer=proto_dot_v1_dot_relay__pb2.RelayPiece.FromString,
                     response_serializer=proto_dot_v1_dot_relay__pb2.RelayPiece.SerializeToString,
             ),
@@ -88,6 +106,33 @@ class Relay:
             request_iterator,
             target,
             '/swarm.v1.Relay/Connect',
+            proto_dot_v1_dot_relay__pb2.RelayPiece.SerializeToString,
+            proto_dot_v1_dot_relay__pb2.RelayPiece.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Detour(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/swarm.v1.Relay/Detour',
             proto_dot_v1_dot_relay__pb2.RelayPiece.SerializeToString,
             proto_dot_v1_dot_relay__pb2.RelayPiece.FromString,
             options,

@@ -40,6 +40,10 @@ class RelayStub:
     piece from the manager, and is over when both sides have sent one with `is_closed`. Whoever is
     admitted gets initial metadata. If the stream ends before, the connection has broken.
     """
+    Detour: _grpc.StreamStreamMultiCallable[_relay_pb2.RelayPiece, _relay_pb2.RelayPiece]
+    """The bytes of a TCP connection from the calling node to the node port of the manager whose ID is in
+    the metadata `swarm-detour-to`. Pieces have only `data`.
+    """
 
 @_typing.type_check_only
 class RelayAsyncStub(RelayStub):
@@ -49,6 +53,10 @@ class RelayAsyncStub(RelayStub):
     after the other. The node opens the stream before there is a client. A connection begins with a
     piece from the manager, and is over when both sides have sent one with `is_closed`. Whoever is
     admitted gets initial metadata. If the stream ends before, the connection has broken.
+    """
+    Detour: _aio.StreamStreamMultiCallable[_relay_pb2.RelayPiece, _relay_pb2.RelayPiece]  # type: ignore[assignment]
+    """The bytes of a TCP connection from the calling node to the node port of the manager whose ID is in
+    the metadata `swarm-detour-to`. Pieces have only `data`.
     """
 
 class RelayServicer(metaclass=_abc_1.ABCMeta):
@@ -62,6 +70,16 @@ class RelayServicer(metaclass=_abc_1.ABCMeta):
         after the other. The node opens the stream before there is a client. A connection begins with a
         piece from the manager, and is over when both sides have sent one with `is_closed`. Whoever is
         admitted gets initial metadata. If the stream ends before, the connection has broken.
+        """
+
+    @_abc_1.abstractmethod
+    def Detour(
+        self,
+        request_iterator: _MaybeAsyncIterator[_relay_pb2.RelayPiece],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_relay_pb2.RelayPiece], _abc.AsyncIterator[_relay_pb2.RelayPiece]]:
+        """The bytes of a TCP connection from the calling node to the node port of the manager whose ID is in
+        the metadata `swarm-detour-to`. Pieces have only `data`.
         """
 
 def add_RelayServicer_to_server(servicer: RelayServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

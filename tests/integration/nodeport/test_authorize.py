@@ -53,6 +53,7 @@ SERIALIZED = {
     ),
     "/swarm.v1.Logs/Publish": logs_pb2.LogLines(is_last=True),
     "/swarm.v1.Relay/Connect": relay_pb2.RelayPiece(),
+    "/swarm.v1.Relay/Detour": relay_pb2.RelayPiece(),
     "/swarm.v1.Managers/Join": managers_pb2.ManagerJoinRequest(),
     "/swarm.v1.Managers/Leave": managers_pb2.ManagerLeaveRequest(),
 }
@@ -62,6 +63,7 @@ BOTH_WAYS = {
     "/swarm.v1.Dispatcher/Session",
     "/swarm.v1.Logs/Ask",
     "/swarm.v1.Relay/Connect",
+    "/swarm.v1.Relay/Detour",
 }
 STREAMS = {"/swarm.v1.Raft/Messages", "/swarm.v1.Raft/Snapshot", "/swarm.v1.Logs/Publish"}
 METADATA = (
