@@ -218,6 +218,35 @@ class NetworkUpdate(msgspec.Struct, frozen=True, kw_only=True):
     proxy: ProxyUpdate | None = None
 
 
+def split(update: NetworkUpdate) -> list[NetworkUpdate]:
+    """Return the messages for an update, of which `PartsReader` makes it again."""
+    if update.proxy is None:
+        return [update]
+    *parts, last = update.proxy.split()
+    return [
+        *(NetworkUpdate(version=update.version, proxy=part) for part in parts),
+        msgspec.structs.replace(update, proxy=last),
+    ]
+
+
+class PartsReader:
+    """Joins the messages of one session to whole updates."""
+
+    def __init__(self) -> None:
+        """Begin without parts."""
+        self._parts: list[ProxyUpdate] = []
+
+    def take(self, message: NetworkUpdate) -> NetworkUpdate | None:
+        """Return the update that a message completes; None if more is to come."""
+        if message.proxy is None:
+            return message
+        if message.proxy.is_part:
+            self._parts.append(message.proxy)
+            return None
+        parts, self._parts = self._parts, []
+        return msgspec.structs.replace(message, proxy=message.proxy.joined(parts))
+
+
 def merged(first: NetworkUpdate, second: NetworkUpdate) -> NetworkUpdate | None:
     """Return the update that changes the same as two that follow one another.
 

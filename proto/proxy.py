@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from typing_extensions import override
@@ -12,6 +12,9 @@ from proto.routes import RouteOptions
 
 PROXY_UID = 64_880
 """HAProxy's user and group. Debian allocates this range centrally, so no local account has it."""
+
+PART_BYTES = 1024 * 1024
+"""From this size on, an update goes on in another message."""
 
 ServerKey = tuple[ServiceID, int]
 """A service, and the container port that a route of it names."""
@@ -127,6 +130,8 @@ class ProxyUpdate(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         settings_version: the version of the stored settings that `config` follows.
+        is_part: whether this only carries some of the entries of the next update, which is
+            too large for one message. Nothing else in the `NetworkUpdate` counts then.
     """
 
     config: ProxyConfig
@@ -137,6 +142,37 @@ class ProxyUpdate(msgspec.Struct, frozen=True, kw_only=True):
     removed_routes: tuple[str, ...] = ()
     removed_certificates: tuple[str, ...] = ()
     removed_servers: tuple[tuple[ServiceID, int, TaskID], ...] = ()
+    is_part: bool = False
+
+    def split(self) -> list[ProxyUpdate]:
+        """Return the parts of this update in order; the last one is no `is_part`."""
+        groups: list[list[object]] = [[]]
+        size, encode = 0, msgspec.msgpack.Encoder().encode
+        for entry in (*self.routes, *self.certificates, *self.servers):
+            if size > PART_BYTES:
+                groups.append([])
+                size = 0
+            groups[-1].append(entry)
+            size += len(encode(entry))
+        part = ProxyUpdate(config=self.config, is_part=True)
+        return [
+            msgspec.structs.replace(
+                self if group is groups[-1] else part,
+                routes=tuple(e for e in group if isinstance(e, ProxyRoute)),
+                certificates=tuple(e for e in group if isinstance(e, HostCertificate)),
+                servers=tuple(e for e in group if isinstance(e, RoutedServer)),
+            )
+            for group in groups
+        ]
+
+    def joined(self, parts: Sequence[ProxyUpdate]) -> ProxyUpdate:
+        """Return this update together with the parts that came before it."""
+        return msgspec.structs.replace(
+            self,
+            routes=tuple(route for part in (*parts, self) for route in part.routes),
+            certificates=tuple(found for part in (*parts, self) for found in part.certificates),
+            servers=tuple(server for part in (*parts, self) for server in part.servers),
+        )
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):

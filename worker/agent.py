@@ -45,7 +45,7 @@ from proto.errors import (
 )
 from proto.ids import ContainerID, ImageID, NodeID, TaskID, container_id_of
 from proto.logs import LogOptions, LogRecord
-from proto.networks import NetworkUpdate
+from proto.networks import NetworkUpdate, PartsReader
 from proto.objects import Driver, Node, NodeDescription, ownership_of
 from proto.states import TaskState
 from proto.text import time_of_day
@@ -627,11 +627,13 @@ class Agent:
         self._contents.begin_session()
         log.info("session_opened", node_id=self._node_id)
         self._reporter.open()
+        parts = PartsReader()
         async with closing(self._dispatcher.assignments(self._node_id)) as messages:
             async for message in messages:
                 backoff.reset()
                 if isinstance(message, NetworkUpdate):
-                    self._networks.follow(message)
+                    if (update := parts.take(message)) is not None:
+                        self._networks.follow(update)
                 elif isinstance(message, FileUpdate):
                     await self._contents.update(message)
                 else:

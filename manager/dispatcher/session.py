@@ -21,6 +21,7 @@ from proto.assignments import FileUpdate, Numbered, Outgoing, SessionInfo
 from proto.connections import TaskRequest
 from proto.examination import ExaminationRequest
 from proto.ids import NodeID, TaskID
+from proto.networks import NetworkUpdate, split
 from proto.objects import Node, NodeRole
 
 
@@ -61,6 +62,7 @@ class Session:
         self._number = 0
         self._known_networks = KnownNetworks()
         self._has_new_networks = True
+        self._network_parts: list[NetworkUpdate] = []
         self._known_files: KnownFiles = frozenset()
 
     def has_certificate_of_other_role(self, node: Node) -> bool:
@@ -130,13 +132,15 @@ class Session:
         if self._has_new_info:
             self._has_new_info = False
             return self.info
-        if self._has_new_networks:
-            # Networks come before tasks, because the containers of tasks join them.
+        if self._has_new_networks and not self._network_parts:
             self._has_new_networks = False
             update = networks.update_for(self.node_id, self._known_networks)
             if update is not None:
-                message, self._known_networks = update
-                return message
+                whole, self._known_networks = update
+                self._network_parts = split(whole)
+        if self._network_parts:
+            # Networks come before tasks, because the containers of tasks join them.
+            return self._network_parts.pop(0)
         if self.has_tasks_to_send:
             return self._next_tasks(view, held)
         if self._task_requests:
