@@ -29,7 +29,7 @@ from proto.objects import PortConfig, TaskStatus
 from proto.states import Actor, TaskState, check_transition
 from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
-from worker.container import prepared_of
+from worker.container import node_network_of, prepared_of
 from worker.images.api import ImageConfig
 from worker.options.health import Health, HealthMonitor, HealthResult, with_result
 from worker.ports import ports_of
@@ -292,7 +292,7 @@ class TaskMachine:
         match container.state:
             case "created":
                 # The container has lost its network, so it has to be created again.
-                is_whole = self.status.state >= TaskState.READY and bool(self._address())
+                is_whole = self.status.state >= TaskState.READY and self._has_network()
                 return self._enter(Phase.PREPARED) if is_whole else self._again()
             case "exited":
                 assert container.exit is not None
@@ -325,7 +325,7 @@ class TaskMachine:
         if self.status.files is None and file_ids_of(self.assignment):
             # The container is from an earlier assignment, whose status is lost.
             self.status = msgspec.structs.replace(self.status, files=())
-        if not self._address():
+        if not self._has_network():
             self._failure = NETWORK_LOST
         out: Instructions = [Wait(self.task_id)]
         if self.status.state is TaskState.RUNNING:
@@ -630,8 +630,10 @@ class TaskMachine:
             return self._remove()
         return []
 
-    def _address(self) -> str:
-        return "" if self.prepared is None else self.prepared.address
+    def _has_network(self) -> bool:
+        """Tell whether an adopted container has its address; on host or none it needs none."""
+        has_address = self.prepared is not None and bool(self.prepared.address)
+        return has_address or bool(node_network_of(self.assignment.task))
 
     def _monitor(self, now: float) -> HealthMonitor | None:
         assert self.prepared is not None

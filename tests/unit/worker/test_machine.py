@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 
 from proto.errors import InvariantViolationError
 from proto.ids import TaskID, container_id_of
-from proto.objects import NANOSECONDS, HealthConfig, PortConfig, TaskStatus
+from proto.objects import NANOSECONDS, HealthConfig, NetworkAddresses, PortConfig, TaskStatus
 from proto.states import TaskState
 from worker.api import Assignment
 from worker.runtime.api import ContainerState, ExitStatus
@@ -483,6 +484,14 @@ def test_running_container_without_network_is_replaced(assigned: Make) -> None:
     assert out == [Wait(T), Kill(T, "SIGTERM")]
     machine.handle(Exited(T, ExitStatus(exit_code=143, finished_at=3)), 1)
     assert machine.status.err == NETWORK_LOST
+
+
+@pytest.mark.parametrize("network", ["host", "none"])
+def test_container_on_a_network_of_the_node_is_adopted(assigned: Make, network: str) -> None:
+    """It has no address on the bridge, and has lost none."""
+    task = replace(assigned().task, networks=(NetworkAddresses(network_id=network),))
+    machine = TaskMachine(replace(assigned(), task=task), status=TaskStatus(state=S.RUNNING))
+    assert machine.handle(Found(T, found("running"), Prepared()), 0) == [Wait(T)]
 
 
 def test_ended_task_is_not_brought_back(assigned: Make) -> None:
