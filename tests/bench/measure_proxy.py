@@ -1,0 +1,326 @@
+"""The HTTPS proxy in a lab of three managers and two workers: `make bench NAME=proxy`.
+
+Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks share the machine.
+
+- `speed`: HTTPS requests per second on 64 kept-alive connections, through the proxy of one node,
+  and through a hand-configured HAProxy and Traefik on that node. These two reach the task by a port
+  in host mode, the shortest way that they have. The task is on the same node (`local`) or on
+  another (`remote`). Results are medians of ROUNDS; memory is the RSS after the load.
+- `deploy`: seconds from `stack deploy --wait` of a folder with `build:` until all five nodes have
+  answered with a certificate of the private CA.
+- `routes`: seconds from the request that adds a route until all nodes have answered so, with a few
+  routes and with 1,000, each of which has its own certificate.
+- `updates`: POST requests, which are never repeated, through three nodes during UPDATES rolling
+  updates, new routes, a reload, a renewal, a daemon's restart and the leader's power cut.
+- `power`: GET requests through a manager while a worker with half of the tasks loses power.
+"""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parents[2]))
+
+from tests.bench.proxylab import NODES, ProxyLab, finish, until
+from tests.certificates import issue
+from tests.machines.environments import conda_program
+from worker.runtime import procfs
+
+PARTS = os.environ.get("ONLY", "speed,deploy,routes,updates,power").split(",")
+ROUNDS = int(os.environ.get("ROUNDS", "5"))
+UPDATES = int(os.environ.get("UPDATES", "100"))
+REQUESTS = int(os.environ.get("REQUESTS", "1000000"))
+LOAD_SECONDS, ROUTES, POWER_SECONDS = 3, 1000, 30
+PLACES = {"local": ("w1", 8001), "remote": ("w2", 8002)}
+PORTS = {"swarm": 443, "haproxy": 8443, "traefik": 9443}
+HAPROXY = """
+global
+    maxconn 4000
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 60s
+    timeout server 60s
+frontend https
+    bind :8443 ssl crt {pem} alpn h2,http/1.1
+    option forwardfor
+    http-request set-header X-Forwarded-Proto https
+    use_backend %[req.hdr(host),lower]
+"""
+COMPOSE = """
+services:
+  web:
+    build: .
+    deploy:
+      labels:
+        swarm.route: {name}.test:80
+"""
+
+
+def write_peer_files(lab):
+    state, issued = lab.host("w1").state, issue("peer.test")
+    pem = str(state / "peer.pem")
+    Path(pem).write_text(issued.pem + issued.key_pem)
+    targets = {place: f"{lab.addresses[node]}:{port}" for place, (node, port) in PLACES.items()}
+    backends = (f"backend {place}.test\n    server task {to}\n" for place, to in targets.items())
+    (state / "peer.cfg").write_text(HAPROXY.format(pem=pem) + "".join(backends))
+    routers = {p: {"rule": f"Host(`{p}.test`)", "service": p, "tls": {}} for p in targets}
+    services = {
+        place: {"loadBalancer": {"servers": [{"url": f"http://{to}"}]}}
+        for place, to in targets.items()
+    }
+    dynamic = {
+        "http": {"routers": routers, "services": services},
+        "tls": {"stores": {"default": {"defaultCertificate": {"certFile": pem, "keyFile": pem}}}},
+    }
+    (state / "peer.yml").write_text(json.dumps(dynamic))
+
+
+@contextlib.contextmanager
+def peers(lab):
+    """Run the other proxies on w1, and yield the process IDs of all three."""
+    write_peer_files(lab)
+    host = lab.host("w1")
+    commands = {
+        "haproxy": ["haproxy", "-f", str(host.state / "peer.cfg")],
+        "traefik": [
+            str(conda_program("traefik")),
+            *("--global.checknewversion=false", "--global.sendanonymoususage=false"),
+            "--entrypoints.https.address=:9443",
+            f"--providers.file.filename={host.state}/peer.yml",
+        ],
+    }
+    started = [
+        subprocess.Popen(host.enter(command), env=host.environment, stdout=subprocess.DEVNULL)
+        for command in commands.values()
+    ]
+    namespace = Path(f"/proc/{host.init_pid}/ns/pid").readlink()
+
+    def find(program, argument):
+        found = procfs.find_by_argument({program}, argument)
+        return [pid for pid in found if Path(f"/proc/{pid}/ns/pid").readlink() == namespace]
+
+    pids = {name: until(lambda n=name: find(n, commands[n][-1]))[0] for name in commands}
+    try:
+        until(lambda: all(f":{p} " in host.exec("ss", "-Hltn").stdout for p in PORTS.values()))
+        yield pids | {"swarm": find("haproxy", "-D")[0]}
+    finally:
+        for pid in pids.values():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        for process in started:
+            process.wait()
+
+
+def run_load(lab, place, proxy, seconds):
+    load = lab.load("w1", f"{place}.test", port=PORTS[proxy])
+    time.sleep(seconds)
+    return finish(load)
+
+
+def measure_speed(lab):
+    for place, (node, port) in PLACES.items():
+        published = {"TargetPort": 8000, "PublishedPort": port, "PublishMode": "host"}
+        more = {"nodes": f"node.hostname=={node}", "EndpointSpec": {"Ports": [published]}}
+        lab.create(place, f"{place}.test:8000", **more)
+        lab.wait_for(f"{place}.test")
+    results = {}
+    with peers(lab) as pids:
+        for place in PLACES:
+            rates = {proxy: [] for proxy in PORTS}
+            for proxy in PORTS:
+                until(lambda p=place, proxy=proxy: not run_load(lab, p, proxy, 0.5)["failed"])
+            for _ in range(ROUNDS):
+                for proxy, found in rates.items():
+                    counted = run_load(lab, place, proxy, LOAD_SECONDS)
+                    assert not counted["failed"], (proxy, counted)
+                    found.append(counted["per_second"])
+            results[place] = {proxy: round(statistics.median(r)) for proxy, r in rates.items()}
+            for peer in ("haproxy", "traefik"):
+                ratios = [a / b for a, b in zip(rates["swarm"], rates[peer], strict=True)]
+                results[place][f"of_{peer}"] = round(statistics.median(ratios), 2)
+        memory = {proxy: rss_mib(pid) for proxy, pid in pids.items()}
+    for place in PLACES:
+        lab.call("DELETE", f"/services/{place}")
+    return results | {
+        "rss_mib": memory | {"of_traefik": round(memory["swarm"] / memory["traefik"], 2)}
+    }
+
+
+def rss_mib(pid):
+    status = Path(f"/proc/{pid}/status").read_text()
+    return round(int(re.search(r"VmRSS:\s+(\d+)", status)[1]) / 1024, 1)
+
+
+def summary(seconds):
+    return {"median": round(statistics.median(seconds), 2), "max": round(max(seconds), 2)}
+
+
+def measure_deploy(lab):
+    seconds = []
+    for i in range(ROUNDS):
+        name = f"folder{i}"
+        folder = lab.lab.data / name
+        folder.mkdir()
+        (folder / "index.html").write_text(name)
+        (folder / "Dockerfile").write_text("FROM web:1\nCOPY index.html /www/\n")
+        (folder / "compose.yml").write_text(COMPOSE.format(name=name))
+        began = time.monotonic()
+        lab.swarm("m1", "stack", "deploy", "--wait", "-c", str(folder / "compose.yml"), name)
+        lab.wait_for(f"{name}.test")
+        seconds.append(time.monotonic() - began)
+        lab.swarm("m1", "stack", "rm", name)
+    return summary(seconds)
+
+
+def add_route(lab, service, host, nodes=NODES):
+    began = time.monotonic()
+    label = {f"swarm.route.{host.partition('.')[0]}": f"{host}:8000"}
+    lab.update(service, lambda spec: spec["Labels"].update(label))
+    lab.wait_for(host, nodes)
+    return time.monotonic() - began
+
+
+def measure_routes(lab):
+    def add_some(prefix):
+        seconds = []
+        for i in range(2 * ROUNDS):
+            time.sleep(0.5)
+            seconds.append(add_route(lab, "routes", f"{prefix}{i}.test"))
+        return summary(seconds)
+
+    lab.create("routes", "routes.test:8000")
+    lab.wait_for("routes.test")
+    few = add_some("few")
+    began = time.monotonic()
+    hosts = [f"bulk{i}.test" for i in range(ROUTES)]
+    lab.create("bulk", " ".join(f"{host}:8000" for host in hosts))
+    for host in hosts[::-37]:
+        lab.wait_for(host)
+    bulk_seconds = round(time.monotonic() - began, 1)
+    for host in hosts:
+        lab.wait_for(host, ["w2"])
+    many = add_some("many")
+    for service in ("routes", "bulk"):
+        lab.call("DELETE", f"/services/{service}")
+    until(lambda: not any(lab.ask(node, hosts[0]) for node in NODES))
+    return {"few": few, "with_1000": many, "adding_1000_seconds": bulk_seconds}
+
+
+def roll(lab, service, number):
+    """Update a service, and wait until its old tasks have stopped."""
+    old = {task["ID"] for task in lab.tasks(service)}
+    lab.update(service, lambda spec: spec["TaskTemplate"].update(ForceUpdate=number))
+    until(lambda: not old & {task["ID"] for task in lab.tasks(service)}, pause=0.1)
+
+
+def leader_of(lab):
+    nodes = lab.nodes(lab.manager).items()
+    return next(name for name, node in nodes if (node.get("ManagerStatus") or {}).get("Leader"))
+
+
+def measure_updates(lab):
+    leader = leader_of(lab)
+    lab.manager = next(name for name in NODES if name != leader)
+    entries = (lab.manager, "w1", "w2")
+    settings = {"Order": "start-first", "Parallelism": 1, "Monitor": 100_000_000}
+    lab.create("shop", "shop.test:8000", replicas=2, UpdateConfig=settings)
+    lab.wait_for("shop.test")
+
+    def renew():
+        old = lab.ask("w1", "shop.test")
+        lab.swarm(lab.manager, "certificate", "renew", "shop.test")
+        until(lambda: lab.ask("w1", "shop.test") != old)
+
+    def restart_daemon():
+        lab.lab.kill_daemon("w1")
+        lab.lab.start("w1")
+
+    def lose_leader():
+        lab.lab.kill(leader)
+        until(lambda: lab.swarm(lab.manager, "node", "ls", check=False).returncode == 0)
+        until(lambda: leader_of(lab) != leader)
+
+    def reload():
+        lab.swarm(lab.manager, "proxy", "enable", "--trusted-proxy", "192.0.2.1")
+
+    events = [renew, reload, restart_daemon, lose_leader]
+    schedule = {UPDATES * (i + 1) // (len(events) + 1): event for i, event in enumerate(events)}
+    runs, began = [], time.monotonic()
+    with loading(lab, entries, runs):
+        for number in range(1, UPDATES + 1):
+            roll(lab, "shop", number)
+            if number % 10 == 0:
+                add_route(lab, "shop", f"new{number}.test", entries)
+            if number in schedule:
+                schedule[number]()
+    during, seconds = sum(run["requests"] for run in runs), round(time.monotonic() - began)
+    # A slow machine needs further updates to reach the number of requests.
+    while sum(run["requests"] for run in runs) < REQUESTS:
+        number += 1
+        with loading(lab, entries, runs):
+            roll(lab, "shop", number)
+    lab.lab.start(leader)
+    lab.call("DELETE", "/services/shop")
+    return totals(runs) | {"updates": number, "requests_in_first_run": during, "seconds": seconds}
+
+
+@contextlib.contextmanager
+def loading(lab, nodes, runs, method="POST", connections=4):
+    loads = [lab.load(node, "shop.test", connections=connections, method=method) for node in nodes]
+    try:
+        yield
+    finally:
+        runs += map(finish, loads)
+
+
+def totals(runs):
+    return {
+        "requests": sum(run["requests"] for run in runs),
+        "failed": sum(run["failed"] for run in runs),
+        "slowest_seconds": round(max(run["slowest_seconds"] for run in runs), 2),
+    }
+
+
+def measure_power(lab):
+    lab.create("shop", "shop.test:8000", replicas=4)
+    lab.wait_for("shop.test", [lab.manager])
+    worker = lab.nodes(lab.manager)["w2"]["ID"]
+    lost = sum(task["NodeID"] == worker for task in lab.tasks("shop"))
+    runs = []
+    with loading(lab, [lab.manager], runs, method="GET", connections=32):
+        time.sleep(2)
+        # First the cable: the kernel would close the connections of the killed processes.
+        lab.lab.cut("w2")
+        lab.lab.kill("w2")
+        time.sleep(POWER_SECONDS)
+    return totals(runs) | {"tasks_lost": lost}
+
+
+def main():
+    parts = {
+        "speed": measure_speed,
+        "deploy": measure_deploy,
+        "routes": measure_routes,
+        "updates": measure_updates,
+        "power": measure_power,
+    }
+    subprocess.run([Path(__file__).parents[2] / "tools/need", "wrk"], check=True)
+    results = {}
+    with ProxyLab().running() as lab:
+        for name, measure in parts.items():
+            if name in PARTS:
+                results[name] = measure(lab)
+                print(name, results[name], file=sys.stderr)
+    print(json.dumps(results))
+
+
+if __name__ == "__main__":
+    main()
