@@ -27,6 +27,9 @@ _CHECKS = (
     "observe layer4 error-limit 2 on-error mark-down"
 )
 
+# These are the defaults, but in HAProxy 2.6 a server that is added at run time lacks them.
+_POOL = "pool-max-conn -1 pool-purge-delay 5s"
+
 ServerName = tuple[str, str]
 """The names of a backend and of a server in it."""
 
@@ -91,7 +94,8 @@ def is_worn(layout: Layout) -> bool:
 
 def server_words(server: Endpoint) -> str:
     """Return what follows a server's name, both in the configuration and in `add server`."""
-    return f"{server.address} weight {server.weight}{' proto h2' * server.is_http2} {_CHECKS}"
+    protocol = " proto h2" * server.is_http2
+    return f"{server.address} weight {server.weight}{protocol} {_POOL} {_CHECKS}"
 
 
 def plan_routes(layout: Layout, target: Target) -> Plan:

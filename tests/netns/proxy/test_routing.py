@@ -62,6 +62,14 @@ async def test_routes_by_host_wildcard_and_longest_path(either):
     assert b"no route matches" in (await get("other.test", port=80)).body
 
 
+async def test_connections_to_a_task_are_reused(either):
+    """Without that, the proxy serves less than half as many requests."""
+    await either.serve(["web.1"], web="shop.test:8000")
+    with contextlib.closing(Client()) as client:
+        ports = [(await client.request("shop.test")).seen["port"] for _ in range(10)]
+    assert len(set(ports)) < len(ports)
+
+
 async def test_route_without_tasks_answers_503(site):
     """The body says why."""
     await site.serve([], web="shop.test:8000")
