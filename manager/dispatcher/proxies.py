@@ -91,7 +91,9 @@ class ProxyDirectory:
         self._encrypted: set[TaskID] = set()
         self._access: dict[NodeID, ProxyAccess] = {}
         # The nodes whose row of `ProxyTargets` has to be written.
-        self._unnumbered = {NodeID(row.id) for row in view.table(ProxyTargets) if row.id not in view.nodes}
+        self._unnumbered = {
+            NodeID(row.id) for row in view.table(ProxyTargets) if row.id not in view.nodes
+        }
         self._concerned: set[NodeID] = set()
         self._are_proxies_concerned = False
         self._read_routes()
