@@ -124,7 +124,7 @@ class Feed:
             self.has_stale_networks = False
             session.networks_changed()
         message = session.next_message(view, directory, self._held)
-        if self._wanted:
+        if self._wanted and not session.has_new_networks:
             self._awaited.append((session.networks_version, self._wanted))
             self._wanted = 0
         if isinstance(message, Numbered):

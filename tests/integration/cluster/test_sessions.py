@@ -20,7 +20,7 @@ def cluster(make_cluster, rootfs):
 
 def events(cluster, node, name):
     """Return the entries of a daemon's log with an event name."""
-    lines = (cluster.host(node).directory / "swarmd.log").read_text().splitlines()
+    lines = cluster.host(node).log.read_text().splitlines()
     return [json.loads(line) for line in lines if f'"event": "{name}"' in line]
 
 
