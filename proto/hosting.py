@@ -31,11 +31,13 @@ class Greeting(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         attempt: counts the program's registrations from 1, so that a later session always wins.
         insists: whether the node does not want to be sent to another manager.
         tasks: the fingerprints of the assignments that it has (`proto.resuming`).
+        networks: the digests of what it has of networks (`proto.networkchanges`).
     """
 
     attempt: int = 0
     insists: bool = False
     tasks: Mapping[TaskID, bytes] = {}
+    networks: Mapping[str, bytes] = {}
 
 
 class Failure(msgspec.Struct, frozen=True):

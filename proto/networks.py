@@ -184,6 +184,21 @@ class MeshPort(msgspec.Struct, frozen=True, kw_only=True):
         return range(self.published_port, self.published_port + self.count)
 
 
+class Shortening(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What an update leaves out, since the node has it; see `proto.networkchanges`.
+
+    Attributes:
+        reweighted: the known ports of which only weights have changed.
+        weights: these changes, each a service, a node and a count that may be 0. In a complete
+            update, whose ports then have no weights, those that are not kept.
+        kept: in a complete update, a bit mask of the buckets that the node keeps of each part.
+    """
+
+    reweighted: tuple[tuple[int, str], ...] = ()
+    weights: tuple[tuple[str, NodeID, int], ...] = ()
+    kept: Mapping[str, int] = {}
+
+
 class NetworkUpdate(msgspec.Struct, frozen=True, kw_only=True):
     """A change of what a node knows about overlay networks.
 
@@ -199,6 +214,7 @@ class NetworkUpdate(msgspec.Struct, frozen=True, kw_only=True):
             the cluster's HTTPS proxy is off.
         proxy: the changes for the node's own proxy, with private keys. None in a complete update
             means that the node runs none.
+        shortening: only on the wire, to an agent that has sent a greeting.
     """
 
     version: int
@@ -216,6 +232,7 @@ class NetworkUpdate(msgspec.Struct, frozen=True, kw_only=True):
     data_path_port: int = DATA_PATH_PORT
     proxy_access: ProxyAccess | None = None
     proxy: ProxyUpdate | None = None
+    shortening: Shortening | None = None
 
 
 def split(update: NetworkUpdate) -> list[NetworkUpdate]:

@@ -21,7 +21,7 @@ from manager.store.tables import View
 from proto.choices import PUBLISH_ADDRESS, client_source
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.levels import PORT_RANGES_LEVEL
-from proto.networks import RANGE_PORTS_MIN, MeshPort
+from proto.networks import RANGE_PORTS_MIN, MeshPort, NetworkUpdate, Shortening
 from proto.objects import Node, NodeState, PortMode, Service, Task
 from proto.states import TaskState
 
@@ -47,6 +47,9 @@ class MeshPorts:
         self._stale: set[ServiceID] = set()
         # The keys in `ports` of each service.
         self._keys: dict[ServiceID, Collection[PortKey]] = {}
+        # Each service's weights, and when each port last changed in anything else.
+        self._weights: dict[ServiceID, VersionedMap[NodeID, int]] = {}
+        self._defined: dict[PortKey, int] = {}
         self._outdated = {node.id for node in view.nodes if _is_outdated(node)}
         for service in view.services:
             checkpoint()
@@ -112,11 +115,44 @@ class MeshPorts:
                 wanted[key] = msgspec.structs.replace(port, weights=weights)
             if self._published[service_id]:
                 self._keys[service_id] = self._published[service_id].keys()
+                self._put_weights(service_id, dict(weights), version)
             else:
+                self._weights.pop(service_id, None)
                 del self._published[service_id], self._serving[service_id], self._dead[service_id]
         self._stale.clear()
+        for key, new in wanted.items():
+            old = self.ports.current.get(key)
+            if new is None:
+                self._defined.pop(key, None)
+            elif old is None or msgspec.structs.replace(old, weights=new.weights) != new:
+                self._defined[key] = version
         are_new = [self.ports.put(key, port, version) for key, port in wanted.items()]
         return any(are_new)
+
+    def _put_weights(self, service_id: ServiceID, weights: dict[NodeID, int], version: int) -> None:
+        known = self._weights.setdefault(service_id, VersionedMap())
+        for node_id in sorted({node_id for node_id, _ in known.current.items() ^ weights.items()}):
+            known.put(node_id, weights.get(node_id), version)
+
+    def shortened(self, update: NetworkUpdate, version: int) -> NetworkUpdate:
+        """Return an update since `version` with changes of weights in place of whole ports."""
+        whole: list[MeshPort] = []
+        reweighted: dict[PortKey, ServiceID] = {}
+        for port in update.ports:
+            key, service_id = (port.published_port, port.protocol), ServiceID(port.service_id)
+            if max(self._defined[key], self._weights[service_id].forgotten) > version:
+                whole.append(port)
+            else:
+                reweighted[key] = service_id
+        if not reweighted:
+            return update
+        weights = tuple(
+            (service_id, node_id, count or 0)
+            for service_id in dict.fromkeys(reweighted.values())
+            for node_id, count in self._weights[service_id].since(version)
+        )
+        shortening = Shortening(reweighted=tuple(reweighted), weights=weights)
+        return msgspec.structs.replace(update, ports=tuple(whole), shortening=shortening)
 
 
 def _is_outdated(node: Node) -> bool:

@@ -16,13 +16,14 @@ finds that a node has failed, all other nodes stop sending clients there.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from manager.dispatcher.container_names import container_names
 from manager.dispatcher.mesh import MeshPorts, is_serving
+from manager.dispatcher.shortening import BucketCache
 from manager.dispatcher.versioned_map import VersionedMap
 from manager.proxy.reach import is_proxy_node
 from manager.store.tables import View
@@ -30,6 +31,7 @@ from manager.store.watch import Change
 from proto.choices import has_affinity
 from proto.ids import NetworkID, NodeID
 from proto.mtu import mtu_of
+from proto.networkchanges import PEERS, PORTS, WEIGHTS
 from proto.networks import (
     Endpoint,
     NetworkUpdate,
@@ -68,6 +70,8 @@ PROXY_KINDS = (
 )
 """The rows on which `proxies` depends, besides those that networks need."""
 
+_Peers = frozenset[OverlayPeer]
+_PEER_CHANGES_MAX = 16
 _Key = tuple[str, str]
 _ENDPOINT, _SERVICE = "endpoint", "service"
 
@@ -132,7 +136,11 @@ class NetworkDirectory:
         self._peer_of = {node.id: _peer_of(node, _proxy_settings(view)) for node in view.nodes}
         self.proxy = self._read_proxy()
         self._all_peers: frozenset[OverlayPeer] | None = None
+        self._buckets = BucketCache()
+        # The changes from earlier sets of peers to the present ones, which many nodes share.
+        self._peer_changes: dict[tuple[_Peers, _Peers], tuple[list[OverlayPeer], set[NodeID]]] = {}
         self._peers_on: dict[frozenset[NetworkID], frozenset[OverlayPeer]] = {}
+        self._former_peers_on = self._peers_on
         for network in view.networks:
             self._put_network(network, is_gone=False)
         self._mesh = MeshPorts(view, self.version, checkpoint)
@@ -161,7 +169,7 @@ class NetworkDirectory:
         touched: set[NetworkID] = set()
         concerned: set[NodeID] = set()
         is_peer_new = False
-        self._peers_on.clear()
+        self._former_peers_on, self._peers_on = self._peers_on or self._former_peers_on, {}
         everywhere, proxy, changes = self._everywhere, self.proxy, tuple(changes)
         if _proxy_settings(view) != (proxy and proxy.settings):
             self.proxy = self._read_proxy()
@@ -224,6 +232,7 @@ class NetworkDirectory:
     def _put_network(self, network: Network, *, is_gone: bool) -> None:
         if is_gone:
             self._contents.pop(network.id, None)
+            self._buckets.forget(network.id)
             self._everywhere -= {network.id}
         elif network.spec.is_ingress and network.id not in self._everywhere:
             self._contents.setdefault(network.id, _Contents())
@@ -278,9 +287,7 @@ class NetworkDirectory:
                     gone.append((network_id, key[1]))
         new_ports = tuple(ports.since(known.version))
         peers = self._peers(here)
-        changed = frozenset() if peers is known.peers else peers ^ known.peers
-        new_peers = sorted(changed & peers, key=lambda peer: peer.node_id)
-        gone_peers = {one.node_id for one in changed} - {one.node_id for one in new_peers}
+        new_peers, gone_peers = self._changes_of_peers(known.peers, peers)
         cluster = self._view.cluster
         update = NetworkUpdate(
             version=self.version,
@@ -315,6 +322,34 @@ class NetworkDirectory:
         return (
             KnownNetworks() if is_behind or self._proxy_role(node_id) != known.proxy_role else known
         )
+
+    def _changes_of_peers(self, old: _Peers, new: _Peers) -> tuple[list[OverlayPeer], set[NodeID]]:
+        """Return the new or changed peers, and the removed ones."""
+        if old is new:
+            return [], set()
+        if (old, new) not in self._peer_changes:
+            if len(self._peer_changes) == _PEER_CHANGES_MAX:
+                del self._peer_changes[next(iter(self._peer_changes))]
+            changed = sorted(new - old, key=lambda peer: peer.node_id)
+            gone = {peer.node_id for peer in old - new} - {peer.node_id for peer in changed}
+            self._peer_changes[old, new] = (changed, gone)
+        return self._peer_changes[old, new]
+
+    def shortened(
+        self,
+        update: NetworkUpdate,
+        before: KnownNetworks,
+        after: KnownNetworks,
+        digests: Mapping[str, bytes],
+    ) -> NetworkUpdate:
+        """Leave out of a result of `update_for` what the node has; `digests` are its greeting's."""
+        if not update.is_complete:
+            return self._mesh.shortened(update, before.version)
+        if not digests:
+            return update
+        stamps: dict[str, Hashable] = {i: self._contents[i].entries.latest for i in after.networks}
+        stamps |= {PEERS: after.peers, PORTS: self._mesh.ports.latest}
+        return self._buckets.shortened(update, digests, stamps | {WEIGHTS: stamps[PORTS]})
 
     def _with_proxy(
         self, node_id: NodeID, update: NetworkUpdate, before: KnownNetworks, after: KnownNetworks
@@ -361,7 +396,10 @@ class NetworkDirectory:
             return self._all_peers
         if networks not in self._peers_on:
             nodes = set[NodeID]().union(*(self._contents[one].nodes for one in networks))
-            self._peers_on[networks] = frozenset(filter(None, map(self._peer_of.get, nodes)))
+            peers = frozenset(filter(None, map(self._peer_of.get, nodes)))
+            # The same object as before, if possible, so that no node has to compare them.
+            former = self._former_peers_on.get(networks)
+            self._peers_on[networks] = former if former == peers else peers
         return self._peers_on[networks]
 
     def _put_peer(self, node: Node, *, is_gone: bool) -> bool:

@@ -55,6 +55,8 @@ class Session:
         self.is_ready = False
         self.heard_at = 0.0
         self.move_to = ""
+        # They describe the node only until it is sent its first update of networks.
+        self._digests = registration.greeting.networks
         self.confirmed = Confirmation()
         self._has_new_info = True
         self._needs_complete = True
@@ -155,7 +157,11 @@ class Session:
             self._has_new_networks = False
             update = networks.update_for(self.node_id, self._known_networks)
             if update is not None:
-                whole, self._known_networks = update
+                whole, after = update
+                if self.registration.greeting.attempt:
+                    digests, self._digests = self._digests, {}
+                    whole = networks.shortened(whole, self._known_networks, after, digests)
+                self._known_networks = after
                 self._network_parts = split(whole)
         if self._network_parts:
             # Networks come before tasks, because the containers of tasks join them.

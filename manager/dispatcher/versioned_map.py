@@ -30,6 +30,11 @@ class VersionedMap(Generic[K, V]):
         # The version at which each entry changed last, oldest first; removed entries are included.
         self._changed: dict[K, int] = {}
 
+    @property
+    def latest(self) -> int:
+        """The version of the last change that is remembered; 0 if there is none."""
+        return max(next(reversed(self._changed.values()), 0), self.forgotten)
+
     def put(self, key: K, value: V | None, version: int) -> bool:
         """Set an entry, or remove it if `value` is None; return whether that changed anything."""
         if self.current.get(key) == value:

@@ -53,6 +53,8 @@ from proto.examination import ExaminationAnswer, ExaminationRequest
 from proto.hosting import ANY_MANAGER, Greeting
 from proto.ids import ClusterID, NodeID, TaskID, new_id
 from proto.managers import ManagerPeer
+from proto.networkchanges import KnownNetworkState
+from proto.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
 from proto.proxy import RouteCounters
 from proto.resuming import KnownAssignments
@@ -155,6 +157,7 @@ class DispatcherClient:
         self._register_seconds = REGISTER_SECONDS
         self._attempts = itertools.count(1)
         self._known = KnownAssignments()
+        self._known_networks = KnownNetworkState()
         # The manager's advice, the task that follows it, and the session that it has opened.
         self._move_to = ""
         self._moving: asyncio.Task[None] | None = None
@@ -292,7 +295,10 @@ class DispatcherClient:
             silence_seconds, began = self._silence_seconds(), self._clock.monotonic()
             session = self._new_session(peer, silence_seconds)
             greeting = Greeting(
-                attempt=next(self._attempts), insists=insists, tasks=self._known.fingerprints()
+                attempt=next(self._attempts),
+                insists=insists,
+                tasks=self._known.fingerprints(),
+                networks=self._known_networks.digests(),
             )
             info = await session.open(
                 description, self._address, timeout=timeout, state=self._state(), greeting=greeting
@@ -400,6 +406,8 @@ class DispatcherClient:
                         return
                 if isinstance(message, CompleteAssignments | AssignmentChanges):
                     message, is_first = self._known.take(message, is_first=is_first), False
+                elif isinstance(message, NetworkUpdate):
+                    message = self._known_networks.take(message)
                 yield message
         except UnavailableError as error:
             async with self._opening:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from unittest import mock
 
 import msgspec
 from hypothesis import given
@@ -12,7 +13,10 @@ from manager.dispatcher import versioned_map as module
 from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
 from manager.store.tables import View
 from manager.store.transaction import Transaction
+from proto import networkchanges
 from proto.ids import NetworkID, NodeID, ServiceID, TaskID
+from proto.networkchanges import KnownNetworkState
+from proto.networks import NetworkUpdate
 from proto.objects import (
     AttachedContainer,
     AttachmentRequest,
@@ -56,7 +60,11 @@ class Replica:
         told = directory.update_for(self.node_id, self.known)
         if told is None:
             return
-        update, self.known = told
+        self.apply(*told)
+
+    def apply(self, update, known):
+        """Take an update."""
+        self.known = known
         if update.is_complete:
             self.parts.clear()
         gone = set(update.removed_networks)
@@ -190,6 +198,60 @@ def test_a_node_that_follows_knows_what_one_that_begins_is_told(seed, forgets):
             assert replica.parts == other.parts
     finally:
         module.CHANGES_KEPT_MIN = kept
+
+
+class ShortenedReplica(Replica):
+    """A node that is sent shortened updates, and restores them."""
+
+    def __init__(self, node_id):
+        super().__init__(node_id)
+        self.state = KnownNetworkState()
+        self.digests = {}
+
+    def reconnect(self):
+        """Begin a session."""
+        self.known, self.digests = KnownNetworks(), self.state.digests()
+
+    def follow(self, directory):
+        """Take what there is to be told, as it comes off the wire."""
+        told = directory.update_for(self.node_id, self.known)
+        if told is not None:
+            digests, self.digests = self.digests, {}
+            sent = msgspec.msgpack.encode(
+                directory.shortened(told[0], self.known, told[1], digests)
+            )
+            self.apply(self.state.take(msgspec.msgpack.decode(sent, type=NetworkUpdate)), told[1])
+
+
+@given(st.integers(0, 2**32), st.booleans())
+def test_shortened_updates_say_the_same(seed, forgets):
+    """Nodes move between two managers, which have read the changes in different batches."""
+    rng = random.Random(seed)
+    with (
+        mock.patch.object(module, "CHANGES_KEPT_MIN", 0 if forgets else 1000),
+        mock.patch.object(networkchanges, "ITEMS_MIN", 1),
+        mock.patch.object(networkchanges, "BUCKETS", 3),
+    ):
+        view = first_view()
+        directories, unread = (NetworkDirectory(view), NetworkDirectory(view)), ([], [])
+        places = {ShortenedReplica(node_id): 0 for node_id in NODES}
+        for _ in range(25):
+            tx = Transaction(view, 2.0)
+            change(tx, rng)
+            view = tx.to_view()
+            for changes in unread:
+                changes.extend(tx.to_changes())
+            manager = rng.randrange(2)
+            directories[manager].apply(view, unread[manager])
+            unread[manager].clear()
+            for replica in rng.sample(list(places), 2):
+                if places[replica] != manager:
+                    places[replica] = manager
+                    replica.reconnect()
+                replica.follow(directories[manager])
+                new = Replica(replica.node_id)
+                new.follow(directories[manager])
+                assert replica.parts == new.parts or not replica.known.version
 
 
 @given(st.integers(0, 2**32))
