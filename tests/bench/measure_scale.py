@@ -13,12 +13,20 @@ the leader's log and snapshots on the disk. `failover`: the leader is killed; `w
 service is stored, `task_s` until its task runs, `sessions_s` until all nodes are back. A size that
 is not through within the time has `gave_up`. `elections` counts the leaders that it took. With
 `--filled` the tasks are written into the store as running, which is quicker, to see that alone.
+
+`--against COMMIT` runs that commit and this tree in turn, filled, and with a published service on
+every node. It adds `change_bytes`, the updates of networks for all nodes when one task of that
+service stops, and prints the `ratios` of this tree's medians to the commit's.
 """
 
 import argparse
+import itertools
 import json
 import os
+import statistics
+import subprocess
 import sys
+import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -35,6 +43,7 @@ QUICK_NODES_MAX, SLOW_HEARTBEAT_SECONDS = 1_000, 5
 IDLE_SECONDS, PROBE_SECONDS = 5.0, 0.05
 ELECTIONS_MAX = 5
 PICTURE = Path(__file__).parents[2] / "docs" / "scale.svg"
+COMPARED = {"task": "failover.task_s", "idle_cpu": "idle.cpu_s", "change_bytes": "change_bytes"}
 PANELS = {
     "All tasks running, s": {"elapsed": "create.wall_s", "leader's processor": "create.cpu_s"},
     "Size, MiB": {"leader": "leader_mib", "follower": "follower_mib", "log": "log_mib"},
@@ -90,7 +99,8 @@ def lists(cluster):
             figures[name] = round(cluster.api.timed("GET", path) * 1000)
 
 
-def fail_over(cluster, nodes):
+def fail_over(cluster, nodes, running=None):
+    running = nodes * REPLICAS if running is None else running
     began = time.monotonic()
     cluster.managers.remove(cluster.leader)
     cluster.leader.kill()
@@ -99,7 +109,7 @@ def fail_over(cluster, nodes):
     def is_whole(seen):
         reached = {
             "write_s": True,
-            "task_s": seen["running"] > nodes * REPLICAS,
+            "task_s": seen["running"] > running,
             "sessions_s": seen["sessions"] == nodes,
         }
         for name in filter(reached.get, reached):
@@ -151,15 +161,84 @@ def load(cluster, nodes):
     lists(cluster)
 
 
+def settled_bytes(cluster):
+    """Wait until no node is sent networks any more; return all their bytes so far."""
+    count, before = 0, None
+    while count != before:
+        time.sleep(SETTLE_SECONDS * 2)
+        before, count = count, sum(child.ask("network_bytes") for child in cluster.workers)
+    return count
+
+
+def publish(cluster, nodes):
+    """Run a service on every node, and then publish its port."""
+    running = cluster.leader.ask("look")["running"] + nodes
+    cluster.api.create("everywhere", 0, Mode={"Global": {}})
+    cluster.until_running(running)
+    service = cluster.api.call("GET", "/services/everywhere")
+    spec = service["Spec"] | {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 80}]}}
+    cluster.api.call(
+        "POST", f"/services/everywhere/update?version={service['Version']['Index']}", spec
+    )
+    before = settled_bytes(cluster)
+    cluster.api.set_availability(sim_id(0), "drain")
+    cluster.until_running(running - 1)
+    cluster.figures["change_bytes"] = settled_bytes(cluster) - before
+    return running - 1
+
+
+def compared_run(nodes):
+    with sim_cluster(3) as cluster:
+        try:
+            join(cluster, nodes, is_light=True)
+            fill(cluster, nodes)
+            running = publish(cluster, nodes)
+            with cluster.measured("idle"):
+                time.sleep(2 * IDLE_SECONDS)
+            fail_over(cluster, nodes, running)
+        except (TimeoutError, RefusedError) as error:
+            cluster.figures["gave_up"] = str(error)
+        return cluster.figures
+
+
+def compare(commit, sizes, rounds):
+    """Run the commit's managers and nodes, and this tree's, in turn."""
+    results = {}
+    with tempfile.TemporaryDirectory() as folder:
+        archive = subprocess.check_output(["git", "archive", commit], cwd=PICTURE.parents[1])
+        subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+        for nodes in sizes:
+            runs = {"released": [], "this": []}
+            for _, name in itertools.product(range(rounds), runs):
+                print(f"{nodes} nodes, {name}", file=sys.stderr)
+                os.environ["PYTHONPATH"] = folder if name == "released" else str(PICTURE.parents[1])
+                runs[name].append(compared_run(nodes))
+            results[nodes] = runs | {"ratios": ratios(runs)}
+    return results
+
+
+def ratios(runs):
+    found = {}
+    for name, path in COMPARED.items():
+        this, released = ([at(run, path) for run in runs[side]] for side in ("this", "released"))
+        if all(this) and all(released):
+            found[name] = round(statistics.median(this) / statistics.median(released), 4)
+    return found
+
+
+def at(figures, path):
+    """Return the figure at a path with dots; something false if it was not measured."""
+    for name in path.split("."):
+        figures = figures.get(name, {})
+    return figures
+
+
 def drawn(sizes):
     """Return the picture of all that was measured."""
 
     def points(path):
         for nodes, figures in sizes.items():
-            value = figures
-            for name in path.split("."):
-                value = value.get(name, {})
-            if value:
+            if value := at(figures, path):
                 yield int(nodes), value
 
     panels = [
@@ -176,7 +255,13 @@ def main():
     parser.add_argument("--filled", action="store_true", help="measure only the fail-over")
     parser.add_argument("--profile", default="", metavar="DIR", help="for profiles by py-spy")
     parser.add_argument("--draw", type=Path, nargs="+", metavar="FILE", help="earlier outputs")
+    parser.add_argument("--against", metavar="COMMIT", help="compare with an earlier commit")
+    parser.add_argument("--rounds", type=int, default=1, help="of that comparison")
     options = parser.parse_args()
+    if options.against:
+        sizes = compare(options.against, options.nodes, options.rounds)
+        print(json.dumps({"name": "scale", "sizes": sizes, "load": round(os.getloadavg()[0], 2)}))
+        return
     sizes = {}
     for path in options.draw or ():
         sizes |= json.loads(path.read_text())["sizes"]

@@ -576,6 +576,30 @@ class LightAgent:
                 self._reporter.add(task.id, status)
 
 
+class CountedNetworks:
+    """Counts the bytes of the updates of networks, and reads only their versions.
+
+    Thousands of nodes that each kept thousands of peers would not fit into one machine. So they
+    also have nothing to resume with, and get all networks again when they reconnect.
+    """
+
+    def __init__(self):
+        import msgspec
+
+        from nodeport.sessions import wire
+
+        self.byte_count = 0
+        self._decoder = msgspec.msgpack.Decoder(msgspec.defstruct("Head", [("version", int)]))
+        wire.networks_of = self._read
+
+    def _read(self, message):
+        self.byte_count += len(message.update)
+        return NetworkUpdate(version=self._decoder.decode(message.update).version)
+
+    async def report(self):
+        return self.byte_count
+
+
 class SimNode:
     """A worker with a certificate, a connection and simulated containers."""
 
@@ -649,6 +673,7 @@ async def act(directory, cluster, first, count, seconds_between):
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
     jobthread.JobThread = SameThread
     lives, turn = [], asyncio.Lock()
+    orders = {"network_bytes": CountedNetworks().report} if cluster["is_light"] else {}
     for number in range(first, first + count):
         node = SimNode(number, Path(directory), cluster, turn)
         lives.append(asyncio.create_task(node.agent.run()))
@@ -663,7 +688,7 @@ async def act(directory, cluster, first, count, seconds_between):
 
     print("{}", flush=True)
     # Until the measuring program ends, however that comes about.
-    await until_first(obey({"flap": flap}), asyncio.wait(lives))
+    await until_first(obey({"flap": flap, **orders}), asyncio.wait(lives))
 
 
 def main():
