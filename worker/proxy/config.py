@@ -165,6 +165,7 @@ def _frontend(config: ProxyConfig, surroundings: Surroundings, *, is_tls: bool) 
     if config.trusted:
         lines.append("tcp-request connection expect-proxy layer4 if trusted")
     if config.has_access_log:
+        lines.append(f"http-request set-var(txn.host) {rules.HOST},bytes(0,255)")
         lines.append("http-request set-var(txn.path) path,bytes(0,1000)")
     lines += rules.frontend_rules(config, is_tls=is_tls)
     return _section(f"frontend {scheme} from clients", lines)

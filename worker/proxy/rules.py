@@ -12,6 +12,8 @@ from proto.proxy import ProxyConfig
 from proto.routes import RATE_PERIODS
 from worker.proxy import maps
 
+HOST = "req.fhdr(host),lower,field(1,:),rtrim(.)"
+"""The request's host, in the form that routes have."""
 STICKY_COOKIE = "swarm_task"
 # HAProxy can only repeat a request that fits into one buffer, and had arrived when it was sent.
 RETRIED_BODY_BYTES_MAX = 8192
@@ -51,10 +53,11 @@ def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
     """
     rules = [
         "allow if { stopping }",
-        "set-var(txn.host) req.fhdr(host),lower,field(1,:),rtrim(.)",
-        f"set-var(txn.route) var(txn.host),map_str({maps.HOSTS})",
-        # CGI and WSGI servers read an underscore as a hyphen.
-        "del-header ^(x[-_]forwarded[-_]|forwarded$|x[-_]real[-_]ip$) -m reg",
+        f"set-var(txn.route) {HOST},map_str({maps.HOSTS})",
+        # CGI and WSGI servers read an underscore as a hyphen. A regular expression is slower.
+        *(f"del-header x{a}forwarded -m beg" for a in "-_"),
+        *(f"del-header x{a}real{b}ip" for a in "-_" for b in "-_"),
+        "del-header forwarded",
         "add-header X-Forwarded-For %[src]",
         "add-header X-Real-IP %[src]",
         f"add-header X-Forwarded-Proto {scheme_of(is_tls=is_tls)}",
@@ -68,13 +71,13 @@ def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
     wildcard = _regsub("^[a-z0-9_-]+[.]", "*.")
     rules += [
         "deny deny_status 405 if METH_CONNECT",
-        f"set-var(txn.route) var(txn.host),{wildcard},map_str({maps.HOSTS}) unless {_HAS_ROUTE}",
+        f"set-var(txn.route) {HOST},{wildcard},map_str({maps.HOSTS}) unless {_HAS_ROUTE}",
         *_path_rules(),
         f"deny deny_status 404 unless {_HAS_ROUTE}",
     ]
     if not is_tls:
         port = "" if config.https_port == _HTTPS_PORT else f":{config.https_port}"
-        location = f"https://%[var(txn.host)]{port}%[pathq]"
+        location = f"https://%[{HOST}]{port}%[pathq]"
         rules.append(f"redirect code 308 location {location} unless {_has_flag(maps.ALLOWS_HTTP)}")
     is_small = f"{{ req.hdr_val(content-length) -m int 1:{RETRIED_BODY_BYTES_MAX} }}"
     rules += [
