@@ -3,9 +3,10 @@
 Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks share the machine.
 
 - `speed`: HTTPS requests per second on 64 kept-alive connections, through the proxy of one node,
-  and through a hand-configured HAProxy and Traefik on that node. These two reach the task by a port
-  in host mode, the shortest way that they have. The task is on the same node (`local`) or on
-  another (`remote`). Results are medians of ROUNDS; memory is the RSS after the load.
+  and through a hand-configured HAProxy and Traefik on that node, neither of which retries. In
+  `local` the task is on the same node, and in `remote` on another; the peers reach it by a port in
+  host mode, without any tunnel. In `mesh` they reach the other node through the routing mesh.
+  Results are medians of ROUNDS; memory is the RSS after the load.
 - `deploy`: seconds from `stack deploy --wait` of a folder with `build:` until all five nodes have
   answered with a certificate of the private CA.
 - `routes`: seconds from the request that adds a route until all nodes have answered so, with a few
@@ -37,8 +38,13 @@ PARTS = os.environ.get("ONLY", "speed,deploy,routes,updates,power").split(",")
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 UPDATES = int(os.environ.get("UPDATES", "100"))
 REQUESTS = int(os.environ.get("REQUESTS", "1000000"))
-LOAD_SECONDS, ROUTES, POWER_SECONDS = 3, 1000, 30
-PLACES = {"local": ("w1", 8001), "remote": ("w2", 8002)}
+LOAD_SECONDS, ROUTES, POWER_SECONDS = 2, 1000, 30
+# The task's node, and the port that it publishes for the peers with its mode.
+PLACES = {
+    "local": ("w1", 8001, "host"),
+    "remote": ("w2", 8002, "host"),
+    "mesh": ("w2", 8003, "ingress"),
+}
 PORTS = {"swarm": 443, "haproxy": 8443, "traefik": 9443}
 HAPROXY = """
 global
@@ -68,7 +74,10 @@ def write_peer_files(lab):
     state, issued = lab.host("w1").state, issue("peer.test")
     pem = str(state / "peer.pem")
     Path(pem).write_text(issued.pem + issued.key_pem)
-    targets = {place: f"{lab.addresses[node]}:{port}" for place, (node, port) in PLACES.items()}
+    targets = {
+        place: f"{lab.addresses[node if mode == 'host' else 'w1']}:{port}"
+        for place, (node, port, mode) in PLACES.items()
+    }
     backends = (f"backend {place}.test\n    server task {to}\n" for place, to in targets.items())
     (state / "peer.cfg").write_text(HAPROXY.format(pem=pem) + "".join(backends))
     routers = {p: {"rule": f"Host(`{p}.test`)", "service": p, "tls": {}} for p in targets}
@@ -126,8 +135,8 @@ def run_load(lab, place, proxy, seconds):
 
 
 def measure_speed(lab):
-    for place, (node, port) in PLACES.items():
-        published = {"TargetPort": 8000, "PublishedPort": port, "PublishMode": "host"}
+    for place, (node, port, mode) in PLACES.items():
+        published = {"TargetPort": 8000, "PublishedPort": port, "PublishMode": mode}
         more = {"nodes": f"node.hostname=={node}", "EndpointSpec": {"Ports": [published]}}
         lab.create(place, f"{place}.test:8000", **more)
         lab.wait_for(f"{place}.test")
