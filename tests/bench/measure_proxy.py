@@ -8,7 +8,8 @@ Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks s
   host mode, without any tunnel. In `mesh` they reach the other node through the routing mesh.
   Results are medians of ROUNDS; memory is the RSS after the load.
 - `deploy`: seconds from `stack deploy --wait` of a folder with `build:` until all five nodes have
-  answered with a certificate of the private CA.
+  answered with a certificate of the private CA (`answer`), and until the command has returned
+  (`command`), which like Docker's watches the new tasks for 5 s.
 - `routes`: seconds from the request that adds a route until all nodes have answered so, with a few
   routes and with 1,000, each of which has its own certificate.
 - `updates`: POST requests, which are never repeated, through three nodes during UPDATES rolling
@@ -16,6 +17,7 @@ Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks s
 - `power`: GET requests through a manager while a worker with half of the tasks loses power.
 """
 
+import concurrent.futures
 import contextlib
 import json
 import os
@@ -173,7 +175,7 @@ def summary(seconds):
 
 
 def measure_deploy(lab):
-    seconds = []
+    answers, commands = [], []
     for i in range(ROUNDS):
         name = f"folder{i}"
         folder = lab.lab.data / name
@@ -182,11 +184,15 @@ def measure_deploy(lab):
         (folder / "Dockerfile").write_text("FROM web:1\nCOPY index.html /www/\n")
         (folder / "compose.yml").write_text(COMPOSE.format(name=name))
         began = time.monotonic()
-        lab.swarm("m1", "stack", "deploy", "--wait", "-c", str(folder / "compose.yml"), name)
-        lab.wait_for(f"{name}.test")
-        seconds.append(time.monotonic() - began)
+        with concurrent.futures.ThreadPoolExecutor(1) as thread:
+            options = ("--wait", "-c", str(folder / "compose.yml"))
+            command = thread.submit(lab.swarm, "m1", "stack", "deploy", *options, name)
+            lab.wait_for(f"{name}.test")
+            answers.append(time.monotonic() - began)
+            command.result()
+        commands.append(time.monotonic() - began)
         lab.swarm("m1", "stack", "rm", name)
-    return summary(seconds)
+    return {"answer": summary(answers), "command": summary(commands)}
 
 
 def add_route(lab, service, host, nodes=NODES):

@@ -20,6 +20,8 @@ PAYLOAD_BYTES_MAX = 15_000
 """A command must fit into one buffer of HAProxy; a larger certificate needs a reload."""
 DISABLED_SERVERS_MAX = 1000
 """With more than these, and more than enabled ones, a reload is due."""
+CLUTTER_MAX = 3
+"""With this many times as many, the reload no longer waits for a pause in the changes."""
 
 # Checks are passive: two failed connections mark a server down, and only then is it probed often.
 _CHECKS = (
@@ -86,10 +88,14 @@ def fresh_layout(target: Target, base: str) -> Layout:
 
 def is_worn(layout: Layout) -> bool:
     """Tell whether a reload is due soon, so that it can happen while nothing waits for it."""
+    return _clutter(layout) > 1 or len(layout.spare) < SPARE_BACKENDS_MIN // 4
+
+
+def _clutter(layout: Layout) -> float:
+    """Return the disabled servers as a multiple of those that a process should hold."""
     weights = [server.weight for servers in layout.servers.values() for server in servers.values()]
     disabled = weights.count(0)
-    is_cluttered = disabled > max(DISABLED_SERVERS_MAX, len(weights) - disabled)
-    return is_cluttered or len(layout.spare) < SPARE_BACKENDS_MIN // 4
+    return disabled / max(DISABLED_SERVERS_MAX, len(weights) - disabled)
 
 
 def server_words(server: Endpoint) -> str:
@@ -112,7 +118,8 @@ def plan_routes(layout: Layout, target: Target) -> Plan:
         layout, backends=backends, spare=tuple(reversed(spare)), maps=entries
     )
     plan = _plan_servers(changed, wanted, _map_commands(layout.maps, entries))
-    is_complete = plan.is_complete and len(wanted) == len(target.routes)
+    has_room = len(wanted) == len(target.routes) and _clutter(layout) <= CLUTTER_MAX
+    is_complete = plan.is_complete and has_room
     return msgspec.structs.replace(plan, is_complete=is_complete)
 
 

@@ -221,6 +221,10 @@ class Process:
         except TimeoutError:
             log.warning("proxy_not_ended", pid=self.pid)
         procfs.reap(self.pid, self._started)
+        self.remove_files()
+
+    def remove_files(self) -> None:
+        """Remove the files of a process that has exited."""
         for suffix in ("pid", "sock", "json"):
             self._file(suffix).unlink(missing_ok=True)
 
@@ -233,4 +237,7 @@ def find_processes(directory: Path) -> list[Process]:
     for pid in running - {process.pid for process in recorded}:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
+    for process in recorded:
+        if process.pid not in running:
+            process.remove_files()
     return [process for process in recorded if process.pid in running]

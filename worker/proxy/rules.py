@@ -194,7 +194,7 @@ def login_rules(userlist: str) -> list[str]:
     """Return the rules of basic authentication. A slow password hash is computed only once."""
     is_known = "{ var(req.login),in_table(logins) -m bool }"
     return [
-        f"http-request set-var(req.login) req.fhdr(authorization),concat(:{userlist}),sha2,hex",
+        f"http-request set-var(req.login) req.fhdr(authorization,1),concat(:{userlist}),sha2,hex",
         f"http-request auth realm Restricted unless {is_known} || {{ http_auth({userlist}) }}",
         "http-request track-sc1 var(req.login) table logins",
     ]

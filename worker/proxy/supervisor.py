@@ -81,8 +81,12 @@ class Proxy:
     async def apply(self, state: ProxyState | None) -> None:
         """Serve a state, or stop with None. Afterwards no request starts on a removed server.
 
-        A failure shows in `status`, and is retried.
+        A failure shows in `status`, and is retried. A cancelled call still completes the change,
+        which could otherwise leave a process on the listeners that nobody controls.
         """
+        await asyncio.shield(self._apply(state))
+
+    async def _apply(self, state: ProxyState | None) -> None:
         async with self._lock:
             await self._adopt()
             self._state, self._ticks = state, 0
@@ -116,9 +120,10 @@ class Proxy:
 
     async def close(self) -> None:
         """Stop supervising. HAProxy keeps running."""
-        await self._stop_loops()
-        for process in self._connected():
-            process.disconnect()
+        async with self._lock:
+            await self._stop_loops()
+            for process in self._connected():
+                process.disconnect()
 
     def _connected(self) -> list[Process]:
         return [p for p in (self._current, *self._retired) if p is not None and p.is_connected]

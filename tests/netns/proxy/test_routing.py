@@ -13,6 +13,7 @@ import aiohttp
 import pytest
 
 from proto.proxy import ProxyConfig, Server
+from tests import needs
 from tests.netns.proxy.harness import Client, certificate, get, until
 from worker.proxy.supervisor import ProxyStatus
 
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.netns
 
 # `openssl passwd -5 -salt salt secret`
 SECRET_HASH = "$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6"
+SECRET_BCRYPT = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW"
 
 
 def login(user, password):
@@ -175,7 +177,7 @@ async def test_basic_authentication(site):
         assert (await get("shop.test", headers=login("ann", "wrong"))).status == 401
         assert (await get("shop.test")).status == 401
     assert (await get("open.test")).status == 200
-    site.users = (("bob", SECRET_HASH),)
+    site.users = (("bob", SECRET_BCRYPT),)
     await site.serve(["web.1"], web="shop.test:8000,auth=users")
     assert (await get("shop.test", headers=login("ann", "secret"))).status == 401
     assert (await get("shop.test", headers=login("bob", "secret"))).status == 200
@@ -253,6 +255,27 @@ async def test_websocket_and_large_body(site):
     ):
         await websocket.send_str("hello")
         assert await websocket.receive_str() == "HELLO"
+
+
+@pytest.mark.capability("routing by host and path")
+async def test_http2_client_uploads_to_a_path_route(site, tmp_path):
+    """The client checks the certificate, and the task speaks HTTP/1.1."""
+    site.certificates = [certificate("shop.test")]
+    await site.serve(["web.1", "api.1"], web="shop.test:8000", api="shop.test/api:8000,strip")
+    body = bytes(range(256)) * (1 << 14)
+    (tmp_path / "ca.pem").write_text(site.certificates[0].chain_pem)
+    options = "-sS --cacert ca.pem --resolve shop.test:443:127.0.0.1 -T - -w \\n%{http_version}"
+    process = await asyncio.create_subprocess_exec(
+        *(needs.program("curl"), *options.split(), "https://shop.test/api/upload"),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        cwd=tmp_path,
+        env={},
+    )
+    text, version = (await process.communicate(body))[0].split(b"\n")
+    seen = json.loads(text)
+    assert (version, seen["task"], seen["path"]) == (b"2", "api.1", "/upload")
+    assert seen["sha256"] == hashlib.sha256(body).hexdigest()
 
 
 async def test_grpc_stream_in_both_directions(either):

@@ -230,6 +230,16 @@ async def test_interrupted_change_makes_the_next_daemon_reload(site):
     assert (await get("shop.test")).task == "web.2"
 
 
+async def test_cancelled_start_leaves_no_process_behind(site):
+    """The start completes, so the next change finds that process and starts no other."""
+    starting = asyncio.create_task(site.serve([]))
+    await until((site.directory / "run").exists)
+    starting.cancel()
+    await asyncio.wait([starting])
+    await site.serve([])
+    assert len(site.pids) == 1
+
+
 async def test_port_in_use_is_reported_until_it_is_free(site):
     """SO_REUSEPORT lets neither program share the port."""
     with socket.create_server(("", 443), reuse_port=True):
@@ -275,23 +285,21 @@ async def test_only_idempotent_requests_are_repeated(site):
 
 async def test_idempotent_requests_survive_a_power_cut(site):
     """The dead task is still in the state, as it is until its node is marked down."""
-    labels = {"web": ROUTE + ",timeout=10m"}
+    labels = {"web": ROUTE + ",timeout=10m,sticky"}
     await site.serve(["web.1"], **labels)
     dead = site.tasks["web.1"]
     with contextlib.closing(Client()) as client:
         # One request is acknowledged before the cut; another goes out on a pooled connection.
         held = asyncio.create_task(get("shop.test", "/hold"))
         await until(lambda: dead.requests)
-        await client.request("shop.test")
+        cookie = (await client.request("shop.test")).headers["set-cookie"].partition(";")[0]
+        (await site.task("web.2")).release.set()
+        await site.serve(["web.1", "web.2"], **labels)
         rules = "table ip cut { chain c { type filter hook input priority 0; ip daddr %s drop; }; }"
         await asyncio.to_thread(
             subprocess.check_call, [needs.program("nft"), rules % dead.server.address]
         )
-        pooled = asyncio.create_task(client.request("shop.test"))
-        command = [needs.program("ss"), "-Htno", "dst", dead.server.address]
-        await until(lambda: b"timer:(on" in subprocess.check_output(command))
-        (await site.task("web.2")).release.set()
-        await site.serve(["web.1", "web.2"], **labels)
+        pooled = client.request("shop.test", headers=[f"Cookie: {cookie}"])
         fresh = [get("shop.test") for _ in range(2)]
         assert {r.task for r in await asyncio.gather(held, pooled, *fresh)} == {"web.2"}
 

@@ -115,7 +115,12 @@ def test_reload_is_due_when_disabled_servers_pile_up():
     """They are never deleted from a running process."""
     layout = plan.fresh_layout(target(SHOP, web=servers(plan.DISABLED_SERVERS_MAX + 1)), "")
     assert not plan.is_worn(layout)
-    assert plan.is_worn(plan.plan_routes(layout, target(SHOP)).layout)
+    layout = plan.plan_routes(layout, target(SHOP)).layout
+    assert plan.is_worn(layout)
+    assert plan.plan_routes(layout, target(SHOP)).is_complete
+    many = servers(plan.CLUTTER_MAX * plan.DISABLED_SERVERS_MAX + 1)
+    layout = plan.plan_routes(plan.fresh_layout(target(SHOP, web=many), ""), target(SHOP)).layout
+    assert not plan.plan_routes(layout, target(SHOP)).is_complete
 
 
 def test_request_in_flight_is_not_counted_for_the_proxy_later():
