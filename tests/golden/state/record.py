@@ -9,8 +9,15 @@ import tempfile
 from pathlib import Path
 
 from lab.image import make_rootfs_tar
-from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL, REGISTRY_LEVEL, RESTORE_LEVEL, STACK_LEVEL
-from tests.integration.cluster.conftest import Cluster
+from proto.levels import (
+    ACCESS_LEVEL,
+    IMAGE_STORE_LEVEL,
+    PROXY_LEVEL,
+    REGISTRY_LEVEL,
+    RESTORE_LEVEL,
+    STACK_LEVEL,
+)
+from tests.integration.cluster.conftest import Cluster, _eventually
 from tests.scansamples import load_advisories
 
 HERE = Path(__file__).parent
@@ -44,6 +51,11 @@ REGISTRY = (
     "trust require --max-severity high --warn-only --collection /Shared/shop",
     "registry cache enable registry.example.com",
 )
+PROXY = (
+    "proxy enable --issuer cluster --node-label edge --trusted-proxy 192.0.2.0/24",
+    "domain assign shop.example.com /Shared/shop",
+    "service update -d --route-add web.example.com:80,sticky web",
+)
 
 
 def record(cluster, level):
@@ -70,6 +82,12 @@ def record(cluster, level):
         load_advisories(cluster)
         for line in REGISTRY:
             cluster.swarm("m1", *line.split())
+    if level >= PROXY_LEVEL:
+        for line in PROXY:
+            cluster.swarm("m1", *line.split())
+        _eventually(
+            lambda: cluster.api("m1", "GET", "/proxy/v1/routes")[0]["Certificate"]["ExpiresAt"]
+        )
     if level >= RESTORE_LEVEL:
         backup = HERE / f"level-{level}.backup"
         cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")
