@@ -123,6 +123,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("PrivateCA", "ManagedCertificate", "WebSettings.certificate_host"),
             # Routes.
             "ProxySettings",
+            "DisabledProxy",
             "DomainAssignment",
             *("ProxyTargets", "ProxyStatus", "NodeDescription.proxy"),
             "UpdateStatus.failure",

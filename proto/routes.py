@@ -40,6 +40,7 @@ _DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _SEGMENT = re.compile(r"[A-Za-z0-9._~@+-]+")
 _SECRET_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 _TARGET = re.compile(r"([^/:]*)(/[^:]*)?:([^/:]*)(/[^:]*)?")
+_CLOSED = " without listening on routed port "
 _EXAMPLE = "write HOST[/PATH]:PORT with the container's port, such as shop.example.com:8000"
 
 
@@ -233,6 +234,18 @@ def with_routes(
     return changed
 
 
+def with_closed_ports(message: str, ports: Iterable[int]) -> str:
+    """Add to a task's status message the routed ports on which it did not listen in time."""
+    names = ",".join(map(str, ports))
+    return f"{message}{_CLOSED}{names}" if names else message
+
+
+def closed_ports(message: str) -> frozenset[int]:
+    """Return the ports that `with_closed_ports` has added to a message."""
+    match = re.search(re.escape(_CLOSED) + r"([0-9]{1,5}(?:,[0-9]{1,5})*)", message)
+    return frozenset(map(int, match[1].split(","))) if match else frozenset()
+
+
 def option_words(route: Route) -> tuple[str, ...]:
     """Return the options of a route that differ from the defaults, as a label has them."""
     default = Route(host=route.host, port=route.port)
@@ -261,7 +274,9 @@ def _parse_route(text: str) -> Route:
     target, *words = text.split(",")
     match = _TARGET.fullmatch(target)
     if "://" in target or match is None or (match[2] and match[4]):
-        raise InvalidError(f"{quoted(target)} is not a route: {_EXAMPLE}")
+        is_network = re.fullmatch(r"[0-9.]+(/[0-9]+)?|[0-9a-f]*:.*:.*", target) is not None
+        hint = "repeat allow= for each network" if is_network else _EXAMPLE
+        raise InvalidError(f"{quoted(target)} is not a route: {hint}")
     try:
         route = Route(
             host=parse_host(match[1]),

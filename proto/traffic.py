@@ -6,12 +6,11 @@ Traffic is never stored: it is in the leader's memory, and a new leader starts w
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 from typing import NamedTuple
 
 from proto.ids import ServiceID
 
-REPORT_SECONDS = 2.0
+REPORT_SECONDS = 1.0
 """How often a proxy that has had requests reports them."""
 RATE_SECONDS = 10.0
 """Over how long rates are averaged."""
@@ -71,18 +70,12 @@ class TrafficLog:
                 key: kept for key, kept in self._seconds.items() if now - kept[-1][0] < KEPT_SECONDS
             }
 
-    def since(
-        self,
-        service_id: ServiceID,
-        seconds: float,
-        now: float,
-        select: Callable[[Source], bool] = lambda _source: True,
-    ) -> Traffic:
-        """Return the sum of a service's selected traffic that was reported in the last seconds."""
-        total = Traffic()
+    def by_version(self, service_id: ServiceID, seconds: float, now: float) -> dict[int, Traffic]:
+        """Return a service's traffic that was reported in the last seconds, by spec version."""
+        found: dict[int, Traffic] = {}
         for source, traffic in self._reported(service_id, min(seconds, KEPT_SECONDS), now):
-            total = total.plus(traffic) if select(source) else total
-        return total
+            found[source.spec_version] = found.get(source.spec_version, Traffic()).plus(traffic)
+        return found
 
     def recent(self, service_id: ServiceID, now: float) -> dict[str, Traffic]:
         """Return a service's traffic in the last `RATE_SECONDS`, by route."""

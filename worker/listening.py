@@ -27,8 +27,8 @@ LISTEN_SECONDS_MAX = 30.0
 _PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX = 0.005, 0.1
 
 
-async def until_listening(pid: int, wanted: Callable[[], AbstractSet[int]]) -> None:
-    """Return when a container listens on some TCP ports, has exited, or has had enough time.
+async def until_listening(pid: int, wanted: Callable[[], AbstractSet[int]]) -> tuple[int, ...]:
+    """Wait until a container listens on some TCP ports; return those that it lacks after a while.
 
     Args:
         pid: that of its process.
@@ -36,7 +36,7 @@ async def until_listening(pid: int, wanted: Callable[[], AbstractSet[int]]) -> N
     """
     process = procfs.pidfd_of(pid)
     if process is None:
-        return
+        return ()
     loop, pause = asyncio.get_running_loop(), _PAUSE_SECONDS_MIN
     deadline = loop.time() + LISTEN_SECONDS_MAX
     try:
@@ -45,7 +45,7 @@ async def until_listening(pid: int, wanted: Callable[[], AbstractSet[int]]) -> N
         ):
             if loop.time() >= deadline:
                 log.warning("routed_ports_not_open", pid=pid, ports=sorted(missing))
-                return
+                return tuple(sorted(missing))
             await asyncio.sleep(pause)
             pause = min(1.5 * pause, _PAUSE_SECONDS_MAX)
     except OSError as error:
@@ -53,6 +53,7 @@ async def until_listening(pid: int, wanted: Callable[[], AbstractSet[int]]) -> N
             log.warning("routed_ports_not_read", pid=pid, reason=reason_of(error))
     finally:
         os.close(process)
+    return ()
 
 
 def _open_ports(process: int) -> frozenset[int]:

@@ -457,10 +457,9 @@ class Runner:
         except _WorkFailedError as failure:
             self._emit(StartFailed(task_id, failure.sentence))
         else:
-            await self._until_listening(task_id, pid)
-            self._emit(Started(task_id, pid))
+            self._emit(Started(task_id, pid, await self._until_listening(task_id, pid)))
 
-    async def _until_listening(self, task_id: TaskID, pid: int) -> None:
+    async def _until_listening(self, task_id: TaskID, pid: int) -> tuple[int, ...]:
         def wanted() -> frozenset[int]:
             ports = self._networks.routed_ports(container_id_of(task_id))
             return ports if ports and self._is_wanted(task_id) else frozenset()
@@ -468,7 +467,8 @@ class Runner:
         if ports := wanted():
             names = " and ".join(map(str, sorted(ports)))
             with self.waits.on(task_id, f"its program to listen on 0.0.0.0 at routed port {names}"):
-                await until_listening(pid, wanted)
+                return await until_listening(pid, wanted)
+        return ()
 
     async def _wait(self, instruction: Wait) -> None:
         task_id = instruction.task_id

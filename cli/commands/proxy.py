@@ -6,10 +6,12 @@ import time
 from typing import Any
 
 from cli.commands import common, issuer_flags
+from cli.commands.certificate import warn_about
 from cli.errors import CommandError
 from cli.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.views import inspect
+from proto.issuer import CERTIFICATES_PATH
 from proto.proxywire import PROXY_PATH
 from proto.text import printable
 
@@ -57,6 +59,8 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
             break
         time.sleep(_POLL_SECONDS)
         found = console.engine.get(PROXY_PATH)
+    certificates = console.engine.get(CERTIFICATES_PATH)
+    warn_about(console, {row["Host"] for row in certificates if row["Issuer"] == "cluster"})
     console.write(_status_text(found))
     if not found["Nodes"]:
         console.warn(

@@ -12,6 +12,7 @@ from engine.schema.sent import as_sent, left_out
 from engine.schema.words import word_of
 from engine.schema.write import to_json
 from engine.timestamps import rfc3339
+from manager.proxy.overlap import starts_first
 from proto.objects import (
     NANOSECONDS,
     ReplicatedJobMode,
@@ -169,6 +170,7 @@ def _job_status(service: Service) -> Json:
 
 def _filled(spec: ServiceSpec) -> ServiceSpec:
     """Add the defaults that `insertDefaults` adds. Source: swarmkit `api/defaults/service.go`."""
+    default = UpdateConfig(order="start-first" if starts_first(spec, None) else "stop-first")
     container = spec.task.container
     if container.stop_grace_period_ns is None:
         container = msgspec.structs.replace(
@@ -177,8 +179,8 @@ def _filled(spec: ServiceSpec) -> ServiceSpec:
     return msgspec.structs.replace(
         spec,
         task=msgspec.structs.replace(spec.task, container=container),
-        update=spec.update or UpdateConfig(),
-        rollback=spec.rollback or UpdateConfig(),
+        update=spec.update or default,
+        rollback=spec.rollback or default,
     )
 
 

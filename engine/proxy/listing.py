@@ -15,16 +15,17 @@ from engine.requests import CLOCK, backend_of, json_response
 from manager.control.service_changes import status_of
 from manager.dispatcher.mesh import is_serving
 from manager.proxy.certificates import certificate_statuses
-from manager.proxy.reach import obstacle, service_obstacle
-from manager.proxy.table import Claim, proxy_settings, route_table
+from manager.proxy.reach import obstacle, proxy_state, service_obstacle
+from manager.proxy.table import Claim, RouteTable, proxy_settings, route_table
 from manager.store import View
 from proto.ids import ServiceID
-from proto.objects import ProxySettings
+from proto.objects import ProxySettings, Task
 from proto.proxywire import WireRoute, WireTraffic
-from proto.routes import Route, option_words
+from proto.routes import Route, closed_ports, option_words
 from proto.traffic import RATE_SECONDS, Traffic
 
 _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"
+_NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"
 
 
 def _url(route: Route, settings: ProxySettings | None) -> str:
@@ -41,18 +42,34 @@ def _traffic_to_json(traffic: Traffic) -> WireTraffic:
     )
 
 
+def _may_run(view: View, settings: ProxySettings) -> bool:
+    nodes = (node for node in view.nodes if settings.selects(node.spec.labels))
+    return any(proxy_state(settings, node)[0] in {"running", "pending"} for node in nodes)
+
+
+def _fault(route: Route, table: RouteTable, serving: list[Task], recent: Traffic) -> str:
+    """Return why an accepted route gets no answers although its tasks run; "" if it does."""
+    if not any(backend.weight for backend in table.routes[route.name].backends):
+        return "no service of the route can take requests: all have weight 0 or an error"
+    is_closed = all(route.port in closed_ports(task.status.message) for task in serving)
+    if serving and is_closed and recent.errors == recent.requests:
+        return f"its tasks did not listen on port {route.port} at 0.0.0.0 when they started"
+    return ""
+
+
 def _rows(
     view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]], now: float, *, is_admin: bool
 ) -> Iterator[WireRoute]:
     """Describe the routes of the services that are keys of `traffic`."""
     settings, table = proxy_settings(view), route_table(view)
     statuses = certificate_statuses(view, table, now)
+    no_proxy = _NO_PROXY if settings and not _may_run(view, settings) else ""
     claims: dict[ServiceID, list[Claim]] = {}
     for claim in table.claims:
         claims.setdefault(claim.service_id, []).append(claim)
     for service in filter(None, map(view.services.get, traffic)):
         tasks = view.tasks.find("service_id", service.id)
-        healthy = sum(is_serving(view, task) and not obstacle(view, task) for task in tasks)
+        serving = [task for task in tasks if is_serving(view, task) and not obstacle(view, task)]
         unreached = service_obstacle(view, settings, service.id) if settings else ""
         desired = status_of(view, service).desired_tasks
         for claim in claims.get(service.id, ()):
@@ -60,6 +77,8 @@ def _rows(
             if route is None:
                 yield WireRoute(service_id=service.id, service_name=service.spec.name, error=error)
                 continue
+            recent = traffic[service.id].get(route.name, Traffic())
+            fault = "" if error else no_proxy or unreached or _fault(route, table, serving, recent)
             status = None if error else statuses.get(route.host)
             yield WireRoute(
                 host=route.host,
@@ -69,13 +88,13 @@ def _rows(
                 service_name=service.spec.name,
                 port=route.port,
                 options=option_words(route),
-                healthy_tasks=healthy,
+                healthy_tasks=len(serving),
                 desired_tasks=desired,
-                error=error or unreached,
+                error=error or fault,
                 certificate=None
                 if status is None
                 else certificate_to_json(status, is_admin=is_admin),
-                traffic=_traffic_to_json(traffic[service.id].get(route.name, Traffic())),
+                traffic=_traffic_to_json(recent),
             )
 
 

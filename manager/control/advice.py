@@ -6,6 +6,7 @@ from manager.proxy.overlap import has_gap
 from proto.objects import NANOSECONDS, ServiceSpec
 from proto.routes import ROUTE_LABEL, route_labels
 from proto.selinux import LABEL_WARNING, selinux_label
+from proto.text import quoted
 
 
 def warnings_about(spec: ServiceSpec) -> list[str]:
@@ -17,6 +18,12 @@ def warnings_about(spec: ServiceSpec) -> list[str]:
             f"service {spec.name} has no route: {ROUTE_LABEL} is a label of its containers, but "
             "has to be one of the service (deploy.labels in a compose file)"
         )
+    warnings += (
+        f"service {spec.name} has the label {quoted(label)}, which is no route: "
+        f"did you mean {ROUTE_LABEL}?"
+        for label in sorted(spec.labels.keys() - route_labels(spec.labels).keys())
+        if label.lower().startswith(ROUTE_LABEL.removesuffix("e"))
+    )
     if has_gap(spec):
         warnings.append(
             f"service {spec.name} will fail requests during updates, which stop all its tasks at "

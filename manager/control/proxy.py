@@ -14,7 +14,8 @@ from manager.store import Transaction
 from proto.address import PORT_MAX
 from proto.errors import InvalidError, NotFoundError, PreconditionError
 from proto.issuer import IssuerChange
-from proto.objects import DomainAssignment, ProxySettings
+from proto.objects import DisabledProxy, DomainAssignment, ProxySettings
+from proto.objects.proxy import PROXY_SETTINGS_ID
 from proto.proxywire import ProxySpec
 from proto.routes import ALLOWED_MAX, parse_host, parse_network
 from proto.text import quoted
@@ -31,7 +32,9 @@ def enable(tx: Transaction, spec: ProxySpec) -> ProxySettings:
         InvalidError: a setting is invalid.
         PreconditionError: a service has published one of its ports.
     """
-    former = proxy_settings(tx)
+    former, disabled = proxy_settings(tx), tx.table(DisabledProxy).get(PROXY_SETTINGS_ID)
+    if disabled is not None:
+        tx.delete(DisabledProxy, disabled.id)
     given = {
         "node_label": spec.node_label,
         "http_port": spec.http_port,
@@ -40,7 +43,7 @@ def enable(tx: Transaction, spec: ProxySpec) -> ProxySettings:
         "has_access_log": spec.access_log,
     }
     settings = msgspec.structs.replace(
-        former or ProxySettings(),
+        former or (disabled or DisabledProxy()).settings,
         **{name: value for name, value in given.items() if value is not None},
     )
     for port in (settings.http_port, settings.https_port):
@@ -56,9 +59,10 @@ def enable(tx: Transaction, spec: ProxySpec) -> ProxySettings:
 
 
 def disable(tx: Transaction) -> None:
-    """Turn the proxy off; routes and domains stay."""
+    """Turn the proxy off; its settings, routes and domains stay."""
     if (settings := proxy_settings(tx)) is not None:
         tx.delete(ProxySettings, settings.id)
+        tx.create(DisabledProxy(settings=settings))
 
 
 def domain_of(text: str) -> str:

@@ -1,17 +1,34 @@
-"""Decides whether the new version of a routed service fails too many requests. Pure.
+"""Decides whether the new version of a routed service fails its requests. Pure.
 
-The new version is compared with the service's other versions in the last minute, so an update that
-is to fix a failing service is not held to a standard that the service did not meet before.
+The new version is compared with the best of the service's other versions in the last minute, so an
+update that is to fix a failing service is not held to a standard that the service did not meet.
 """
 
 from __future__ import annotations
 
-from proto.choices import MAX_ERROR_RISE
-from proto.objects import Service, UpdateState
-from proto.traffic import KEPT_SECONDS, TrafficLog
+import math
+from collections.abc import Iterable
 
-ERRORS_MIN = 5
+from proto.choices import MAX_ERROR_RISE
+from proto.objects import Service, Task, UpdateState, UpdateStatus
+from proto.routes import closed_ports
+from proto.states import TaskState
+from proto.traffic import KEPT_SECONDS, Traffic, TrafficLog
+
+ERRORS_MIN = 3
 """Fewer failed requests say nothing about a version."""
+DEVIATIONS_MIN = 2.0
+"""By how many standard deviations the errors must exceed those that the allowed rate explains."""
+BASELINE_REQUESTS_MIN = 20
+"""An earlier version with fewer requests is no standard by itself."""
+
+
+def _judged_status(service: Service) -> UpdateStatus | None:
+    """Return the status of an update that a failure would stop."""
+    status, config = service.update_status, service.spec.update
+    if status is None or status.state is not UpdateState.UPDATING or status.failure:
+        return None
+    return None if config is not None and config.failure_action == "continue" else status
 
 
 def error_rise(service: Service, traffic: TrafficLog, *, now: float, wall: float) -> str:
@@ -23,21 +40,44 @@ def error_rise(service: Service, traffic: TrafficLog, *, now: float, wall: float
         now: the monotonic time.
         wall: the time in seconds since the epoch.
     """
-    status, version = service.update_status, service.spec_version
-    if status is None or status.state is not UpdateState.UPDATING or status.failure:
-        return ""
-    if service.spec.update is not None and service.spec.update.failure_action == "continue":
+    status = _judged_status(service)
+    if status is None:
         return ""
     # After a resumption only the requests from then on count.
-    running_seconds = wall - (status.started_at or 0.0)
-    new = traffic.since(service.id, running_seconds, now, lambda by: by.spec_version == version)
-    old = traffic.since(
-        service.id, KEPT_SECONDS, now, lambda by: by.spec_version not in {0, version}
+    since_start = traffic.by_version(service.id, wall - (status.started_at or 0.0), now)
+    new = since_start.get(service.spec_version, Traffic())
+    versions = traffic.by_version(service.id, KEPT_SECONDS, now)
+    old = _baseline(
+        [sums for key, sums in versions.items() if key not in {0, service.spec_version}]
     )
-    allowed = old.error_ratio + MAX_ERROR_RISE.of(service.spec.labels)
-    if new.errors < ERRORS_MIN or new.error_ratio <= allowed:
+    allowed = min(old + MAX_ERROR_RISE.of(service.spec.labels), 1.0)
+    deviation = math.sqrt(new.requests * allowed * (1 - allowed))
+    if new.errors < ERRORS_MIN or new.errors <= new.requests * allowed + DEVIATIONS_MIN * deviation:
         return ""
     return (
-        f"the error rate rose from {old.error_ratio:.0%} to {new.error_ratio:.0%}: the new "
+        f"the error rate rose from {old:.0%} to {new.error_ratio:.0%}: the new "
         f"version failed {new.errors} of {new.requests} requests"
     )
+
+
+def _baseline(versions: list[Traffic]) -> float:
+    total = Traffic()
+    for sums in versions:
+        total = total.plus(sums)
+    known = (sums for sums in versions if sums.requests >= BASELINE_REQUESTS_MIN)
+    return min(sums.error_ratio for sums in (total, *known))
+
+
+def closed_port(service: Service, tasks: Iterable[Task]) -> str:
+    """Return why the update has to fail if a new task lacks a port that an old one has, else ""."""
+    status = _judged_status(service)
+    running = [task for task in tasks if task.status.state is TaskState.RUNNING]
+    old = [task for task in running if task.spec_version != service.spec_version]
+    if status is None or all(closed_ports(task.status.message) for task in old):
+        return ""
+    for task in running:
+        is_new = task.spec_version == service.spec_version
+        ports = closed_ports(task.status.message)
+        if ports and is_new and task.created_at >= (status.started_at or 0.0):
+            return f"task {task.id} does not listen on routed port {min(ports)} at 0.0.0.0"
+    return ""

@@ -8,7 +8,7 @@ from functools import partial
 import msgspec
 import structlog
 
-from manager.orchestrator.errorrates import error_rise
+from manager.orchestrator.errorrates import closed_port, error_rise
 from manager.orchestrator.update import is_active
 from manager.store import Store, Transaction
 from proto.clock import Clock
@@ -31,7 +31,10 @@ async def watch_error_rates(store: Store, traffic: TrafficLog, clock: Clock) -> 
             routed = view.services.find("routed", True) if len(view.table(ProxySettings)) else ()
             updating = [service for service in routed if is_active(service)]
             for service in updating:
-                if reason := error_rise(service, traffic, now=clock.monotonic(), wall=clock.wall()):
+                reason = error_rise(service, traffic, now=clock.monotonic(), wall=clock.wall())
+                if reason := reason or closed_port(
+                    service, view.tasks.find("service_id", service.id)
+                ):
                     try:
                         await store.update(partial(_mark, judged=service, reason=reason))
                     except SwarmError as error:

@@ -99,10 +99,9 @@ class Autoscaler:
         load = 0.0
         if rule.requests and tasks:
             # The proxies spread requests evenly, so a task that has just started has its part too.
-            served = self._usage.traffic.since(
-                service.id, RATE_SECONDS, now, lambda source: source.spec_version != 0
-            )
-            load = served.requests / RATE_SECONDS / len(tasks) / rule.requests
+            versions = self._usage.traffic.by_version(service.id, RATE_SECONDS, now)
+            served = sum(sums.requests for version, sums in versions.items() if version)
+            load = served / RATE_SECONDS / len(tasks) / rule.requests
         for task in tasks:
             usage = self._usage.of(task.id, now)
             shares.append(None if usage is None else max(share_of(usage, rule, resources), load))

@@ -271,7 +271,7 @@ def _is_of_this_update(draft: Draft, task: Task) -> bool:
     return status is not None and past(task.created_at) >= past(status.started_at or 0.0)
 
 
-def _end_pair(draft: Draft, wanted: list[Task]) -> Task:
+def _end_pair(draft: Draft, wanted: list[Task]) -> Task:  # noqa: C901 -- one branch for each case
     """Stop the older of a slot's two wanted tasks if it is not needed any more; return the newest.
 
     The older task is needed until the newer one runs. In an observed first batch it is needed until
@@ -291,6 +291,8 @@ def _end_pair(draft: Draft, wanted: list[Task]) -> Task:
     elif is_dirty(draft, newest):
         # Another update began before the newest task ran. Keep one that runs, if there is one.
         newest = next((t for t in tasks if t.status.state is TaskState.RUNNING), newest)
+    elif _is_failing(service) and tasks[0].status.state is TaskState.RUNNING:
+        newest = tasks[0]  # The new task runs, but fails its requests.
     elif newest.status.state is TaskState.RUNNING:
         if is_first_batch_observed(service) and _proven_at(draft, newest) > draft.now:
             draft.wake(_proven_at(draft, newest))
@@ -301,6 +303,10 @@ def _end_pair(draft: Draft, wanted: list[Task]) -> Task:
         if task is not newest:
             draft.want(task, TaskState.SHUTDOWN)
     return newest
+
+
+def _is_failing(service: Service) -> bool:
+    return service.update_status is not None and bool(service.update_status.failure)
 
 
 def _in_their_delay(draft: Draft, fresh: dict[Slot, Task]) -> set[Slot]:
@@ -544,5 +550,6 @@ def _set_status(draft: Draft, state: UpdateState, message: str) -> None:
             is_first_batch=is_first_batch,
             late_nodes=() if old is None or state.is_active else old.late_nodes,
             step=old.step if old is not None and state.is_paused else 0,
+            failure=old.failure if old is not None and state.is_paused else "",
         ),
     )

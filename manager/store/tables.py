@@ -39,6 +39,7 @@ from proto.objects import (
     Collection,
     Config,
     Delivery,
+    DisabledProxy,
     Dismissal,
     DomainAssignment,
     File,
@@ -465,6 +466,7 @@ ISSUER_SETTINGS = TableSpec(38, "issuer_settings", "issuer settings", IssuerSett
 ACME_ACCOUNTS = TableSpec(39, "acme_accounts", "ACME account", AcmeAccount)
 PRIVATE_CAS = TableSpec(40, "private_cas", "private CA", PrivateCA)
 CERTIFICATES = TableSpec(41, "certificates", "certificate", ManagedCertificate)
+DISABLED_PROXIES = TableSpec(42, "disabled_proxies", "disabled proxy", DisabledProxy)
 PROXY_TARGETS = TableSpec(44, "proxy_targets", "proxy targets", ProxyTargets)
 
 TABLES: tuple[TableSpec[Any], ...] = (
@@ -475,7 +477,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(REPOSITORIES, MANIFESTS, UPLOADS, DELIVERIES, REGISTRY_SETTINGS),
     *(SCAN_REPORTS, DISMISSALS, VULN_DATABASES, TRUST_POLICIES),
     *(STORAGE_SETTINGS, CACHE_SETTINGS, CACHED_IMAGES),
-    *(PROXY_SETTINGS, DOMAINS),
+    *(PROXY_SETTINGS, DISABLED_PROXIES, DOMAINS),
     *(ISSUER_SETTINGS, ACME_ACCOUNTS, PRIVATE_CAS, CERTIFICATES),
     PROXY_TARGETS,
 )

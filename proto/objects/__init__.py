@@ -79,7 +79,13 @@ from proto.objects.network import (
     NetworkSpec,
     SubnetConfig,
 )
-from proto.objects.proxy import DomainAssignment, ProxySettings, ProxyStatus, ProxyTargets
+from proto.objects.proxy import (
+    DisabledProxy,
+    DomainAssignment,
+    ProxySettings,
+    ProxyStatus,
+    ProxyTargets,
+)
 from proto.objects.registry import (
     Delivery,
     RegistrySettings,
@@ -199,6 +205,7 @@ __all__ = [
     "DeviceRate",
     "DeviceRequest",
     "DeviceWeight",
+    "DisabledProxy",
     "Dismissal",
     "DomainAssignment",
     "Driver",

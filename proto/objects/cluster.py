@@ -34,7 +34,13 @@ from proto.objects.network import (
     NetworkAddresses,
 )
 from proto.objects.notes import At
-from proto.objects.proxy import DomainAssignment, ProxySettings, ProxyStatus, ProxyTargets
+from proto.objects.proxy import (
+    DisabledProxy,
+    DomainAssignment,
+    ProxySettings,
+    ProxyStatus,
+    ProxyTargets,
+)
 from proto.objects.registry import (
     Delivery,
     RegistrySettings,
@@ -648,6 +654,7 @@ Object = (
     | ProxySettings
     | ProxyTargets
     | DomainAssignment
+    | DisabledProxy
     | IssuerSettings
     | AcmeAccount
     | PrivateCA

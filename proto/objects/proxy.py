@@ -34,6 +34,16 @@ class ProxySettings(Stored, frozen=True):
         return not key or (key in node_labels and (not has_value or node_labels[key] == value))
 
 
+class DisabledProxy(Stored, frozen=True):
+    """The settings of a proxy that was turned off, which it gets back when it is turned on."""
+
+    id: str = PROXY_SETTINGS_ID
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    settings: ProxySettings = ProxySettings()
+
+
 class DomainAssignment(Stored, frozen=True):
     """Lets a collection, and those below it, route a domain and all names under it.
 

@@ -116,9 +116,10 @@ class PrepareCancelled(TaskEvent, frozen=True):
 
 
 class Started(TaskEvent, frozen=True):
-    """The container's process is running."""
+    """The container's process is running; `closed_ports` are routed ones that it has not opened."""
 
     pid: int
+    closed_ports: tuple[int, ...] = ()
 
 
 class StartFailed(TaskEvent, frozen=True):

@@ -26,6 +26,7 @@ import msgspec
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import PortConfig, TaskStatus
+from proto.routes import with_closed_ports
 from proto.states import Actor, TaskState, check_transition
 from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
@@ -358,6 +359,7 @@ class TaskMachine:
         self._require(Phase.STARTING)
         match event:
             case Started(pid=pid):
+                self._closed_ports = event.closed_ports
                 self._pid = pid
                 return [Wait(self.task_id), *self._open(now)]
             case StartFailed(error=error):
@@ -612,7 +614,8 @@ class TaskMachine:
     def _message(self, state: TaskState) -> str:
         if state not in _MESSAGES:
             return self.status.message
-        return with_pull_error(_MESSAGES[state], self._pull_error)
+        message = with_closed_ports(_MESSAGES[state], self._closed_ports)
+        return with_pull_error(message, self._pull_error)
 
     def _end(
         self, state: TaskState, *, err: str = "", exit_status: ExitStatus | None = None

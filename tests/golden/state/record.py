@@ -58,6 +58,16 @@ PROXY = (
 )
 
 
+def add_routes(cluster, level):
+    """Enable the proxy, and wait for the certificate of a route."""
+    if level >= PROXY_LEVEL:
+        for line in PROXY:
+            cluster.swarm("m1", *line.split())
+        _eventually(
+            lambda: cluster.api("m1", "GET", "/proxy/v1/routes")[0]["Certificate"]["ExpiresAt"]
+        )
+
+
 def record(cluster, level):
     """Fill the cluster, cut the power of its manager, and keep its files."""
     with tempfile.NamedTemporaryFile() as image:
@@ -82,12 +92,7 @@ def record(cluster, level):
         load_advisories(cluster)
         for line in REGISTRY:
             cluster.swarm("m1", *line.split())
-    if level >= PROXY_LEVEL:
-        for line in PROXY:
-            cluster.swarm("m1", *line.split())
-        _eventually(
-            lambda: cluster.api("m1", "GET", "/proxy/v1/routes")[0]["Certificate"]["ExpiresAt"]
-        )
+    add_routes(cluster, level)
     if level >= RESTORE_LEVEL:
         backup = HERE / f"level-{level}.backup"
         cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")

@@ -10,7 +10,7 @@ from manager.control.advice import warnings_about
 from manager.control.stacks.request import Deployment, WantedService
 from manager.orchestrator.update import is_start_first
 from manager.proxy.htpasswd import read_users
-from manager.proxy.table import route_table
+from manager.proxy.table import proxy_settings, route_table
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
@@ -23,6 +23,7 @@ from proto.objects import (
     Service,
     UpdateConfig,
 )
+from proto.proxywire import ProxySpec
 from tests.unit.access.conftest import BANK, SHOP, replace, spec_of, with_container
 from tests.unit.access.test_stacks import deploy
 
@@ -276,3 +277,14 @@ def test_routed_services_overlap_their_tasks_where_that_is_harmless(change, over
         overlaps,
         warns,
     )
+
+
+async def test_the_proxy_keeps_its_settings_while_it_is_off(world):
+    """Otherwise enabling it again would open its ports on all nodes."""
+    transact = world.control.transact
+    await transact(lambda tx: proxy.enable(tx, ProxySpec(node_label="edge", https_port=8443)))
+    for _ in range(2):
+        await transact(proxy.disable)
+        assert proxy_settings(world.view) is None
+        settings = await transact(lambda tx: proxy.enable(tx, ProxySpec()))
+        assert (settings.node_label, settings.https_port) == ("edge", 8443)

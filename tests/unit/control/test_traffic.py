@@ -8,14 +8,24 @@ import pytest
 
 from manager.control import proxy
 from manager.orchestrator import errorwatch, scaler
-from manager.orchestrator.errorrates import error_rise
+from manager.orchestrator.errorrates import closed_port, error_rise
 from manager.proxy.reports import note_report
 from proto.autoscaling import scaling_rule
 from proto.errors import InvalidError
 from proto.levels import FEATURE_LEVEL
-from proto.objects import Service, ServiceSpec, UpdateConfig, UpdateState, UpdateStatus
+from proto.objects import (
+    Service,
+    ServiceSpec,
+    Task,
+    TaskStatus,
+    UpdateConfig,
+    UpdateState,
+    UpdateStatus,
+)
 from proto.proxy import RouteCounters
 from proto.proxywire import ProxySpec
+from proto.routes import with_closed_ports
+from proto.states import TaskState
 from proto.traffic import Source, Traffic, TrafficLog
 from proto.usage import LatestUsage, TaskUsage
 
@@ -53,16 +63,17 @@ def test_rates_are_those_of_the_last_ten_seconds():
 @pytest.mark.parametrize(
     ("reports", "labels", "fails"),
     [
-        ([(80, 1, 1000, 0), (99, 2, 100, 6)], {}, True),
-        ([(99, 2, 5, 5)], {}, True),
-        ([(99, 2, 4, 4)], {}, False),
-        ([(80, 1, 1000, 0), (99, 2, 100, 5)], {}, False),
+        ([(80, 1, 1000, 0), (99, 2, 100, 10)], {}, True),
+        ([(99, 2, 3, 3)], {}, True),
+        ([(99, 2, 2, 2)], {}, False),
+        ([(80, 1, 1000, 0), (99, 2, 100, 9)], {}, False),
+        ([(70, 1, 100, 0), (80, 7, 900, 900), (99, 2, 100, 80)], {}, True),
         ([(80, 1, 100, 50), (99, 2, 100, 40)], {}, False),
         ([(99, 0, 100, 100), (99, 2, 100, 0)], {}, False),
         ([(99, 0, 100, 100), (99, 2, 100, 50)], {}, True),
         ([(85, 2, 100, 100), (99, 2, 100, 0)], {}, False),
         ([(99, 2, 100, 100)], {"swarm.update.max-error-rise": "100%"}, False),
-        ([(99, 2, 1000, 6)], {"swarm.update.max-error-rise": "0.5%"}, True),
+        ([(99, 2, 1000, 12)], {"swarm.update.max-error-rise": "0.5%"}, True),
     ],
 )
 def test_a_version_fails_if_its_error_rate_rises(reports, labels, fails):
@@ -81,6 +92,26 @@ def test_rollbacks_and_updates_that_continue_are_not_judged():
     )
     log = log_of((99, 2, 100, 100))
     assert [error_rise(other, log, now=100, wall=100) for other in others] == ["", ""]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "fails"),
+    [((), (80,), True), ((80,), (80,), False), ((), (), False)],
+    ids=["closed", "always slow", "open"],
+)
+def test_a_version_fails_if_it_does_not_listen_any_more(old, new, fails):
+    """A program that has always been slow to start does not."""
+    service = Service(id="web", spec_version=2, update_status=UPDATING)
+    tasks = [
+        Task(
+            id=f"t{version}",
+            spec_version=version,
+            created_at=95.0,
+            status=TaskStatus(TaskState.RUNNING, message=with_closed_ports("started", ports)),
+        )
+        for version, ports in ((1, old), (2, new))
+    ]
+    assert bool(closed_port(service, tasks)) is fails
 
 
 @asynccontextmanager

@@ -125,4 +125,21 @@ def test_failed_requests_fail_the_canary(make_world, action, state, new):
     world.service = msgspec.structs.replace(world.service, update_status=status)
     world.live(60, lifetimes={})
     assert (world.service.update_status.state, _new(world)) == (state, new)
-    assert world.service.update_status.failure == ""
+
+
+def test_a_failing_canary_gives_way_to_the_old_task(make_world):
+    """Paused, the service runs its former version alone, until a user resumes."""
+    world = make_world(replicas=1, nodes=3)
+    _begin(world, "1", update=UpdateConfig(order="start-first"))
+    world.live(1, lifetimes={})
+    status = msgspec.structs.replace(world.service.update_status, failure="the error rate rose")
+    world.service = msgspec.structs.replace(world.service, update_status=status)
+    world.live(60, lifetimes={})
+    assert (world.service.update_status.state, _new(world), len(world.running())) == (
+        "paused",
+        0,
+        1,
+    )
+    world.service = ordered(world.service, UpdateOrder.RESUME, now=world.now)
+    world.live(60, lifetimes={})
+    assert (world.service.update_status.state, _new(world)) == ("completed", 1)

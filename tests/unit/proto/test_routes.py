@@ -82,6 +82,7 @@ def test_options_belong_to_the_route_before_them_and_are_shown_again():
         ("a.test:80,stiky", "did you mean sticky"),
         ("a.test:80,sticky,sticky", "given twice"),
         ("a.test:80,allow=fe80::1%eth0#", "not an IP address"),
+        ("a.test:80,allow=10.0.0.0/8,192.168.0.0/16", "repeat allow="),
         ("a.test:80,allow=", "not an IP address"),
         ("a.test:80,rate=5/d", "use a rate"),
         ("a.test:80,timeout=5", "use a duration"),
