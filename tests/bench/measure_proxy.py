@@ -3,11 +3,13 @@
 Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks share the machine.
 
 - `speed`: HTTPS requests per second on 64 kept-alive connections, through the proxy of one node,
-  and through a hand-configured HAProxy and Traefik on that node. These two reach the task by a port
-  in host mode, the shortest way that they have. The task is on the same node (`local`) or on
-  another (`remote`). Results are medians of ROUNDS; memory is the RSS after the load.
+  and through a hand-configured HAProxy and Traefik on that node, neither of which retries. In
+  `local` the task is on the same node, and in `remote` on another; the peers reach it by a port in
+  host mode, without any tunnel. In `mesh` they reach the other node through the routing mesh.
+  Results are medians of ROUNDS; memory is the RSS after the load.
 - `deploy`: seconds from `stack deploy --wait` of a folder with `build:` until all five nodes have
-  answered with a certificate of the private CA.
+  answered with a certificate of the private CA (`answer`), and until the command has returned
+  (`command`), which like Docker's watches the new tasks for 5 s.
 - `routes`: seconds from the request that adds a route until all nodes have answered so, with a few
   routes and with 1,000, each of which has its own certificate.
 - `updates`: POST requests, which are never repeated, through three nodes during UPDATES rolling
@@ -15,6 +17,7 @@ Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks s
 - `power`: GET requests through a manager while a worker with half of the tasks loses power.
 """
 
+import concurrent.futures
 import contextlib
 import json
 import os
@@ -37,8 +40,13 @@ PARTS = os.environ.get("ONLY", "speed,deploy,routes,updates,power").split(",")
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 UPDATES = int(os.environ.get("UPDATES", "100"))
 REQUESTS = int(os.environ.get("REQUESTS", "1000000"))
-LOAD_SECONDS, ROUTES, POWER_SECONDS = 3, 1000, 30
-PLACES = {"local": ("w1", 8001), "remote": ("w2", 8002)}
+LOAD_SECONDS, ROUTES, POWER_SECONDS = 2, 1000, 30
+# The task's node, and the port that it publishes for the peers with its mode.
+PLACES = {
+    "local": ("w1", 8001, "host"),
+    "remote": ("w2", 8002, "host"),
+    "mesh": ("w2", 8003, "ingress"),
+}
 PORTS = {"swarm": 443, "haproxy": 8443, "traefik": 9443}
 HAPROXY = """
 global
@@ -68,7 +76,10 @@ def write_peer_files(lab):
     state, issued = lab.host("w1").state, issue("peer.test")
     pem = str(state / "peer.pem")
     Path(pem).write_text(issued.pem + issued.key_pem)
-    targets = {place: f"{lab.addresses[node]}:{port}" for place, (node, port) in PLACES.items()}
+    targets = {
+        place: f"{lab.addresses[node if mode == 'host' else 'w1']}:{port}"
+        for place, (node, port, mode) in PLACES.items()
+    }
     backends = (f"backend {place}.test\n    server task {to}\n" for place, to in targets.items())
     (state / "peer.cfg").write_text(HAPROXY.format(pem=pem) + "".join(backends))
     routers = {p: {"rule": f"Host(`{p}.test`)", "service": p, "tls": {}} for p in targets}
@@ -126,8 +137,8 @@ def run_load(lab, place, proxy, seconds):
 
 
 def measure_speed(lab):
-    for place, (node, port) in PLACES.items():
-        published = {"TargetPort": 8000, "PublishedPort": port, "PublishMode": "host"}
+    for place, (node, port, mode) in PLACES.items():
+        published = {"TargetPort": 8000, "PublishedPort": port, "PublishMode": mode}
         more = {"nodes": f"node.hostname=={node}", "EndpointSpec": {"Ports": [published]}}
         lab.create(place, f"{place}.test:8000", **more)
         lab.wait_for(f"{place}.test")
@@ -164,7 +175,7 @@ def summary(seconds):
 
 
 def measure_deploy(lab):
-    seconds = []
+    answers, commands = [], []
     for i in range(ROUNDS):
         name = f"folder{i}"
         folder = lab.lab.data / name
@@ -173,11 +184,15 @@ def measure_deploy(lab):
         (folder / "Dockerfile").write_text("FROM web:1\nCOPY index.html /www/\n")
         (folder / "compose.yml").write_text(COMPOSE.format(name=name))
         began = time.monotonic()
-        lab.swarm("m1", "stack", "deploy", "--wait", "-c", str(folder / "compose.yml"), name)
-        lab.wait_for(f"{name}.test")
-        seconds.append(time.monotonic() - began)
+        with concurrent.futures.ThreadPoolExecutor(1) as thread:
+            options = ("--wait", "-c", str(folder / "compose.yml"))
+            command = thread.submit(lab.swarm, "m1", "stack", "deploy", *options, name)
+            lab.wait_for(f"{name}.test")
+            answers.append(time.monotonic() - began)
+            command.result()
+        commands.append(time.monotonic() - began)
         lab.swarm("m1", "stack", "rm", name)
-    return summary(seconds)
+    return {"answer": summary(answers), "command": summary(commands)}
 
 
 def add_route(lab, service, host, nodes=NODES):
