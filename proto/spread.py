@@ -1,4 +1,4 @@
-"""Over how long the nodes of a cluster spread their return to a new leader. Pure.
+"""Over how long the nodes of a cluster spread their return after losing their manager. Pure.
 
 Whatever a leader expects to hear from nodes has to allow for that time.
 """

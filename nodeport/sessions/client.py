@@ -319,8 +319,8 @@ class DispatcherClient:
 
     async def _move(self) -> None:
         """Follow the advice: ask a named manager once, or else the others until one agrees."""
-        while self._move_to:
-            is_urgent = self._move_to == ANY_MANAGER
+        while advice := self._move_to:
+            is_urgent = advice == ANY_MANAGER
             await asyncio.sleep(self._rng.uniform(0, self._spread_seconds) * is_urgent)
             session, present = self._session, self._leader
             others = [
@@ -336,7 +336,7 @@ class DispatcherClient:
                     break
                 if await self._try_move(session, peer):
                     return
-            if not is_urgent:
+            if not is_urgent and self._move_to == advice:
                 return
             await asyncio.sleep(MOVE_PAUSE_SECONDS)
 
