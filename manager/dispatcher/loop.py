@@ -514,6 +514,11 @@ class Leadership:
         try:
             self.handle(event_of(call))
             return await caller
+        except asyncio.CancelledError:
+            is_answered = caller.done() and not caller.cancelled() and not caller.exception()
+            if is_answered and isinstance(session := caller.result(), OpenSession):
+                session.close()  # It opened just before, and nobody will use it.
+            raise
         finally:
             self._callers.pop(call, None)
 

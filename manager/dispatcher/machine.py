@@ -156,7 +156,7 @@ class _Common(msgspec.Struct, frozen=True):
 
 
 class _Where:
-    """The nodes for which a test holds."""
+    """The nodes or tasks for which a test holds."""
 
     def __init__(self, test: Callable[[NodeID], bool]) -> None:
         self._test = test
@@ -601,13 +601,19 @@ class DispatcherMachine:
             self._fail((session.node_id,), "the node ended its session")
         else:
             self._detector.disconnected(session.node_id, now)
+            host_id = session.registration.host_id
+            if host_id and host_id not in self._hosts:
+                # Also a session that was still being opened when its host was lost.
+                until = now + self._heartbeats.timeout_seconds
+                until += return_seconds(len(self._view.nodes))
+                self._detector.stranded(session.node_id, until)
         self._connection_changed(session.node_id)
 
     def _host_lost(self, event: HostLost, now: float) -> None:
         """End the sessions of a host, and give their nodes time to find another."""
         timeout, count = self._heartbeats.timeout_seconds, len(self._view.nodes)
         heard_at = self._hosts.lost(event.host_id, now)
-        until = max(heard_at + GRACE_FACTOR * timeout, now + timeout) + return_seconds(count)
+        until = heard_at + GRACE_FACTOR * timeout + return_seconds(count)
         reason = UnavailableError(f"the connection to manager {event.host_id} was lost")
         stranded = []
         for session in filter(None, map(self._sessions.get, event.session_ids)):
@@ -628,18 +634,22 @@ class DispatcherMachine:
 
     def _send(self, session: Session) -> None:
         """Send a session's next message, if there is one and the connection can take it."""
+        parts = (self._view, self._networks, _Where(self._is_held))
         if isinstance(session, TicketSession):
             # A host takes any number of messages.
-            parts = (self._view, self._networks, self._proxy_drains)
             while session.is_ready and (
                 order := session.next_ticket(*parts) or session.next_message(*parts)
             ):
                 self._out.append(Send(session.id, order))
         elif session.is_ready:
-            message = session.next_message(self._view, self._networks, self._proxy_drains)
+            message = session.next_message(*parts)
             if message is not None:
                 session.is_ready = False
                 self._out.append(Send(session.id, message))
+
+    def _is_held(self, task_id: str) -> bool:
+        """Tell whether a task's stop waits for a drain, which it does in a new session too."""
+        return TaskID(task_id) in self._draining or task_id in self._proxy_drains
 
     # --- information for nodes about themselves and the managers ---
 

@@ -13,6 +13,7 @@ from manager.dispatcher.session import Session
 from manager.store.tables import View
 from proto.assignments import CompleteAssignments, Numbered, Outgoing, SessionInfo
 from proto.connections import TaskRequest
+from proto.errors import RemovedError
 from proto.examination import ExaminationRequest
 from proto.hosting import ANY_MANAGER, Ticket
 from proto.ids import TaskID
@@ -110,7 +111,11 @@ class Feed:
         return self._confirmed
 
     def next_message(self, view: View, directory: NetworkDirectory | None) -> Outgoing | None:
-        """Return the next message; `directory` has the networks of `view`, or is not built yet."""
+        """Return the next message; `directory` has the networks of `view`, or is not built yet.
+
+        Raises:
+            RemovedError: the node is not in this state, which is newer than its registration.
+        """
         session = self._session
         if (info := session.take_info()) is not None or directory is None:
             return info
@@ -120,6 +125,9 @@ class Feed:
             self._waiting.popleft()
         if not self._has_begun:
             return None
+        if session.node_id not in view.nodes:
+            # A snapshot brings a removal without an event, and the leader may be out of reach.
+            raise RemovedError(session.node_id, is_known=True)
         if self.has_stale_networks and (self._wanted or session.has_tasks_to_send):
             self.has_stale_networks = False
             session.networks_changed()

@@ -40,6 +40,9 @@ class Hosts:
         self._nodes: dict[NodeID, dict[NodeID, None]] = {}
         self._advised_at: dict[NodeID, float] = {}
 
+    def __contains__(self, host_id: NodeID) -> bool:
+        return host_id in self._hosts
+
     def heard(self, host_id: NodeID, now: float, timeout: float, *, is_behind: bool) -> None:
         """Record a batch from a host; `timeout` is that of heartbeats."""
         host = self._hosts.setdefault(host_id, _Host(now, now))
