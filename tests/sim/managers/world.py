@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import random
+import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -241,6 +242,8 @@ class World:
         self.cuts: set[tuple[str, str]] = set()
         # Directed: what is sent waits.
         self.stalls: dict[tuple[str, str], list[tuple[Any, ...]]] = {}
+        # Directed: what is sent takes so many seconds longer.
+        self.delays: dict[tuple[str, str], float] = {}
         self._programs = 0
         self._arrivals: dict[tuple[str, str, Any], float] = {}
         # Messages on their way belong to no program.
@@ -300,7 +303,7 @@ class World:
         self, link: tuple[str, str], lane: Any, messages: list[bytes], life: int
     ) -> None:
         key = (*link, lane)
-        now = self.loop.time()
+        now = self.loop.time() + self.delays.get(link, 0.0)
         at = max(now + self.rng.uniform(*LINK_SECONDS), self._arrivals.get(key, 0.0))
         self._arrivals[key] = at
         self.loop.call_at(at, self._deliver, *link, messages, life, context=self._context)
@@ -346,6 +349,7 @@ class World:
     def heal(self) -> None:
         """Mend all links; what was held back arrives."""
         self.cuts.clear()
+        self.delays.clear()
         stalls, self.stalls = self.stalls, {}
         for link, held in stalls.items():
             for lane, messages, life in held:
@@ -385,12 +389,13 @@ def play(seed: int, story: Callable[[World], Awaitable[Any]]) -> Any:
             result = loop.run_until_complete(main())
     finally:
         loop.close()
-    assert errors == []
+    assert errors == [], errors
     return result
 
 
 def _described(context: dict[str, Any]) -> str:
-    return f"{context['message']}: {context.get('exception')!r}"
+    trace = "".join(traceback.format_exception(context.get("exception")))
+    return f"{context['message']}: {trace}"
 
 
 @contextmanager
