@@ -288,7 +288,7 @@ def measure_updates(lab):
 
 
 @contextlib.contextmanager
-def loading(lab, nodes, runs, method="POST", connections=4):
+def loading(lab, nodes, runs, method="POST", connections=16):
     loads = [lab.load(node, "shop.test", connections=connections, method=method) for node in nodes]
     try:
         yield

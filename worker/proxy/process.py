@@ -30,6 +30,8 @@ from worker.runtime import procfs, spawn
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _POLL_SECONDS = 0.005
+# For more backends than these, one query of all is faster.
+_SINGLE_QUERIES_MAX, _ALL = 50, "-1"
 
 
 class Process:
@@ -159,6 +161,8 @@ class Process:
         if not asked:
             return set()
         backends = sorted({backend for backend, _ in asked})
+        if len(backends) > _SINGLE_QUERIES_MAX:
+            backends = [_ALL]
         replies = await self._send([f"show stat {backend} 4 -1" for backend in backends])
         active = {(r.backend, r.server) for text in replies for r in parse_stat(text) if r.active}
         self._draining -= asked - active

@@ -195,8 +195,12 @@ async def test_routes_beyond_the_spare_backends(site):
     pids = site.pids
     await site.serve(["web.1"], web=" ".join(f"{host}:8000" for host in hosts[:-1]))
     assert (site.pids, (await get(hosts[-2])).status) == (pids, 200)
-    await site.serve(["web.1"], web=" ".join(f"{host}:8000" for host in hosts))
-    assert (await get(hosts[-1])).status == 200
+    held = asyncio.create_task(get(hosts[0], "/hold"))
+    await until(lambda: "GET /hold" in site.tasks["web.1"].requests)
+    await site.serve(["web.2"], web=" ".join(f"{host}:8000" for host in hosts))
+    assert ((await get(hosts[-1])).task, await site.proxy.busy()) == ("web.2", {"web.1"})
+    site.tasks["web.1"].release.set()
+    assert (await held).task == "web.1"
 
 
 async def test_next_daemon_adopts_the_process_and_restarts_it_when_it_dies(site):
