@@ -26,7 +26,7 @@ import msgspec
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import PortConfig, TaskStatus
-from proto.routes import with_closed_ports
+from proto.routes import closed_ports, with_closed_ports
 from proto.states import Actor, TaskState, check_transition
 from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
@@ -148,6 +148,7 @@ class TaskMachine:
         self._failure = ""  # The reason why this node stops the task by itself.
         self._pid = self.status.pid
         self._pull_error = pull_error_in(self.status.message)
+        self._closed_ports = tuple(sorted(closed_ports(self.status.message)))
         self._has_remains = False
         self._health: HealthMonitor | None = None
         self.health_results: tuple[HealthResult, ...] = ()
