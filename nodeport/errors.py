@@ -7,6 +7,7 @@ type. Any other failure, such as a broken connection or a bug in the server, bec
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Any, Protocol, cast
 
@@ -110,7 +111,11 @@ def status_of(error: SwarmError) -> tuple[grpc.StatusCode, str, tuple[Metadatum,
 async def abort(context: Aborts, error: SwarmError) -> None:
     """End a call with an error, by raising the exception that gRPC expects."""
     code, message, metadata = status_of(error)
-    await context.abort(code, message, metadata)
+    try:
+        await context.abort(code, message, metadata)
+    except aio.InternalError as failure:
+        # The connection is lost, and gRPC is about to cancel the call. It would log anything else.
+        raise asyncio.CancelledError from failure
 
 
 def error_of(
