@@ -6,7 +6,7 @@ from collections import deque
 
 import msgspec
 
-from manager.dispatcher.assignments import complete_assignments
+from manager.dispatcher.assignments import complete_assignments, is_visible
 from manager.dispatcher.events import Registration
 from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
@@ -173,10 +173,10 @@ class Feed:
         self._has_begun = True
         self._wanted = ticket.networks or self._wanted
         changed = ticket.tasks
-        if ticket.is_complete:
-            # A stop that an earlier leader has released is not taken back.
-            released &= set(map(TaskID, view.tasks.find_ids("node_id", session.node_id)))
-        released.difference_update(changed)
+        # A stop is never taken back, even if a new leader drains its task again.
+        for task_id in tuple(released) if ticket.is_complete else changed:
+            if not is_visible(view.tasks.get(task_id), session.node_id):
+                released.discard(task_id)
         released.update(ticket.stops)
         if ticket.is_complete and self._has_sent_tasks:
             present = complete_assignments(view, session.node_id, self._held)
