@@ -66,7 +66,9 @@ class LeaderSearch:
             if error.leader_address and error.leader_address not in self._tried:
                 self._named = error.leader_address
         elif isinstance(error, RedirectedError):
-            self._named = "" if error.address in self._tried else error.address
+            # Any follower will do, and this node may be unable to reach the one that it has lost.
+            is_avoided = error.address in {*self._tried, self._doubtful}
+            self._named = "" if is_avoided else error.address
         elif isinstance(error, UnavailableError):
             self._remotes.observe(peer.address, is_good=False)
 
