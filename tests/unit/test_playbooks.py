@@ -55,7 +55,7 @@ def test_the_firewall_knows_the_ports_and_links_of_the_daemon():
     """The playbooks cannot import them."""
     known = yaml.load((COMMON / "vars/main.yml").read_text(), yaml.BaseLoader)
     own = Instance()
-    assert known["common_links"] == [own.bridge, own.mesh_link, *own.tunnel_links]
+    assert known["common_links"] == [own.bridge, own.mesh_link, *own.tunnel_links, *own.proxy_links]
     assert known["common_node_ports"] == [
         f"{MANAGER_PORT}-{MANAGER_PORT + 1}/tcp",
         f"{own.data_path_port}-{max(tunnel_ports(own.data_path_port))}/udp",
