@@ -115,16 +115,21 @@ class LeaderClient:
         """
         search = LeaderSearch(self._remotes, self._rng)
         reason = "this node has no manager addresses"
+        reasons: dict[str, str] = {}
+        named = ""
         while (peer := search.next()) is not None:
             try:
                 reply = await self._ask(peer, method, request, timeout)
             except UnavailableError as error:
                 search.failed(peer, error)
-                reason = f"{peer.address}: {error.message}"
+                reason = reasons[peer.address] = f"{peer.address}: {error.message}"
+                if isinstance(error, NotLeaderError):
+                    named = error.leader_address or named
                 continue
             self._remotes.observe(peer.address, is_good=True)
             return reply
-        raise UnavailableError(f"no manager responded as leader ({reason})")
+        # If the others have named a leader, the cause is why that one has not answered.
+        raise UnavailableError(f"no manager responded as leader ({reasons.get(named, reason)})")
 
     async def renew(self, csr_pem: bytes) -> tuple[bytes, bytes]:
         """Renew this node's certificate; return it with its chain, and the roots to trust.

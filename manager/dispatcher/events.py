@@ -340,6 +340,7 @@ class Open(msgspec.Struct, frozen=True):
 
     call: CallID
     info: SessionInfo
+    host_id: NodeID = NodeID("")
 
 
 class Confirm(msgspec.Struct, frozen=True):

@@ -814,8 +814,9 @@ class Subscribers:
 def _log(instruction: Instruction) -> None:  # noqa: C901 -- one case for each
     """Log the instructions that matter to an operator."""
     match instruction:
-        case Open(info=info):
-            log.info("node_registered", node_id=info.node.id, session_id=info.session_id)
+        case Open(info=info, host_id=host_id):
+            through = {"through": host_id} if host_id else {}
+            log.info("node_registered", node_id=info.node.id, session_id=info.session_id, **through)
         case Close(session_id=session_id, node_id=node_id, reason=reason):
             log.info("session_ended", node_id=node_id, session_id=session_id, reason=reason.message)
         case StoreWrite(write=NodeFailures(node_ids=node_ids, reason=reason)):

@@ -573,7 +573,7 @@ class DispatcherMachine:
         is_moved = older is not None and self._is_excused(older, now)
         if instance and instance == registration.instance and not is_moved:
             self._note_gap(node.id, before, now)  # The same program was silent, not restarted.
-        self._out.append(Open(call, session.info))
+        self._out.append(Open(call, session.info, registration.host_id))
         self._connection_changed(node.id)
 
     def _close(self, session: Session, reason: SwarmError) -> None:

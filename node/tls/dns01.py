@@ -17,6 +17,7 @@ import dns.rdatatype
 import dns.tsig
 import dns.update
 
+from proto import linux
 from proto.address import split_port
 from proto.errors import ProviderError, reason_of
 from proto.issuer import HOOK_OUTPUT
@@ -94,7 +95,7 @@ def _update(settings: DnsSettings, name: dns.name.Name, value: str, *, is_presen
 
 def _run_hook(hook: str, *arguments: str) -> None:
     # The output goes to a file, since a process that the hook leaves behind would hold a pipe.
-    with os.fdopen(os.memfd_create("hook"), "w+b") as output:
+    with os.fdopen(linux.memfd_create("hook"), "w+b") as output:
         try:
             status = Path(hook).stat()
             if status.st_uid != os.geteuid() or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):

@@ -18,6 +18,7 @@ import msgspec
 
 from node.tls.acmeclient import do_job
 from node.tls.messages import Job, Message, Ordered
+from proto import linux
 
 
 def _read_input(lines: queue.SimpleQueue[bytes]) -> None:
@@ -32,7 +33,7 @@ def _trust(ca_pem: str) -> None:
     paths = ssl.get_default_verify_paths()
     path = paths.cafile or paths.capath
     if ca_pem:
-        descriptor = os.memfd_create("ca")
+        descriptor = linux.memfd_create("ca")
         os.write(descriptor, ca_pem.encode())
         path = f"/proc/self/fd/{descriptor}"
     if path:

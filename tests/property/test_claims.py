@@ -177,9 +177,8 @@ def test_what_is_nested_too_deeply_is_a_refusal():
     nested = b"\x91" * 100_000 + b"\xc0"
 
     def with_another_item(value):
-        data = msgspec.msgpack.encode(value)
-        assert 0x90 <= data[0] < 0x9F, "an array of less than 15 items"
-        return bytes([data[0] + 1]) + data[1:] + nested
+        items = msgspec.msgpack.decode(msgspec.msgpack.encode(value))
+        return msgspec.msgpack.encode([*items, msgspec.Raw(nested)])
 
     description = with_another_item(NodeDescription())
     records = b"\x91" + with_another_item(LogRecord(0, "stdout", b""))

@@ -39,6 +39,7 @@ OF_WORKERS = {
     "/swarm.v1.CA/Renew",
     "/swarm.v1.Logs/Publish",
     "/swarm.v1.Relay/Connect",
+    "/swarm.v1.Relay/Detour",
 }
 BOTH = {MANAGER_ROLE, WORKER_ROLE}
 
