@@ -10,6 +10,7 @@ import structlog
 
 from manager.store import Store, Transaction
 from manager.store.levels import holding_back
+from proto.errors import ResourceExhaustedError, UnavailableError
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
 
@@ -31,5 +32,8 @@ async def raise_level(store: Store, has_session: Callable[[NodeID], bool]) -> No
 
     while store.view().feature_level < FEATURE_LEVEL:
         await asyncio.sleep(LOOK_SECONDS)
-        if await store.update_without_barrier(change):
-            log.info("feature_level_raised", feature_level=store.view().feature_level)
+        try:
+            if await store.update_without_barrier(change):
+                log.info("feature_level_raised", feature_level=store.view().feature_level)
+        except (ResourceExhaustedError, UnavailableError) as error:
+            log.warning("feature_level_not_raised", reason=error.message)
