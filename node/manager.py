@@ -40,6 +40,7 @@ from manager.orchestrator.errorwatch import watch_error_rates
 from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.scaler import Autoscaler
+from manager.orchestrator.standby import Standby
 from manager.store import Transaction
 from manager.store.imagecopies import awaited_images, staying_managers
 from node.identity import Identity
@@ -154,6 +155,7 @@ class Manager:
         # Connects clients with other nodes; None while there are none.
         self.connector: Connector | None = None
         self.latencies = TaskLatencies()
+        self._standby = Standby(self.store)
         self.authority = CertificateAuthority(
             self.store, clock, rng, credentials=credentials.source
         )
@@ -195,7 +197,7 @@ class Manager:
         if term:
             self._lead()
         elif not self.is_alone:
-            self._follow()
+            self._stand_by()
         self._supervisor.start("leadership", lambda: self._follow_leadership(term))
         self._supervisor.start("self", self._follow_self)
 
@@ -247,7 +249,12 @@ class Manager:
             if term:
                 self._lead()
             elif not self.is_alone:
-                self._follow()
+                await self._supervisor.stop("standby")
+                self._stand_by()
+
+    def _stand_by(self) -> None:
+        self._follow()
+        self._supervisor.start("standby", self._standby.run)
 
     def _lead(self) -> None:
         orchestrator = Orchestrator(
@@ -256,6 +263,7 @@ class Manager:
             rng=self._rng,
             latencies=self.latencies,
             has_session=self.dispatcher.has_session,
+            standby=self._standby,
         )
         roles = RoleManager(self.store, self.raft, self._clock)
         loops: Mapping[str, Callable[[], Awaitable[None]]] = {

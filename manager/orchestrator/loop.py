@@ -38,6 +38,7 @@ from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.scheduled import has_due_run, next_run, write_runs
+from manager.orchestrator.standby import COUNTED_MAX, Standby, count_usage
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import (
     delete_unused_specs,
@@ -48,7 +49,7 @@ from manager.orchestrator.storing import (
 )
 from manager.orchestrator.times import ClockWatch, Times
 from manager.store.history import unused_specs
-from manager.store.occupancy import most_important_first, needs_in, priority_in, residents_in
+from manager.store.occupancy import most_important_first, priority_in, residents_in
 from manager.store.store import Store
 from manager.store.tables import View
 from manager.store.watch import Change, Event, Resync, Watch
@@ -88,8 +89,6 @@ PROPOSED_MAX = 64
 CHECKED_MAX = 50
 # From so many tasks on, a service's slots are kept from pass to pass (`kept.py`).
 KEPT_TASKS_MIN = 1000
-# How many tasks are counted or divided between two turns of other asyncio tasks.
-COUNTED_MAX = 2000
 
 
 class _Large(msgspec.Struct):
@@ -110,8 +109,10 @@ class Orchestrator:
         rng: random.Random,
         latencies: TaskLatencies | None = None,
         has_session: Callable[[NodeID], bool] = lambda _: True,
+        standby: Standby | None = None,
     ) -> None:
         """Work on `store`; `rng` draws the IDs of tasks, `has_session` asks the dispatcher."""
+        self._standby = standby
         self._heard = HeardNodes(has_session)
         self._latencies = latencies or TaskLatencies()
         self._store = store
@@ -204,13 +205,10 @@ class Orchestrator:
         """
         watch.drain()
         view = self._store.view()
-        usage = Usage((), lambda task: needs_in(self._store.head(), task))
+        usage = self._standby.take() if self._standby is not None else None
         later: list[Event] = []
-        for number, task in enumerate(view.tasks, 1):
-            usage.apply(None, task)
-            if not number % COUNTED_MAX:
-                await self._take_turns()
-                later += watch.drain()
+        if usage is None:
+            usage, later = await count_usage(self._store, watch, self._take_turns, COUNTED_MAX)
         self._usage = usage
         self._large.clear()
         self._global = {
