@@ -60,6 +60,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 RETRY_SECONDS = 0.05
 """How soon a host tries the uplink again; the pause doubles while the leader stays the same."""
 RETRY_SECONDS_MAX = 1.0
+BUILT_MAX = 16
+"""Messages for nodes in one turn of the event loop. Thousands at once would take seconds."""
 BATCH_MAX = 100
 """How many messages one batch has. The leader handles a batch without a break."""
 BATCH_PAUSE_SECONDS = 0.005
@@ -114,6 +116,7 @@ class SessionHost:
         self._keys = itertools.count(1)
         self._has_sessions = asyncio.Event()
         self._standing = Standing()
+        self._building = asyncio.Semaphore(BUILT_MAX)
         self._is_adrift = False
         # What is to be sent, in its order; None without an uplink.
         self._outbox: dict[Hashable, FromHost] | None = None
@@ -216,6 +219,11 @@ class SessionHost:
         if not self._sessions:
             self._has_sessions.clear()
         self.post(Left(session.key, is_goodbye))
+
+    async def take_turn(self) -> None:
+        """Wait until a session may build a message, so that the log is served in between."""
+        await self._building.acquire()
+        asyncio.get_running_loop().call_soon(self._building.release)
 
     def next_message(self, session: HostedSession, feed: Feed) -> Outgoing | None:
         """Return a session's next message; it is woken when a newer state may bring one."""

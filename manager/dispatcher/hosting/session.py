@@ -39,6 +39,9 @@ class Host(Protocol):
     def remove(self, session: HostedSession, *, is_goodbye: bool) -> None:
         """Forget a session."""
 
+    async def take_turn(self) -> None:
+        """Wait until a session may build a message."""
+
     def next_message(self, session: HostedSession, feed: Feed) -> Outgoing | None:
         """Return a session's next message."""
 
@@ -78,6 +81,7 @@ class HostedSession:
             SwarmError: the reason why the session ended.
         """
         while True:
+            await self._host.take_turn()
             feed = await self.opened()
             self._changed.clear()
             message = self._host.next_message(self, feed)
