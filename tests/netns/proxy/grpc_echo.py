@@ -6,7 +6,6 @@ This is a program, because gRPC's threads in the test process may be in another 
 import concurrent.futures
 import queue
 import sys
-import time
 
 import grpc
 
@@ -39,13 +38,14 @@ def main():
     server = grpc.server(concurrent.futures.ThreadPoolExecutor(2), [handler])
     server.add_insecure_port("127.2.0.1:8000")
     server.start()
+    # The proxy starts only now: if it found the port closed, it would refuse the call.
+    sys.stdout.write("listening\n")
+    sys.stdout.flush()
+    sys.stdin.read()
     credentials = grpc.ssl_channel_credentials(sys.argv[1].encode())
     options = [("grpc.ssl_target_name_override", "rpc.test")]
-    deadline = time.monotonic() + 60
     with grpc.secure_channel("127.0.0.1:443", credentials, options) as channel:
-        # HAProxy may have found the port closed before the server started.
-        while (words := call(channel)) == ["UNAVAILABLE"] and time.monotonic() < deadline:
-            time.sleep(0.05)
+        words = call(channel)
     sys.stdout.write(" ".join(words) + "\n")
     server.stop(None)
 

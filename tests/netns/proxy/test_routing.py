@@ -282,14 +282,17 @@ async def test_grpc_stream_in_both_directions(either):
     """Messages alternate, and the status arrives in trailers."""
     either.certificates = [certificate("rpc.test")]
     server = Server(task_id="rpc.1", address="127.2.0.1", port=8000)
-    await either.serve([server], rpc="rpc.test:8000,protocol=grpc")
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         Path(__file__).with_name("grpc_echo.py"),
         either.certificates[0].chain_pem,
+        stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         env={},
     )
+    assert await process.stdout.readline() == b"listening\n"
+    await either.serve([server], rpc="rpc.test:8000,protocol=grpc")
+    process.stdin.close()
     assert (await process.communicate())[0] == b"ONE TWO NOT_FOUND\n"
 
 
