@@ -92,4 +92,4 @@ async def test_the_orchestrator_places_tasks_without_counting(following, monkeyp
     await settle()
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
-    assert sorted(one.node_id for one in store.view().tasks.find("service_id", "db")) == ["", "n1"]
+    assert sorted(row.node_id for row in store.view().tasks.find("service_id", "db")) == ["", "n1"]
