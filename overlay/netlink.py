@@ -11,6 +11,7 @@ import os
 import socket
 import struct
 import sys
+import threading
 from collections.abc import Sequence
 from types import TracebackType
 from typing import Self
@@ -35,6 +36,9 @@ _PACKET_BYTES_MAX, _SO_SNDBUFFORCE = 100_000, 32
 _DUMP_ATTEMPTS_MAX = 5
 _ANSWER_SECONDS_MAX = 10.0
 
+OPENING = threading.Lock()
+"""Held while a netlink socket is opened, so that `overlay.nftsocket` can recognize its own."""
+
 
 class NetlinkError(OSError):
     """The kernel refused a request; `position` is its place in the batch."""
@@ -48,9 +52,10 @@ class NetlinkSocket:
     """A socket in the network namespace of the thread that made it. Not for concurrent use."""
 
     def __init__(self, protocol: int = socket.NETLINK_ROUTE) -> None:
-        self._socket = socket.socket(
-            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol
-        )
+        with OPENING:
+            self._socket = socket.socket(
+                socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol
+            )
         self._sequence = 0
         self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)
         self._socket.setsockopt(_SOL_NETLINK, _NETLINK_EXT_ACK, 1)

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import os
-import socket
 import subprocess
 import threading
 import time
@@ -21,6 +19,7 @@ import msgspec
 import structlog
 
 from disk import jobthread
+from overlay.nftsocket import LowDescriptors
 from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError, reason_of
 from proto.linux import trim_heap
@@ -30,84 +29,12 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 _LIBRARY = "libnftables.so.1"
 _OUTPUT_JSON = 1 << 4
 _PROGRAM_SECONDS_MAX = 30
-
-
-_SELECT_MAX = 1024
-"""The library waits for the kernel by select(2). With a descriptor from this number on, the C
-library ends the whole program."""
-_KEPT_MAX = 32
-"""How many lower descriptors are kept for contexts: more are never open at the same time."""
-_TRIES = 8
 _LISTINGS_MAX = 10
 """How often something is listed at most until `is_torn` is false: one repetition is usual."""
 _CLOSING_SECONDS = 0.05
 _TRIM_SECONDS = 0.25
 _CLOCK = SystemClock()
-
-
-class _LowDescriptors:
-    """Keeps some low descriptors, so that a context gets one however many connections there are.
-
-    The kernel gives each new file the lowest free number. So one of those kept is closed just
-    before a context opens its socket. If a thread of another library is faster, it is tried again.
-    """
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._kept: list[int] = []
-
-    def new_context(self, library: ctypes.CDLL) -> int | None:
-        """Make a context; None if the library cannot.
-
-        Raises:
-            RuntimeFailedError: there is no low descriptor left.
-        """
-        with self._lock:
-            self._fill()
-            for _ in range(_TRIES):
-                if self._kept:
-                    os.close(self._kept.pop())
-                lowest = _lowest_free()
-                if lowest >= _SELECT_MAX:
-                    break
-                context: int | None = library.nft_ctx_new(0)
-                if not context or _lowest_free() < _SELECT_MAX or _is_netlink(lowest):
-                    return context
-                library.nft_ctx_free(context)
-        raise RuntimeFailedError(
-            "the daemon has too many open files to change the node's rules: close connections to it"
-        )
-
-    def free_context(self, library: ctypes.CDLL, context: int) -> None:
-        """Free a context, and keep its descriptor."""
-        with self._lock:
-            library.nft_ctx_free(context)
-            self._fill()
-
-    def _fill(self) -> None:
-        while len(self._kept) < _KEPT_MAX:
-            descriptor = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-            if descriptor >= _SELECT_MAX:
-                os.close(descriptor)
-                return
-            self._kept.append(descriptor)
-
-
-_LOW = _LowDescriptors()
-
-
-def _lowest_free() -> int:
-    descriptor = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-    os.close(descriptor)
-    return descriptor
-
-
-def _is_netlink(descriptor: int) -> bool:
-    try:
-        with socket.socket(fileno=os.dup(descriptor)) as copy:
-            return copy.family == socket.AF_NETLINK
-    except OSError:
-        return False
+_LOW = LowDescriptors()
 
 
 class NftError(RuntimeFailedError):
