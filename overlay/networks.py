@@ -39,7 +39,7 @@ from overlay.state import NetworkState
 from overlay.tunnel import Tunnel
 from proto.clock import SystemClock
 from proto.errors import InvalidError, RuntimeFailedError, SwarmError, UnavailableError, reason_of
-from proto.examination import NetworkExamination, NetworkReports
+from proto.examination import NetworkExamination, NetworkReport, NetworkReports
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networks import MeshPort, NetworkPlace, NetworkUpdate
 
@@ -197,18 +197,26 @@ class OverlayNetworks(Overlays):
         finally:
             os.close(own_home)
         answered = frozenset(heard.answered)
-        return NetworkReports(
-            tuple(
-                one.report(
-                    known[key],
-                    receptions(ways[key].peers, heard.probes.get(key, ()), answered)
-                    if key in ways
-                    else (),
-                )
-                for key, one in inspections.items()
-            ),
-            SystemClock().wall(),
-        )
+        reports = [
+            one.report(
+                known[key],
+                receptions(ways[key].peers, heard.probes.get(key, ()), answered)
+                if key in ways
+                else (),
+            )
+            for key, one in inspections.items()
+            if key not in heard.failed
+        ]
+        if heard.failed:
+            reports += await self._reports_of_failed(heard.failed)
+        return NetworkReports(tuple(reports), SystemClock().wall())
+
+    async def _reports_of_failed(self, failed: dict[NetworkID, str]) -> list[NetworkReport]:
+        """Report why networks could not be tested, except those that have left this node."""
+        async with self._lock:
+            fabric = self._started()
+            left = await self._kernel("inspect overlay networks", lambda: fabric.inspect(failed))
+        return [NetworkReport(network_id=key, problem=failed[key]) for key in left]
 
     @override
     async def outlook(self, container_id: ContainerID) -> Outlook | None:

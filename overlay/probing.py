@@ -34,6 +34,7 @@ from overlay.probes import (
     write_probe,
 )
 from proto.clock import Clock, SystemClock
+from proto.errors import reason_of
 from proto.examination import NetworkExamination
 from proto.ids import NetworkID, NodeID
 
@@ -71,10 +72,22 @@ class Way(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Heard(msgspec.Struct):
-    """What a node has received during a test: the probes of each network, and answers to pings."""
+    """What a node has received during a test: the probes of each network, and answers to pings.
+
+    `failed` has the kernel's error for each network whose test could not be completed.
+    """
 
     probes: dict[NetworkID, list[ReceivedProbe]] = msgspec.field(default_factory=dict)
     answered: set[NodeID] = msgspec.field(default_factory=set)
+    failed: dict[NetworkID, str] = msgspec.field(default_factory=dict)
+
+    @contextlib.contextmanager
+    def testing(self, network_id: NetworkID) -> Iterator[None]:
+        """Record an error as that of one network, which may be removed during the test."""
+        try:
+            yield
+        except OSError as error:
+            self.failed.setdefault(network_id, reason_of(error))
 
 
 def probe(
@@ -94,17 +107,17 @@ def probe(
         home: descriptor of the node's own network namespace.
 
     Raises:
-        OSError: the kernel refused.
+        OSError: the kernel refused the sockets for pings.
     """
     heard = Heard()
     clock = SystemClock()
     text = f"swarm ping {examination.id}".encode()
     with contextlib.ExitStack() as stack:
         pinger = stack.enter_context(opened_pinger(home, nodes, text))
-        links = {
-            network_id: stack.enter_context(_opened_link(way, examination.id, home))
-            for network_id, way in ways.items()
-        }
+        links = {}
+        for network_id, way in ways.items():
+            with heard.testing(network_id):
+                links[network_id] = stack.enter_context(_opened_link(way, examination.id, home))
         poll = select.poll()
         networks = {link.fileno(): network_id for network_id, link in links.items()}
         for descriptor in (*networks, *pinger.descriptors()):
@@ -113,14 +126,16 @@ def probe(
         for until in (*SEND_AT_SECONDS[1:], PROBING_SECONDS):
             pinger.send()
             for network_id, link in links.items():
-                _send(link, examination, own, ways[network_id])
+                with heard.testing(network_id):
+                    _send(link, examination, own, ways[network_id])
             for descriptor in ready_until(poll, begun + until, clock):
                 if descriptor not in networks:
                     heard.answered |= pinger.receive(descriptor)
                     continue
                 network_id = networks[descriptor]
-                found = _received(links[network_id], examination.id, own)
-                heard.probes.setdefault(network_id, []).extend(found)
+                with heard.testing(network_id):
+                    found = _received(links[network_id], examination.id, own)
+                    heard.probes.setdefault(network_id, []).extend(found)
     return heard
 
 
