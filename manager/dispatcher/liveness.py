@@ -10,6 +10,7 @@ for a node.
 from __future__ import annotations
 
 import random
+import zlib
 
 import msgspec
 
@@ -55,6 +56,12 @@ class HeartbeatSettings(msgspec.Struct, frozen=True):
         """
         per_second = max(REGISTRATIONS_PER_SECOND, 6 / self.timeout_seconds)
         return Rate(burst=REGISTRATIONS_BURST, per_second=per_second)
+
+    def of_node(self, node_id: NodeID) -> float:
+        """Return a node's period. Every leader finds the same, and so need not tell the node."""
+        return self.period_seconds * (
+            1 - JITTER + 2 * JITTER * zlib.crc32(node_id.encode()) / 2**32
+        )
 
     def drawn(self, rng: random.Random) -> float:
         """Draw the period for one node, so that the heartbeats of all nodes are spread out."""

@@ -159,7 +159,7 @@ class Dispatcher:
         Args:
             store: the state of the cluster.
             clock: the monotonic time is for timeouts, the wall-clock time for the store.
-            rng: draws the periods of heartbeats and the IDs of sessions.
+            rng: draws the IDs of sessions.
             managers: returns the managers with their addresses, for the nodes.
             renewing: returns the nodes that have to renew their certificates now.
             unreachable: returns the managers with which the replicated log has no connection.

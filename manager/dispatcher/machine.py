@@ -180,7 +180,7 @@ class DispatcherMachine:
         Args:
             facts: the facts about the cluster.
             now: seconds, monotonic.
-            rng: draws the periods of heartbeats and the IDs of sessions.
+            rng: draws the IDs of sessions.
             networks: those of the state before the first `StoreChanged`, if they are read already.
         """
         self._rng = rng
@@ -556,7 +556,7 @@ class DispatcherMachine:
         info = SessionInfo(
             session_id=new_id(self._rng),
             node=node,
-            heartbeat_seconds=self._heartbeats.drawn(self._rng),
+            heartbeat_seconds=self._heartbeats.of_node(node.id),
         )
         session = (TicketSession if registration.host_id else Session)(registration, info)
         self._first_expiry = min(self._first_expiry, registration.certificate_until)
@@ -910,7 +910,7 @@ class DispatcherMachine:
             self._detector.set_timeout(heartbeats.timeout_seconds, now)
             self._registrations = Allowance(heartbeats.registrations())
             for session in self._sessions.values():
-                session.heartbeat_seconds = heartbeats.drawn(self._rng)
+                session.heartbeat_seconds = heartbeats.of_node(session.node_id)
                 session.heard_at = now  # The rest of a longer period is no delay.
             self._last_heard.clear()
         self._review(now)

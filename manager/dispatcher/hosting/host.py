@@ -350,7 +350,8 @@ class SessionHost:
                 self._close_all("this manager has no connection to a leader, or is behind it")
 
     def _advise(self) -> None:
-        is_adrift = not self._is_current()
+        view = self._store.view()
+        is_adrift = self._standing.is_adrift(view.version, len(view.nodes), self.clock.monotonic())
         if is_adrift == self._is_adrift:
             return
         self._is_adrift = is_adrift

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections import deque
 
-from proto.spread import return_seconds
+from proto.spread import return_seconds, spread_seconds
 
 PING_SECONDS_MAX = 0.5
 ADRIFT_SECONDS = 2.0
-"""A host that has not had the leader's state of this long ago advises its nodes to move."""
+"""A host that has not had the leader's state of this long ago takes no further nodes."""
+ADVICE_SPREAD_SHARE = 0.25
+"""It advises its nodes to move after that time and this share of the time over which they spread.
+Advising thousands of nodes, and withdrawing it, would put a busy host further behind."""
 GIVE_UP_SECONDS = 10.0
 """After this time, and the time that the nodes need to move, it closes its sessions."""
 _PROGRESS_MAX = 64
@@ -36,6 +39,11 @@ class Standing:
         while self._progress and self._progress[0][1] <= own_version:
             self._current_at = self._progress.popleft()[0]
         return now - self._current_at < ADRIFT_SECONDS
+
+    def is_adrift(self, own_version: int, node_count: int, now: float) -> bool:
+        """Tell whether the host advises its nodes to move."""
+        seconds = ADRIFT_SECONDS + ADVICE_SPREAD_SHARE * spread_seconds(node_count)
+        return not self.is_current(own_version, now) and now - self._current_at >= seconds
 
     def is_hopeless(self, node_count: int, now: float) -> bool:
         """Tell whether it has not been current for so long that it closes its sessions."""

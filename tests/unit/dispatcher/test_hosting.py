@@ -10,6 +10,7 @@ from manager.dispatcher.events import HostHeard, HostLost, Registration
 from manager.dispatcher.hosting import hosts, standing
 from manager.dispatcher.hosting.feed import WAITING_MAX, Feed
 from manager.dispatcher.hosting.tickets import TicketSession
+from manager.dispatcher.liveness import JITTER, HeartbeatSettings
 from manager.dispatcher.networks import NetworkDirectory
 from manager.store.transaction import Transaction
 from proto.assignments import AssignmentChanges, CompleteAssignments, Numbered, SessionInfo
@@ -18,7 +19,7 @@ from proto.hosting import ANY_MANAGER, Greeting, Ticket
 from proto.networks import NetworkUpdate
 from proto.objects import Network, Node, NodeDescription, NodeState, Task, TaskStatus
 from proto.resuming import fingerprint
-from proto.spread import return_seconds
+from proto.spread import return_seconds, spread_seconds
 from proto.states import TaskState
 from tests.unit.dispatcher.driver import Driver
 from tests.unit.dispatcher.test_networks import RUNNING, view_of
@@ -300,3 +301,22 @@ def test_a_session_that_opens_after_its_host_was_lost_gets_the_time_to_move():
         driver.pass_time(seconds)
         driver.store_all()
         assert driver.view.nodes.get("n1").status.state is state
+
+
+@pytest.mark.parametrize(("nodes", "seconds"), [(5, 2.0), (1_000, 4.56), (5_000, 14.8)])
+def test_a_host_of_many_nodes_advises_them_to_move_later(nodes, seconds):
+    """They still have their turn before the leader stops waiting for them."""
+    state = standing.Standing()
+    state.heard(10, 100.0)
+    assert not state.is_adrift(10, nodes, 100.0 + seconds - 0.01)
+    assert state.is_adrift(10, nodes, 100.0 + seconds + 0.01)
+    assert seconds + spread_seconds(nodes) <= standing.ADRIFT_SECONDS + return_seconds(nodes)
+
+
+def test_every_leader_gives_a_node_the_same_heartbeat_period():
+    """The periods of different nodes still cover the whole range."""
+    periods = [HeartbeatSettings().of_node(f"node{number}") for number in range(1_000)]
+    assert periods == [HeartbeatSettings().of_node(f"node{number}") for number in range(1_000)]
+    shares = [period / HeartbeatSettings().period_seconds - 1 for period in periods]
+    assert -JITTER <= min(shares) < -0.9 * JITTER
+    assert 0.9 * JITTER < max(shares) <= JITTER
