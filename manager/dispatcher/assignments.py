@@ -11,7 +11,7 @@ them.
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 
 import msgspec
@@ -85,6 +85,17 @@ def republished(change: Change) -> ServiceID | None:
     if isinstance(old, Service) and isinstance(new, Service):
         return new.id if old.endpoint.ports != new.endpoint.ports else None
     return None
+
+
+def changed_assignments(view: View, changes: Iterable[Change]) -> Iterator[tuple[NodeID, TaskID]]:
+    """Yield the tasks that have to be sent again after changes of the store, with their nodes."""
+    for change in changes:
+        if isinstance(change.new or change.old, Task):
+            yield from touched_nodes(change)
+        elif (service_id := republished(change)) is not None:
+            for task in view.tasks.find("service_id", service_id):
+                if is_visible(task, task.node_id):
+                    yield task.node_id, task.id
 
 
 def complete_assignments(

@@ -82,7 +82,7 @@ ANSWER_SECONDS_WITH_OTHERS = 1.0
 """How long a manager may take to answer a ping if there are others. The node then has another
 session before the leader misses its third heartbeat."""
 MOVE_SECONDS_MAX = 2.0
-"""How long a move waits for a manager; the node takes no orders meanwhile."""
+"""How long a move waits for a manager in a small cluster; the node takes no orders meanwhile."""
 MOVE_PAUSE_SECONDS = 0.5
 
 RARER_FACTOR_MIN = 2.5
@@ -257,8 +257,7 @@ class DispatcherClient:
             insists = peer in redirecting
             if insists:
                 redirecting.clear()
-            # To give up costs more in a large cluster: the next turn is far away.
-            seconds = min(max(self._register_seconds, self._spread_seconds), REGISTER_SECONDS_MAX)
+            seconds = self._timeout(self._register_seconds)
             try:
                 return await self._open(peer, description, timeout=seconds, insists=insists)
             except TimeoutError:
@@ -273,6 +272,10 @@ class DispatcherClient:
                     redirecting.append(peer)
                 reason = f"{peer.address}: {error.message}"
         raise UnavailableError(f"no manager accepts this node ({reason})")
+
+    def _timeout(self, seconds: float) -> float:
+        """Lengthen the time for opening a session in a large cluster: the next turn is far away."""
+        return min(max(seconds, self._spread_seconds), REGISTER_SECONDS_MAX)
 
     async def _open(
         self,
@@ -343,8 +346,9 @@ class DispatcherClient:
     async def _try_move(self, session: _ClientSession, peer: ManagerPeer) -> bool:
         async with self._opening:
             try:
+                # The leader ends the present session even if this node has given up on the new one.
                 self._moved = await self._opened(
-                    peer, self._describe(), timeout=MOVE_SECONDS_MAX, insists=True
+                    peer, self._describe(), timeout=self._timeout(MOVE_SECONDS_MAX), insists=True
                 )
             except (TimeoutError, SwarmError) as error:
                 log.debug("session_not_moved", address=peer.address, reason=reason_of(error))

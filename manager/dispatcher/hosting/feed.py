@@ -18,6 +18,7 @@ from proto.examination import ExaminationRequest
 from proto.hosting import ANY_MANAGER, Ticket
 from proto.ids import TaskID
 from proto.resuming import changes_since, fingerprint
+from proto.states import TaskState
 
 WAITING_MAX = 10_000
 """How many tickets and requests may wait for a host that is behind; then the session ends."""
@@ -53,6 +54,8 @@ class Feed:
         self._waiting: deque[Order] = deque()
         self._held = _Undrained()
         self._sent = dict(registration.greeting.tasks)
+        # The tasks that have changed in the host's state since they were sent.
+        self._unsent: set[TaskID] = set()
         self._directory: NetworkDirectory | None = None
         self._has_begun = self._has_sent_tasks = False
         # The leader's number for networks that are yet to be sent; then that with the host's own.
@@ -85,6 +88,10 @@ class Feed:
         """Queue a ticket or a request; return False if too many wait."""
         self._waiting.append(order)
         return len(self._waiting) <= WAITING_MAX
+
+    def task_changed(self, task_id: TaskID) -> None:
+        """Record a change in the host's state; it is sent only when a ticket asks for it."""
+        self._unsent.add(task_id)
 
     def uplink_lost(self) -> None:
         """Forget the leader's numbers and requests; the next uplink's first ticket is complete."""
@@ -136,7 +143,7 @@ class Feed:
             self._awaited.append((session.networks_version, self._wanted))
             self._wanted = 0
         if isinstance(message, Numbered):
-            self._note_sent(message)
+            self._note_sent(message, view)
         return message
 
     def _update_info(self) -> None:
@@ -178,22 +185,39 @@ class Feed:
             if not is_visible(view.tasks.get(task_id), session.node_id):
                 released.discard(task_id)
         released.update(ticket.stops)
-        if ticket.is_complete and self._has_sent_tasks:
+        if ticket.is_complete and self._has_sent_tasks and self._unsent:
             present = complete_assignments(view, session.node_id, self._held)
             changes = changes_since(self._sent, present)
             changed = (*(assignment.task.id for assignment in changes.updated), *changes.removed)
+            self._unsent = {*changed, *(i for i in self._unsent if self._is_held_back(i, view))}
         for task_id in changed:
             session.task_changed(task_id)
         if changed:
             session.release()
 
-    def _note_sent(self, message: Numbered) -> None:
+    def _is_held_back(self, task_id: TaskID, view: View) -> bool:
+        """Tell whether a task is to stop, but is sent as running until it is drained."""
+        task = view.tasks.get(task_id)
+        return (
+            task is not None
+            and task.status.state is TaskState.RUNNING
+            and task.desired_state is not TaskState.RUNNING
+            and task_id in self._held
+        )
+
+    def _note_sent(self, message: Numbered, view: View) -> None:
         self._has_sent_tasks = True
         content = message.content
         if isinstance(content, CompleteAssignments):
-            self._sent, updated = {}, content.assignments
+            self._sent, self._unsent, updated = {}, set(), content.assignments
         else:
             updated = content.updated
             for task_id in content.removed:
                 self._sent.pop(task_id, None)
+                self._unsent.discard(task_id)
+        for told in (assignment.task for assignment in updated):
+            if told.desired_state is TaskState.RUNNING and self._is_held_back(told.id, view):
+                self._unsent.add(told.id)
+            else:
+                self._unsent.discard(told.id)
         self._sent |= {assignment.task.id: fingerprint(assignment) for assignment in updated}

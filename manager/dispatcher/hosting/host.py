@@ -10,6 +10,7 @@ from typing import Protocol
 
 import structlog
 
+from manager.dispatcher.assignments import changed_assignments
 from manager.dispatcher.descriptions import accepted
 from manager.dispatcher.events import Registration
 from manager.dispatcher.hosting.feed import Feed
@@ -399,6 +400,9 @@ class SessionHost:
         for node_id in directory.apply(view, watched) & self._of_node.keys() if watched else ():
             if (feed := self._of_node[node_id].feed) is not None:
                 feed.has_stale_networks = True
+        for node_id, task_id in changed_assignments(view, watched):
+            if (session := self._of_node.get(node_id)) is not None and session.feed is not None:
+                session.feed.task_changed(task_id)
         for change in watched:
             if change.new is None and isinstance(change.old, Node):
                 session = self._of_node.get(change.old.id)

@@ -14,8 +14,9 @@ SILENCE_SECONDS_MAX = 1.5
 """A host is silent after half the timeout of heartbeats, or after this time."""
 RECOVERY_SECONDS = 1.0
 """How long a host that was silent may take to pass on the heartbeats that have waited."""
-SETTLE_SECONDS = 3.0
-"""A host gets other hosts' nodes only after this time, in which it registers its own again."""
+SETTLE_SECONDS, SETTLE_SPREAD_SHARE = 3.0, 0.5
+"""A host gets other hosts' nodes only after this time and this share of the time over which nodes
+spread their return. Meanwhile it registers its own again, and the new leader begins its work."""
 MOVES_PER_SECOND = RETURNS_PER_SECOND // 2
 ADVICE_SECONDS = 600.0
 """How often one node is advised to move; it may not reach that manager."""
@@ -76,7 +77,8 @@ class Hosts:
     def moves(self, node_count: int, now: float, timeout: float) -> dict[NodeID, NodeID]:
         """Return the nodes to advise in this second, each with the follower that it should use."""
         loads = self._loads(node_count, now, timeout)
-        loads = {i: n for i, n in loads.items() if now - self._hosts[i].since >= SETTLE_SECONDS}
+        settled = now - SETTLE_SECONDS - SETTLE_SPREAD_SHARE * spread_seconds(node_count)
+        loads = {i: n for i, n in loads.items() if self._hosts[i].since <= settled}
         if not loads:
             return {}
         moves: dict[NodeID, NodeID] = {}

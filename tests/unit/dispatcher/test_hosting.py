@@ -5,7 +5,7 @@ from collections import Counter
 import msgspec
 import pytest
 
-from manager.dispatcher.assignments import complete_assignments
+from manager.dispatcher.assignments import changed_assignments, complete_assignments
 from manager.dispatcher.events import HostHeard, HostLost, Registration
 from manager.dispatcher.hosting import hosts, standing
 from manager.dispatcher.hosting.feed import WAITING_MAX, Feed
@@ -54,6 +54,8 @@ class Host:
         function(tx)
         self.view = tx.to_view()
         self.feed.has_stale_networks |= "n1" in self.directory.apply(self.view, tx.to_changes())
+        for _, task_id in changed_assignments(self.view, tx.to_changes()):
+            self.feed.task_changed(task_id)
 
     def stop_task(self):
         """Commit the stop of the task t."""
@@ -114,6 +116,18 @@ def test_a_new_uplink_sends_only_the_differences():
     changes = host.messages(is_complete=True, stops=("t",))[-1].content
     assert [assignment.task.id for assignment in changes.updated] == ["t"]
     assert changes.removed == ("gone",)
+
+
+def test_a_stop_that_is_held_back_outlasts_several_uplinks():
+    """No further change of the state announces it when a leader at last releases it."""
+    host = Host(RUNNING)
+    host.messages(is_complete=True)
+    host.stop_task()
+    assert host.desired(tasks=("t",)) == {"t": TaskState.RUNNING}
+    host.feed.uplink_lost()
+    assert host.desired(is_complete=True) == {}
+    host.feed.uplink_lost()
+    assert host.desired(is_complete=True, stops=("t",)) == {"t": TaskState.SHUTDOWN}
 
 
 def test_a_node_resumes_with_the_tasks_that_it_has():
@@ -260,8 +274,9 @@ def test_nodes_are_sent_to_the_follower_with_the_fewest_that_is_fit():
 def test_the_leader_gives_its_nodes_away_at_a_limited_rate():
     """It waits for the followers to settle, and advises a node only once in a long time."""
     assert hosts_with(1, a=10, b=0).moves(LARGE, 1.0, TIMEOUT) == {}
-    known = hosts_with(5, a=hosts.MOVES_PER_SECOND + 10, b=0, c=0)
-    first, second, third = (known.moves(LARGE, 5.0, TIMEOUT) for _ in range(3))
+    assert hosts_with(10, a=10, b=0).moves(5_000, 10.0, TIMEOUT) == {}
+    known = hosts_with(10, a=hosts.MOVES_PER_SECOND + 10, b=0, c=0)
+    first, second, third = (known.moves(LARGE, 10.0, TIMEOUT) for _ in range(3))
     assert Counter(first.values()) == dict.fromkeys("bc", hosts.MOVES_PER_SECOND // 2)
     assert (len(second), third) == (10, {})
     assert not first.keys() & second.keys()
@@ -270,7 +285,7 @@ def test_the_leader_gives_its_nodes_away_at_a_limited_rate():
 @pytest.mark.parametrize(("b", "c", "moved"), [(55, 45, 0), (100, 0, 39)])
 def test_followers_give_away_only_what_exceeds_their_share_by_much(b, c, moved):
     """Each move costs a handshake."""
-    moves = hosts_with(5, b=b, c=c).moves(LARGE, 5.0, TIMEOUT)
+    moves = hosts_with(10, b=b, c=c).moves(LARGE, 10.0, TIMEOUT)
     assert list(moves.values()) == ["c"] * moved
 
 
