@@ -16,7 +16,8 @@ is not through within the time has `gave_up`. `elections` counts the leaders tha
 
 `--against COMMIT` runs that commit and this tree in turn, filled, and with a published service on
 every node. It adds `change_bytes`, the updates of networks for all nodes when one task of that
-service stops, and prints the `ratios` of this tree's medians to the commit's.
+service stops, and prints the `ratios` of this tree's medians to the commit's. `handover` is the
+time after the fail-over, in which the new leader gives its own sessions to the follower.
 """
 
 import argparse
@@ -42,6 +43,7 @@ REPLICAS, CLIENTS = 100, 8
 QUICK_NODES_MAX, SLOW_HEARTBEAT_SECONDS = 1_000, 5
 IDLE_SECONDS, PROBE_SECONDS = 5.0, 0.05
 ELECTIONS_MAX = 5
+HANDOVER_SECONDS_PER_NODE = 0.02
 PICTURE = Path(__file__).parents[2] / "docs" / "scale.svg"
 COMPARED = {"task": "failover.task_s", "idle_cpu": "idle.cpu_s", "change_bytes": "change_bytes"}
 PANELS = {
@@ -192,10 +194,13 @@ def compared_run(nodes):
         try:
             join(cluster, nodes, is_light=True)
             fill(cluster, nodes)
-            running = publish(cluster, nodes)
+            with cluster.measured("publish"):
+                running = publish(cluster, nodes)
             with cluster.measured("idle"):
                 time.sleep(2 * IDLE_SECONDS)
             fail_over(cluster, nodes, running)
+            with cluster.measured("handover"):
+                time.sleep(2 * IDLE_SECONDS + nodes * HANDOVER_SECONDS_PER_NODE)
         except (TimeoutError, RefusedError) as error:
             cluster.figures["gave_up"] = str(error)
         return cluster.figures
