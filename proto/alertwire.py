@@ -1,0 +1,99 @@
+"""The JSON of the API's routes for alerts. Times are in RFC 3339, and "" if there is none. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+from typing_extensions import override
+
+ALERTS_PATH = "/alerts/v1/alerts"
+CHANNELS_PATH = "/alerts/v1/channels"
+SILENCES_PATH = "/alerts/v1/silences"
+SETTINGS_PATH = "/alerts/v1/settings"
+
+
+class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    pass
+
+
+class WireAlert(_Wire, frozen=True, kw_only=True):
+    """An alert. `Severity` is `warning` or `critical`, and `Object` is such as `service/web`."""
+
+    id: str = msgspec.field(name="ID")
+    rule: str
+    severity: str
+    object: str
+    collection: str
+    summary: str
+    affects: str
+    advice: str
+    since: str
+    resolved_at: str = ""
+    silenced_until: str = ""
+
+
+class ChannelSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A new channel: an http(s) URL for a JSON webhook, or a URL of Apprise."""
+
+    name: str
+    url: str = msgspec.field(name="URL")
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the URL."""
+        return f"ChannelSpec(name={self.name!r})"
+
+
+class CreatedChannel(_Wire, frozen=True, kw_only=True):
+    """A new channel. A webhook has a `SigningKey`, which is never shown again."""
+
+    id: str = msgspec.field(name="ID")
+    signing_key: str = ""
+
+
+class WireChannel(_Wire, frozen=True, kw_only=True):
+    """A channel without its URL. `Kind` is `webhook` or the URL's scheme, such as `slack`."""
+
+    id: str = msgspec.field(name="ID")
+    name: str
+    kind: str
+    collection: str
+    pending: int
+    last_sent_at: str
+    last_error: str
+
+
+class SilenceSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Stops the messages about an object, such as `node/w1`, for some time."""
+
+    object: str
+    seconds: float
+
+
+class WireSilence(_Wire, frozen=True, kw_only=True):
+    """A silence that has not ended."""
+
+    object: str
+    collection: str
+    until: str
+    author: str
+
+
+class SettingsChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A change of the settings. An empty `HeartbeatURL` turns the heartbeat off."""
+
+    heartbeat_url: str | None = msgspec.field(default=None, name="HeartbeatURL")
+    allow: tuple[str, ...] = ()
+    disallow: tuple[str, ...] = ()
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the URL."""
+        return "SettingsChange()"
+
+
+class WireSettings(_Wire, frozen=True, kw_only=True):
+    """`Heartbeat` is only the scheme, host and port of its URL; "" if it is off."""
+
+    heartbeat: str
+    heartbeat_error: str
+    allowed_targets: tuple[str, ...]
