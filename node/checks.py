@@ -13,13 +13,13 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from node.limits import OPEN_FILES, OPEN_FILES_MIN
+from node.space.judgement import LOW_BYTES_MAX, LOW_SHARE, describe_status
 from pki.renewal import LIFE_MAX
 from proto.checks import Check, Grade, or_else_ok, some_of
+from proto.objects import DiskState, DiskStatus
 from worker.runtime.api import ContainerConfig
 
-FREE_SHARE_MIN = 0.1
-FREE_BYTES_AMPLE = 20 << 30
-"""With this much room a disk is not nearly full, however large it is."""
+FREE_SHARE_MIN, FREE_BYTES_AMPLE = LOW_SHARE, LOW_BYTES_MAX
 TRACKED_SHARE_MAX = 0.8
 STOPPED_MAX = 100
 
@@ -55,6 +55,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         is_locked: whether it is a manager that waits for the unlock key.
         troubles: the error and the warnings that `info` shows.
         is_clock_set: whether a time service has told the kernel that the clock is right.
+        disks: file systems without a reserve, such as that of the run directory.
         controllers: those of its control groups.
         missing_modules: those of `KERNEL_MODULES` that the kernel lacks.
         tracked_share: how full the kernel's table of connections is, from 0 to 1.
@@ -77,6 +78,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         modes: the permissions of the API's socket and the state directory, by path.
         running: the containers that run.
         images_omitted: why this manager's last scheduled backup has no images.
+        state_disk: what is wrong with the disk of `state_dir`.
     """
 
     is_locked: bool = False
@@ -113,6 +115,8 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     opens_ports_to_containers: bool = False
     running: tuple[ContainerConfig, ...] = ()
     images_omitted: str = ""
+    state_dir: str = ""
+    state_disk: DiskStatus | None = None
 
 
 def checks_of(node: NodeReadings) -> list[Check]:
@@ -177,7 +181,15 @@ def _clock(node: NodeReadings) -> Iterator[Check]:
 
 
 def _disks(node: NodeReadings) -> Iterator[Check]:
-    remedy = "Run swarm image prune --all, limit logs with --log-opt max-size, or enlarge the disk."
+    if node.state_disk is not None:
+        text = describe_status(node.state_disk, node.state_dir)
+        yield Check(
+            "disk",
+            "failure" if node.state_disk.state is DiskState.FULL else "warning",
+            f"{text[0].upper()}{text[1:]}.",
+            "Run swarm system df to see what takes the space. Remove that, or enlarge the disk.",
+        )
+    remedy = "Remove files from it, or enlarge it."
     for disk in node.disks:
         if disk.free_share < FREE_SHARE_MIN and disk.free_bytes < FREE_BYTES_AMPLE:
             what = f"The filesystem of {disk.path} has {disk.free_bytes >> 20} MiB left."

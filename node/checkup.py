@@ -34,6 +34,7 @@ from pki.credentials import NodeCredentials
 from proto.address import split_port
 from proto.checks import Check
 from proto.errors import SwarmError
+from proto.objects import DiskStatus
 from proto.text import system_reason
 from worker.runtime import apparmor, cgroups, dockersocket
 from worker.runtime.directory import stored_configs
@@ -57,6 +58,7 @@ async def check_node(
     managers: Sequence[str],
     now: float,
     web_port: int = 0,
+    disk: DiskStatus | None = None,
 ) -> list[Check]:
     """Check this node; it takes some seconds if a manager does not answer.
 
@@ -68,6 +70,7 @@ async def check_node(
         managers: the addresses of the other managers' node ports.
         now: seconds since the epoch.
         web_port: this manager's open HTTPS port; 0 if there is none.
+        disk: what is wrong with the disk of the state directory.
     """
     # Other managers forward requests to the API port, so a manager needs both ports.
     others = (peer.address for peer in info.swarm.remote_managers if peer.node_id != info.node_id)
@@ -90,6 +93,8 @@ async def check_node(
             certificate_age=age,
             is_certificate_early=credentials is not None and now < credentials.valid_from,
             strays=strays,
+            state_dir=str(config.state_dir),
+            state_disk=disk,
             images_omitted=read.images_omitted if info.swarm.control_available else "",
         )
     )
@@ -116,9 +121,10 @@ def _read(
     mesh = None if nftables_error else mesh_problem()
     tracked_max = _setting("net/netfilter/nf_conntrack_max")
     clock_state = ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
+    is_one_disk = config.run_dir.stat().st_dev == config.state_dir.stat().st_dev
     return NodeReadings(
         is_clock_set=clock_state != _TIME_ERROR,
-        disks=(_room(config.state_dir), _room(config.run_dir)),
+        disks=() if is_one_disk else (_room(config.run_dir),),
         controllers=cgroups.controllers(cgroups.detect()),
         missing_modules=tuple(name for name in KERNEL_MODULES if not _has_module(name)),
         has_wireguard=bool(shutil.which("wg"))

@@ -183,6 +183,7 @@ class SwarmNode:
         if self._parts.resources.standalone is not None:
             await self._parts.resources.standalone.start()
             self._parts.watch_ports(self._parts.resources.standalone_containers())
+            self._parts.disk.start()
         self._parts.builds.start()
         if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
             self._parts.cluster_images()  # It removes what is not needed any more.
@@ -386,14 +387,16 @@ class SwarmNode:
         """Check this node, whatever its state."""
         from node.checkup import check_node  # noqa: PLC0415 -- not every node is asked
 
+        await self._parts.disk.look()
         return await check_node(
             self.config,
-            self.facts(),
+            self._facts_without_disk(),
             containers=self.containers,
             credentials=self._parts.certificate.credentials,
             managers=[peer.address for peer in self._parts.link.remotes.peers()],
             now=self._clock.wall(),
             web_port=self._parts.managing.web_port,
+            disk=self._parts.disk.judge(),
         )
 
     async def note_backup(self, omitted: str) -> None:
@@ -454,6 +457,11 @@ class SwarmNode:
 
     def facts(self) -> NodeInfo:
         """Describe this node now."""
+        facts, disk = self._facts_without_disk(), self._parts.disk.warning()
+        return msgspec.structs.replace(facts, warnings=(*facts.warnings, disk)) if disk else facts
+
+    def _facts_without_disk(self) -> NodeInfo:
+        """Leave out the warning about free space, for which `doctor` has a check of its own."""
         facts = facts_of(
             self._machine,
             self._parts.config,
@@ -563,7 +571,7 @@ class SwarmNode:
             manager=self._manager,
             certificate=self._parts.certificate.credentials,
         )
-        return [*found, *self._parts.proxy.families()]
+        return [*found, *self._parts.proxy.families(), *self._parts.disk.families()]
 
     async def processes(
         self, container_id: ContainerID, options: Sequence[str]

@@ -24,6 +24,7 @@ from node.machine import Machine, describe
 from node.managing import Managing
 from node.protection import PortProtection
 from node.resources import NodeResources
+from node.space.monitor import DiskMonitor
 from node.steps import Steps
 from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
@@ -71,6 +72,7 @@ class Parts:
         link: the connection to the leader.
         managing: the node's manager, if it is one.
         proxy: the node's HTTPS proxy, if it runs one.
+        disk: watches the disk of the state directory.
         departure: what the node announces to the managers, once it is about to stop.
         make_app: makes the API's application for tasks; the simulator has none.
     """
@@ -140,6 +142,7 @@ class Parts:
             self._published_ports,
             self.link.switch.report_traffic,
         )
+        self.disk = DiskMonitor(config, clock, self.link.switch.describe_now)
         self._containers = Containers(
             config,
             self.resources,
@@ -205,6 +208,7 @@ class Parts:
         await self.driver.close(self._stop)
 
     async def _stop(self) -> None:
+        await self.disk.close()
         await self.builds.close()
         for part in (self._port_watch, self._task_calls):
             if part is not None:
@@ -277,7 +281,9 @@ class Parts:
         """Return the description that this node sends to the managers."""
         data_path = "" if self.life.identity is None else self.life.identity.data_path_addr
         description = describe(self._machine, "; ".join(self.troubles()), data_path)
-        return msgspec.structs.replace(description, proxy=self.proxy.status)
+        return msgspec.structs.replace(
+            description, proxy=self.proxy.status, disk=self.disk.reported
+        )
 
     def troubles(self) -> tuple[str, ...]:
         """Describe the node's problems, and the operations that wait."""

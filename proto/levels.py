@@ -90,6 +90,9 @@ HOMING_LEVEL = 10
 DEMOTION_TIME_LEVEL = 10
 """From this level on a cluster remembers which workers were managers."""
 
+DISK_LEVEL = 11
+"""From this level on nodes report their disks, and remove the images that nothing names."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -157,6 +160,13 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("Homing", "Service.homing", "LeftData.constraints"),
             *("Dismissal.authority", "VulnDatabase.newest_by_family", "VulnDatabase.malformed"),
             "Node.demoted_at",
+        ),
+        worker_level_min=1,
+    ),
+    11: FeatureLevel(
+        additions=(
+            # Disk space.
+            *("DiskState", "DiskStatus", "NodeDescription.disk"),
         ),
         worker_level_min=1,
     ),

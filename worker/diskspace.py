@@ -49,6 +49,11 @@ def reserve_bytes(total_bytes: int) -> int:
     return min(RESERVE_BYTES_MAX, total_bytes * RESERVE_PERCENT // 100)
 
 
+def reserve_inodes(total: int) -> int:
+    """Return how many of so many inodes are reserved."""
+    return min(_RESERVE_INODES_MAX, total * RESERVE_PERCENT // 100)
+
+
 def spare_bytes(directory: Path) -> int:
     """Return the free space beyond the reserve; it is negative if the reserve is being used.
 
@@ -56,8 +61,7 @@ def spare_bytes(directory: Path) -> int:
     """
     found = os.statvfs(directory)
     spare = found.f_bavail * found.f_frsize - reserve_bytes(found.f_blocks * found.f_frsize)
-    inodes = min(_RESERVE_INODES_MAX, found.f_files * RESERVE_PERCENT // 100)
-    return min(spare, -1) if found.f_ffree < inodes else spare
+    return min(spare, -1) if found.f_ffree < reserve_inodes(found.f_files) else spare
 
 
 def check_reserve(directory: Path, needed_bytes: int = 0) -> None:

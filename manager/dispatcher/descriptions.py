@@ -10,7 +10,13 @@ from manager.store.transaction import Transaction
 from nodeport.claims import checked_description
 from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
-from proto.levels import LISTENERS_LEVEL, PROXY_LEVEL, PROXY_PORTS_LEVEL, check_node_level
+from proto.levels import (
+    DISK_LEVEL,
+    LISTENERS_LEVEL,
+    PROXY_LEVEL,
+    PROXY_PORTS_LEVEL,
+    check_node_level,
+)
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus
 
 DESCRIPTION_BYTES_MAX = 64 * 1024
@@ -50,6 +56,7 @@ def _with_own_key(
         spare_tunnel_key=own(description.spare_tunnel_key),
         listeners=description.listeners if tx.feature_level >= LISTENERS_LEVEL else (),
         proxy=proxy,
+        disk=description.disk if tx.feature_level >= DISK_LEVEL else None,
     )
 
 

@@ -53,6 +53,7 @@ from proto.objects.cluster import (
     root_certificates_pem,
     spec_version_id,
 )
+from proto.objects.disk import DiskState, DiskStatus
 from proto.objects.files import (
     Config,
     File,
@@ -207,6 +208,8 @@ __all__ = [
     "DeviceRequest",
     "DeviceWeight",
     "DisabledProxy",
+    "DiskState",
+    "DiskStatus",
     "Dismissal",
     "DomainAssignment",
     "Driver",

@@ -25,6 +25,7 @@ from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.access import AccessSettings, Account, Collection, Grant, Group, Membership, Role
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
+from proto.objects.disk import DiskStatus
 from proto.objects.files import Config, FileVersion, Secret
 from proto.objects.images import ClusterImage, ImageTag
 from proto.objects.network import (
@@ -143,6 +144,7 @@ class NodeDescription(Stored, frozen=True):
         mtus: the largest packet, in bytes, of the link of each of `addresses`.
         listeners: where its programs listen; they keep these ports if services publish them.
         proxy: the state of its HTTPS proxy; None if it runs none.
+        disk: what is wrong with the disk of its state directory; None while all is well.
     """
 
     hostname: str = ""
@@ -160,6 +162,7 @@ class NodeDescription(Stored, frozen=True):
     mtus: tuple[int, ...] = ()
     listeners: tuple[Listener, ...] = ()
     proxy: ProxyStatus | None = None
+    disk: DiskStatus | None = None
 
 
 class TLSInfo(Stored, frozen=True):

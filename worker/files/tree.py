@@ -219,7 +219,9 @@ def remove_directories(path: str | Path) -> None:
         return
 
 
-def walked(top: int, look: Callable[[int, list[str]], Iterable[T]]) -> Iterator[T]:
+def walked(
+    top: int, look: Callable[[int, list[str]], Iterable[T]], *, crosses_mounts: bool = True
+) -> Iterator[T]:
     """Call a function for an open directory and for all below it, and yield its results.
 
     Directories that are removed meanwhile are left out. If a directory is moved meanwhile, the
@@ -230,8 +232,9 @@ def walked(top: int, look: Callable[[int, list[str]], Iterable[T]]) -> Iterator[
         top: the open directory to begin with.
         look: gets an open directory and a list. To this list it adds the names of those
             subdirectories that are to be visited, too.
+        crosses_mounts: whether to enter mount points.
     """
-    with Cursor(top) as cursor, contextlib.suppress(MovedError):
+    with Cursor(top, crosses_mounts=crosses_mounts) as cursor, contextlib.suppress(MovedError):
         levels: list[list[str]] = [[]]
         yield from look(cursor.fd, levels[0])
         while levels:

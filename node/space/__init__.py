@@ -1,0 +1,1 @@
+"""Keeps the disk of the state directory from filling, and reports it when it does."""
