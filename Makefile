@@ -102,6 +102,13 @@ torture: setup
 stalls: setup
 	$(PY) tests/torture/stalls/run.py --minutes $(MINUTES) --recover
 
+# Nodes die, are cut off and are locked: each outage is reported and resolved once. Then planned work
+# goes on for PLANNED minutes, and nothing is reported.
+PLANNED ?= 60
+.PHONY: outages
+outages: setup
+	$(PY) -m tests.torture.outages.run --planned-minutes $(PLANNED)
+
 # A million malformed questions, and a million for names that nobody knows, from one container.
 floods: setup
 	SWARM_DNS_MESSAGES=1000000 $(PY) -m pytest tests/netns/resolver/test_floods.py

@@ -39,6 +39,7 @@ nav:
   - Teams: [access.md, sign-in.md, identity-providers.md, access-containers.md, access-images.md, service-accounts.md]
   - Administration:
       - operations.md
+      - alerts.md
       - monitoring.md
       - audit.md
       - troubleshooting.md

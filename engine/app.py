@@ -7,6 +7,7 @@ import random
 
 from aiohttp import web
 
+from engine.alerts import table as alerts
 from engine.audit.trail import Trail
 from engine.backend import Backend
 from engine.commands import COMMANDS, Commands
@@ -124,6 +125,7 @@ _TABLES = (
     scans.ROUTES,
     trust.ROUTES,
     proxy.ROUTES,
+    alerts.ROUTES,
     storage.ROUTES,
     ui.ROUTES,
     openapi.ROUTES,

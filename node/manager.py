@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
@@ -43,6 +44,7 @@ from manager.orchestrator.scaler import Autoscaler
 from manager.orchestrator.standby import Standby
 from manager.store import Transaction
 from manager.store.imagecopies import awaited_images, staying_managers
+from node.copies import certificate_at
 from node.identity import Identity
 from node.membership import ManagerMembership
 from node.roles import RoleManager
@@ -51,16 +53,25 @@ from nodeport.connect import connect
 from nodeport.remotes import Remotes
 from nodeport.served import Served
 from nodeport.standing import check_candidate, check_row
+from pki.contexts import unverified_context
 from pki.credentials import NodeCredentials
-from pki.identity import Credentials
+from pki.identity import Credentials, read_identity
 from proto.address import ip_of, node_port_address, split_port
 from proto.checks import Check
 from proto.clock import Clock
-from proto.errors import ConflictError, NotLeaderError, SwarmError, UnavailableError
+from proto.errors import (
+    ConflictError,
+    DeniedError,
+    NotLeaderError,
+    SwarmError,
+    UnavailableError,
+    reason_of,
+)
 from proto.ids import NodeID, ServiceID
 from proto.levels import FEATURE_LEVEL, check_node_level
 from proto.managers import ManagerPeer
 from proto.objects import (
+    Alert,
     Cluster,
     ManagerStatus,
     Node,
@@ -166,6 +177,8 @@ class Manager:
         self._usage = LatestUsage()
         # Why services that are scaled by themselves have as many tasks as they have.
         self.scaling: dict[ServiceID, str] = {}
+        self.node_id = identity.node_id
+        self.local_alerts: dict[str, Alert] = {}
         self.dispatcher = Dispatcher(
             self.store,
             clock=clock,
@@ -188,6 +201,7 @@ class Manager:
             seal=self.seal,
             scaling=self.scaling,
             traffic=self._usage.traffic,
+            local_alerts=self.local_alerts,
         )
 
     # ------------------------------------------------------------------ life
@@ -585,6 +599,19 @@ class Manager:
         if node is None or node.manager_status is None:
             return ""
         return node.manager_status.addr
+
+    async def is_locked(self, node_id: NodeID) -> bool:
+        """Tell whether another manager waits for the unlock key: it shows no node's certificate."""
+        if not (address := self.api_address_of(node_id)):
+            return False
+        try:
+            if (shown := await certificate_at(address, unverified_context())) is not None:
+                read_identity(shown)
+        except DeniedError:
+            return True
+        except (ssl.SSLError, TimeoutError) as error:
+            log.debug("manager_not_probed", node_id=node_id, error=reason_of(error))
+        return False
 
     def _unreachable(self) -> frozenset[NodeID]:
         """Return the managers to which the log has no connection."""

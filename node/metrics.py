@@ -67,7 +67,15 @@ async def figures_of(
         found += families.latencies(manager.latencies, manager.dispatcher.sending)
         found += await asyncio.to_thread(families.cluster, manager.store.view())
         found += await _certificate_figures(manager.store.view())
+        found.append(_build_alert_family(manager))
     return found
+
+
+def _build_alert_family(manager: Manager) -> Family:
+    from manager.alerts.metrics import build_alert_family  # noqa: PLC0415 -- not on workers
+
+    local_alerts = manager.local_alerts.values()
+    return build_alert_family(manager.store.view(), local_alerts, SystemClock().wall())
 
 
 async def _certificate_figures(view: View) -> list[Family]:

@@ -1,8 +1,8 @@
 # Alert rules for Prometheus: add this file to `rule_files`. They expect that all nodes of a swarm are
 # scraped by one job, each at the address of its `swarmd --metrics-addr`.
 #
-# All managers know the state of the cluster, and that of the leader is the newest. So rules about
-# services, tasks and nodes only take the figures of the leader.
+# Rules about nodes, services, disks and certificates take the leader's own alerts (`swarm alert ls`),
+# with their delays and silences.
 groups:
   - name: swarm
     rules:
@@ -17,22 +17,18 @@ groups:
             survivor: swarm init --force-new-cluster.
 
       - alert: SwarmMajorityAtRisk
-        expr: >-
-          swarm_raft_reachable_voters <= floor(swarm_raft_voters / 2) + 1 and swarm_raft_voters > 2
-          and swarm_manager_leader == 1 and swarm_raft_reachable_voters < swarm_raft_voters
-        for: 5m
+        expr: max by (job, rule, object) (swarm_alerts{rule="quorum-at-risk"} and on (instance) swarm_manager_leader == 1) > 0
         labels: {severity: warning}
         annotations:
-          summary: The swarm of {{ $labels.instance }} will lose its quorum if one more manager fails.
-          description: "{{ $value }} managers are reachable. swarm node ls shows which ones are not."
+          summary: "The swarm will lose its quorum if one more manager fails."
+          description: swarm alert inspect {{ $labels.object }} says what it affects, and what to do.
 
       - alert: SwarmNodeDown
-        expr: sum by (instance) (swarm_manager_nodes{state!="ready"} and on (instance) swarm_manager_leader == 1) > 0
-        for: 2m
+        expr: max by (job, rule, object) (swarm_alerts{rule=~"node-down|manager-locked"} and on (instance) swarm_manager_leader == 1) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Nodes that are not ready: {{ $value }}."
-          description: Their tasks are rescheduled where possible. swarm node ls lists the nodes.
+          summary: "{{ $labels.object }} is down or locked."
+          description: swarm alert inspect {{ $labels.object }} says what it affects, and what to do.
 
       - alert: SwarmNodeError
         expr: swarm_node_error == 1
@@ -43,14 +39,11 @@ groups:
           description: Its containers keep running. swarm info on that node shows the reason; a locked manager needs swarm unlock.
 
       - alert: SwarmServiceShortOfTasks
-        expr: >-
-          (swarm_service_running_tasks < swarm_service_desired_tasks)
-          and on (instance) swarm_manager_leader == 1
-        for: 5m
+        expr: max by (job, rule, object) (swarm_alerts{rule=~"crash-loop|task-pending|route-down"} and on (instance) swarm_manager_leader == 1) > 0
         labels: {severity: warning}
         annotations:
-          summary: Only {{ $value }} tasks of service {{ $labels.service }} are running.
-          description: swarm service ps {{ $labels.service }} shows why the others are not.
+          summary: "{{ $labels.object }} lacks tasks: {{ $labels.rule }}."
+          description: swarm alert inspect {{ $labels.object }} says what it affects, and what to do.
 
       - alert: SwarmCommitsSlow
         expr: >-
@@ -80,12 +73,26 @@ groups:
           description: Nodes renew it automatically. swarm info on that node shows why this one could not.
 
       - alert: SwarmRouteCertificateFailed
-        expr: max by (host, state, reason) (swarm_route_certificate_state{state=~"failed|expired"}) == 1
-        for: 30m
+        expr: max by (job, rule, object) (swarm_alerts{rule="certificate"} and on (instance) swarm_manager_leader == 1) > 0
         labels: {severity: warning}
         annotations:
-          summary: The certificate for {{ $labels.host }} has {{ $labels.state }}.
-          description: swarm certificate ls shows the cause.
+          summary: "The certificate of {{ $labels.object }} has failed or expires soon."
+          description: swarm alert inspect {{ $labels.object }} says what it affects, and what to do.
+
+      - alert: SwarmDiskFull
+        expr: max by (job, rule, object) (swarm_alerts{rule="disk"} and on (instance) swarm_manager_leader == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.object }} is full, or soon will be."
+          description: swarm alert inspect {{ $labels.object }} says what it affects, and what to do.
+
+      # All other rules, also those of later versions.
+      - alert: SwarmAlert
+        expr: max by (job, rule, object) (swarm_alerts{rule!~"quorum-at-risk|node-down|manager-locked|crash-loop|task-pending|route-down|certificate|disk"} and on (instance) swarm_manager_leader == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.object }}: {{ $labels.rule }}."
+          description: swarm alert inspect {{ $labels.object }} says what it affects, and what to do.
 
       - alert: SwarmNetworkChangedByOthers
         expr: increase(swarm_network_repairs_total[30m]) > 10

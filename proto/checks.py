@@ -27,6 +27,8 @@ Topic = Literal[
     "logs",
     "images",
     "proxy",
+    "backups",
+    "alerts",
 ]
 
 _NAMED_MAX = 5

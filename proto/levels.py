@@ -90,6 +90,9 @@ HOMING_LEVEL = 10
 DEMOTION_TIME_LEVEL = 10
 """From this level on a cluster remembers which workers were managers."""
 
+ALERTS_LEVEL = 11
+"""From this level on a cluster has alerts and channels, and knows when it was backed up."""
+
 DISK_LEVEL = 11
 """From this level on nodes report their disks, and remove the images that nothing names."""
 
@@ -165,6 +168,9 @@ LEVELS: Mapping[int, FeatureLevel] = {
     ),
     11: FeatureLevel(
         additions=(
+            # Alerts.
+            *("Alert", "AlertChannel", "AlertSilence", "AlertSettings", "BackupStatus"),
+            "UpdateStatus.rollback_cause",
             # Disk space.
             *("DiskState", "DiskStatus", "NodeDescription.disk"),
         ),

@@ -57,6 +57,8 @@ NAMES = {
     "engine.routes.nodes.SELF": "engine.gate.nodes.SELF",
     "engine.routes.nodes.lookup_node": "engine.gate.nodes.lookup_node",
     "engine.routes.others.prune_build_cache": "node.released.routes.prune_build_cache",
+    "engine.scanning.subjects.service_subjects": "manager.scanning.services.service_subjects",
+    "engine.scanning.subjects.stored_image": "manager.scanning.services.stored_image",
     "engine.webstate.WebState.conversions": "node.released.webstate.get_conversions",
     "engine.webstate.WebState.listed_tags": "node.released.webstate.get_listed_tags",
     "engine.webstate.WebState.oidc": "node.released.webstate.get_oidc",
@@ -66,6 +68,9 @@ NAMES = {
     "engine.webstate.WebState.throttle": "node.released.webstate.get_throttle",
     "manager.controllers.certificates.loop.run": "node.released.managerloops.run_certificates",
     "manager.controllers.registry.loop.run": "node.released.managerloops.run_registry",
+    "manager.controllers.registry.webhooks.CALL_SECONDS_MAX": (
+        "manager.controllers.webhook.CALL_SECONDS_MAX"
+    ),
     "manager.controllers.scanning.loop.run": "node.released.managerloops.run_scanning",
     "manager.controllers.storage.loop.run": "node.released.managerloops.run_storage",
     "node.memory.clean_areas": "node.released.memory.clean_areas",

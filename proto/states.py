@@ -11,6 +11,9 @@ from enum import Enum, IntEnum
 
 from proto.errors import InvariantViolationError
 
+MEMORY_LIMIT_REACHED = "its memory limit was reached"
+"""How the error of a task ends that the kernel has killed for memory."""
+
 
 class TaskState(IntEnum):
     """The state of a task; desired states have this type, too."""

@@ -6,6 +6,8 @@ UPDATE_RESUMED = "update resumed by a user"
 """The message after a user has resumed it; it then waits for no other service any more."""
 UPDATE_PAUSED_AS_ASKED = "update paused as asked for"
 """How the message begins after a step of an update that ends with a pause."""
+UPDATE_HELD_TOO_LONG = "update paused while still"
+"""How the message begins when an update has waited in vain for another service."""
 UPDATE_FAILED = tuple(
     f"{verb} paused {cause}" for verb in ("update", "rollback") for cause in ("due to", "because")
 )

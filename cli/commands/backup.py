@@ -102,9 +102,24 @@ def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
     pieces = _request_backup(console, protect, query, has_images=has_images)
     if name == STDIN:
         sys.stdout.buffer.writelines(pieces)
+        sys.stdout.buffer.flush()
+    else:
+        _write(name, pieces)
+        _report_written(console, name, has_images=has_images)
+    _confirm_backup(console, query, is_scheduled=False)
+
+
+def _confirm_backup(console: Console, query: Query, *, is_scheduled: bool) -> None:
+    """Tell the cluster of a backup that is stored; an earlier version has no such route."""
+    if query.get("consistency") == "stale":
         return
-    _write(name, pieces)
-    _report_written(console, name, has_images=has_images)
+    try:
+        console.engine.post(
+            "/backup/v1/confirm", query={"scheduled": "1" if is_scheduled else None}
+        )
+    except DaemonError as error:
+        if not error.is_not_found:
+            console.warn(f"WARNING: the cluster has not recorded this backup: {error.reason}")
 
 
 def _request_backup(
@@ -147,6 +162,7 @@ def _add_to_directory(
         query = {**query, "scheduled": "1", "omitted": reason[:_REASON_CHARACTERS_MAX] or None}
         _write(str(path), _request_backup(console, protect, query, has_images=False))
     _report_written(console, str(path), has_images=has_images)
+    _confirm_backup(console, query, is_scheduled=True)
     if reason:
         console.warn(f"WARNING: the cluster's images are not in this backup: {reason}")
     for expired in older[flags["keep"] - 1 :]:

@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
+from engine.attempts import Kind
 from engine.backend import InitRequest, RestoreRequest
 from engine.convert.wire import WireInit, decoded
-from engine.gate.route import UPLOAD, Doc, Route
+from engine.gate.route import UPLOAD, Doc, Place, Route
+from engine.gate.state import transact
 from engine.gate.targets import (
     SWARM,
 )
@@ -188,6 +190,15 @@ async def _whole_body(request: web.Request) -> bytearray:
     raise InvalidError(f"this is not a backup: it is larger than {BACKUP_BYTES_MAX >> 20} MiB")
 
 
+async def confirm(request: web.Request) -> web.StreamResponse:
+    """Record that the client has stored a backup."""
+    from manager.doctor.lapses import record_backup  # noqa: PLC0415 -- only managers
+
+    is_scheduled = flag(request, "scheduled")
+    await transact(request, lambda tx: record_backup(tx, is_scheduled=is_scheduled))
+    return web.Response(status=204)
+
+
 async def rejoin(request: web.Request) -> web.StreamResponse:
     """Lead this node, which has lost its managers, to the one at `address`."""
     await to_the_end(
@@ -214,6 +225,16 @@ ROUTES = (
             },
             headers=_KEY_HEADER,
             response=_ENCRYPTED,
+        ),
+    ),
+    Route(
+        *("POST", "/backup/v1/confirm", confirm, "swarm.backup", SWARM),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        doc=Doc(
+            "Record that a backup was stored, for `swarm doctor` and the alert of a late backup.",
+            query={"scheduled": "With 1, further backups are expected."},
+            status=204,
         ),
     ),
     Route(

@@ -15,10 +15,11 @@ from engine.gate.visibility import visibility_of
 from engine.imageaccess import images_with, reading_access
 from engine.requests import CLOCK, flag, image_backend_of, registry_auth
 from engine.routes.imagestore import file_pieces
-from engine.scanning.subjects import LIST, image_subjects, service_subjects, stored_image
+from engine.scanning.subjects import LIST, image_subjects
 from manager.access.places import collection_of_service
 from manager.scanning.convert import dismissals_for, repository_of
 from manager.scanning.running import Running, running_tasks
+from manager.scanning.services import service_subjects, stored_image
 from manager.scanning.sources import LocalImage, RemoteImage, Source, StoredImage, TaskImage
 from manager.scanning.subjects import Selection, Subject
 from manager.store import View

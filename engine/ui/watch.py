@@ -66,6 +66,8 @@ _ANNOUNCED: dict[type[Object], str] = {
     objects.Config: "config",
     objects.StackRevision: "stack",
     objects.DomainAssignment: "domain",
+    **dict.fromkeys((objects.Alert, objects.AlertChannel, objects.AlertSilence), "alert"),
+    objects.AlertSettings: "alert",
     **dict.fromkeys(
         (objects.Account, objects.Group, objects.Membership, objects.Collection, objects.Role),
         "access",

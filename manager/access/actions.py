@@ -71,6 +71,7 @@ ADMIN_ONLY = _actions(
     proxy="inspect enable disable",
     domain="assign remove",
     certificate="renew",
+    alert="configure",
 )
 """No role can have these, because they give control of the cluster or show all of it."""
 
@@ -90,6 +91,8 @@ _VIEW = _actions(
     repo="list inspect pull",
     vuln="list inspect",
     trust="list",
+    alert="list",
+    channel="list",
 )
 _WORKLOADS = _actions(
     service="create validate update remove rebalance",
@@ -104,6 +107,8 @@ _WORKLOADS = _actions(
     vuln="dismiss",
     build="create list prune",
     registry="login inspect",
+    alert="silence",
+    channel="create remove test",
 )
 _CONTROL = _actions(
     host="access",
@@ -137,6 +142,8 @@ HANDLER_CHECKED = _actions(
     trust="update",
     build="create list prune",
     registry="login inspect",
+    alert="silence",
+    channel="create remove test",
 )
 """A request with one of these that names no existing object passes the gate if the caller has the
 action anywhere; its handler or transaction then decides. With others, it needs the action on `/`.

@@ -20,7 +20,8 @@ def _statuses(view: View, now: float) -> Collection[CertificateStatus]:
     return certificate_statuses(view, route_table(view), now).values()
 
 
-def _finding(status: CertificateStatus, now: float) -> tuple[Grade, str, str] | None:
+def judge_certificate(status: CertificateStatus, now: float) -> tuple[Grade, str, str] | None:
+    """Return the grade, the problem and the remedy for a host's certificate; None if it is fine."""
     is_supplied = status.issuer == SUPPLIED
     remedy = "Fix the cause; it is then repeated by itself, or at once by swarm certificate renew."
     if is_supplied:
@@ -41,7 +42,7 @@ def certificate_checks(view: View, now: float) -> list[Check]:
     statuses = _statuses(view, now)
     hosts: dict[tuple[Grade, str, str], list[str]] = {}
     for status in statuses:
-        if finding := _finding(status, now):
+        if finding := judge_certificate(status, now):
             hosts.setdefault(finding, []).append(status.host)
     found = [
         Check("certificates", grade, f"The certificate for {some_of(names)}: {what}.", remedy)

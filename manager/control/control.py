@@ -27,7 +27,7 @@ from manager.store import Store, Transaction, View
 from pki.identity import CredentialsSource
 from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
-from proto.objects import Config, Secret
+from proto.objects import Alert, Config, Secret
 from proto.traffic import Traffic, TrafficLog
 
 if TYPE_CHECKING:
@@ -63,6 +63,7 @@ class Control:
         seal: Callable[[], Awaitable[None]] | None = None,
         scaling: Mapping[ServiceID, str] = {},
         traffic: TrafficLog | None = None,
+        local_alerts: Mapping[str, Alert] = {},
     ) -> None:
         """Create the classes for all kinds of objects.
 
@@ -79,8 +80,10 @@ class Control:
             scaling: why services that are scaled by themselves have as many tasks as they have, on
                 the leader.
             traffic: what the proxies have reported, on the leader.
+            local_alerts: by ID, the alerts that only this manager has, such as a lost quorum.
         """
         self.scaling = scaling
+        self.local_alerts = local_alerts
         self._traffic = traffic or TrafficLog()
         self._store = store
         self._clock = clock
@@ -102,6 +105,7 @@ class Control:
             seal=seal,
             scaling=scaling,
             traffic=traffic,
+            local_alerts=local_alerts,
         )
 
     def recent_traffic(self, service_id: ServiceID) -> dict[str, Traffic]:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from pki.identity import Credentials
     from proto.ids import ClusterID, ImageID, NodeID
     from proto.managers import ManagerPeer
+    from proto.objects import Alert
     from raft.node import RaftNode
     from worker.build.settings import BuilderSettings
     from worker.images.removal import ImageUse
@@ -27,6 +28,8 @@ class Manager(Protocol):
     control: Control
     raft: RaftNode
     connector: Connector | None
+    node_id: NodeID
+    local_alerts: dict[str, Alert]
 
     @property
     def is_majority_lost(self) -> bool:
@@ -40,6 +43,9 @@ class Manager(Protocol):
 
     def leader_node_port(self) -> str:
         """Return the address of the leader's node port; "" if there is none."""
+
+    async def is_locked(self, node_id: NodeID) -> bool:
+        """Tell whether another manager waits for the unlock key."""
 
 
 class Identity(Protocol):
@@ -59,7 +65,11 @@ class Identity(Protocol):
 
 
 class Directories(Protocol):
-    """Where a node keeps the files of images."""
+    """Where a node keeps its files."""
+
+    @property
+    def state_dir(self) -> Path:
+        """The directory that holds the others."""
 
     @property
     def blobs_dir(self) -> Path:

@@ -6,6 +6,7 @@ from manager.controllers.context import Controller, Loop
 from proto.objects import (
     CachedImage,
     CacheSettings,
+    Cluster,
     ClusterImage,
     Delivery,
     PrivateCA,
@@ -53,6 +54,18 @@ def _load_certificates() -> Loop:
     return keep_certificates
 
 
+def _load_alerts() -> Loop:
+    from manager.controllers.alerts.leader import keep_alerts
+
+    return keep_alerts
+
+
+def _load_local_alerts() -> Loop:
+    from manager.controllers.alerts.local import keep_local_alerts
+
+    return keep_local_alerts
+
+
 IMAGES = Controller(
     "images",
     (ClusterImage, Repository),
@@ -65,5 +78,7 @@ SCANNING = Controller("scanning", (Repository, ScanReport, VulnDatabase), _load_
 STORAGE = Controller("storage", (StorageSettings,), _load_storage)
 CACHE = Controller("storage cache", (CacheSettings, CachedImage), _load_cache)
 CERTIFICATES = Controller("certificates", (PrivateCA,), _load_certificates)
+ALERTS = Controller("alerts", (Cluster,), _load_alerts)
+LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
 
-CONTROLLERS = (IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES)
+CONTROLLERS = (IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES, ALERTS, LOCAL_ALERTS)

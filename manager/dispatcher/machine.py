@@ -114,7 +114,8 @@ from proto.examination import ExaminationRequest
 from proto.ids import NodeID, ServiceID, TaskID, new_id
 from proto.levels import ABSENCE_LEVEL
 from proto.managers import ManagerPeer
-from proto.objects import Cluster, Departure, Node, NodeRole, NodeState, Task, root_certificates_pem
+from proto.objects import Cluster, Node, NodeRole, NodeState, Task, root_certificates_pem
+from proto.objects.absence import DOWN_REASONS
 from proto.spread import return_seconds, spread_seconds
 from proto.states import TaskState
 
@@ -1072,10 +1073,7 @@ class DispatcherMachine:
             return fixed
         if absence.departure is None:
             return f"{fixed}, nor in the grace period for slow nodes"
-        is_restart = absence.departure is Departure.RESTART
-        return (
-            "swarmd was stopped and did not come back" if is_restart else "the host was shut down"
-        )
+        return DOWN_REASONS[absence.departure]
 
     def _give_up_tasks(self, wall: float) -> None:
         node_ids = self._detector.abandoned(wall)

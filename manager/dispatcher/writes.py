@@ -33,6 +33,7 @@ from manager.dispatcher.statuses import orphan, write_status
 from manager.store.transaction import Transaction
 from proto.ids import NodeID
 from proto.objects import Node, NodeState
+from proto.objects.absence import DOWN_REASONS
 
 Operation = Callable[[Transaction], Any]
 IsPresent = Callable[[NodeID], bool]
@@ -140,6 +141,8 @@ def mark_down(tx: Transaction, node_id: NodeID, reason: str, is_present: IsPrese
         return True
     if is_present(node_id):
         return False
+    if node.absence is not None and node.absence.departure is not None:
+        reason = DOWN_REASONS[node.absence.departure]  # Also if it was announced to another leader.
     if node.status.state is not NodeState.DOWN:
         status = msgspec.structs.replace(node.status, state=NodeState.DOWN, message=reason)
         tx.update(msgspec.structs.replace(node, status=status, down_since=tx.now, absence=None))

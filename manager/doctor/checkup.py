@@ -9,7 +9,9 @@ import msgspec
 
 from manager.allocator.kept_ports import port_checks
 from manager.doctor import cluster
+from manager.doctor.alerting import check_alerting
 from manager.doctor.images import image_checks
+from manager.doctor.lapses import check_lapses
 from manager.doctor.logshippers import log_shipper_checks
 from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
 from manager.doctor.proxies import proxy_checks
@@ -89,6 +91,8 @@ async def check_cluster(
         *cluster.growth_checks(view),
         *image_checks(view),
         *await _certificate_checks(view, clock.wall()),
+        *check_lapses(view, clock.wall()),
+        *check_alerting(view),
         *proxy_checks(view),
         *port_checks(view),
         *log_shipper_checks(service.spec for service in view.services),

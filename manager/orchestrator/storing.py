@@ -30,6 +30,7 @@ from proto.errors import (
     ResourceExhaustedError,
 )
 from proto.ids import NodeID, ServiceID
+from proto.levels import ALERTS_LEVEL
 from proto.objects import NodeState, Service, ServiceSpecVersion, Task, spec_version_id
 
 T = TypeVar("T")
@@ -183,6 +184,10 @@ def _with_endpoint(tx: Transaction, service: Service) -> Service:
 
 def _write_service(tx: Transaction, service: Service) -> None:
     """Store a service, and its spec version if that was deleted before a rollback to it."""
+    status = service.update_status
+    if status is not None and status.rollback_cause and tx.feature_level < ALERTS_LEVEL:
+        status = msgspec.structs.replace(status, rollback_cause="")
+        service = msgspec.structs.replace(service, update_status=status)
     tx.update(service)
     row_id = spec_version_id(service.id, service.spec_version)
     if tx.spec_versions.get(row_id) is None:

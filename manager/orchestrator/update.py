@@ -47,7 +47,7 @@ from proto.objects import (
 )
 from proto.restarts import is_replaced, restart_delay_seconds
 from proto.states import TaskState
-from proto.updates import UPDATE_IN_PROGRESS, UPDATE_RESUMED
+from proto.updates import UPDATE_HELD_TOO_LONG, UPDATE_IN_PROGRESS, UPDATE_RESUMED
 from scheduler import must_be_replaced
 
 _FAILURES = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
@@ -160,7 +160,7 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
     is_held = bool(draft.update_waits) and status.state is UpdateState.UPDATING
     is_held = is_held and not is_begun and message != UPDATE_RESUMED
     if is_held and until <= draft.now:
-        reason = f"update paused while still {draft.update_waits}"
+        reason = f"{UPDATE_HELD_TOO_LONG} {draft.update_waits}"
         _set_status(draft, UpdateState.PAUSED, reason)
         return True
     if is_held:
@@ -496,7 +496,7 @@ def _roll_back(draft: Draft, message: str) -> None:
         previous_registry_auth=None,
         deployed_contents={},
     )
-    _set_status(draft, UpdateState.ROLLBACK_STARTED, message)
+    _set_status(draft, UpdateState.ROLLBACK_STARTED, message, rollback_cause=message)
 
 
 def rollback_refused(service: Service, reason: str) -> Service:
@@ -529,7 +529,7 @@ def _complete(draft: Draft, newest: Iterable[Task]) -> None:
         _set_status(draft, UpdateState.COMPLETED, "update completed")
 
 
-def _set_status(draft: Draft, state: UpdateState, message: str) -> None:
+def _set_status(draft: Draft, state: UpdateState, message: str, rollback_cause: str = "") -> None:
     service = draft.service
     assert service is not None
     old = service.update_status
@@ -539,6 +539,8 @@ def _set_status(draft: Draft, state: UpdateState, message: str) -> None:
     is_first_batch = state.is_active
     if state.is_paused:
         is_first_batch = old is not None and old.is_first_batch
+    if old is not None and state.is_rollback and not state.is_active:
+        rollback_cause = old.rollback_cause
     is_end = state in (UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED)
     draft.service = msgspec.structs.replace(
         service,
@@ -551,5 +553,6 @@ def _set_status(draft: Draft, state: UpdateState, message: str) -> None:
             late_nodes=() if old is None or state.is_active else old.late_nodes,
             step=old.step if old is not None and state.is_paused else 0,
             failure=old.failure if old is not None and state.is_paused else "",
+            rollback_cause=rollback_cause,
         ),
     )

@@ -29,8 +29,13 @@ from proto.objects import (
     AccessSettings,
     Account,
     AcmeAccount,
+    Alert,
+    AlertChannel,
+    AlertSettings,
+    AlertSilence,
     ApiToken,
     AttachedContainer,
+    BackupStatus,
     CachedImage,
     CacheSettings,
     ClientCertificate,
@@ -468,6 +473,11 @@ PRIVATE_CAS = TableSpec(40, "private_cas", "private CA", PrivateCA)
 CERTIFICATES = TableSpec(41, "certificates", "certificate", ManagedCertificate)
 DISABLED_PROXIES = TableSpec(42, "disabled_proxies", "disabled proxy", DisabledProxy)
 PROXY_TARGETS = TableSpec(44, "proxy_targets", "proxy targets", ProxyTargets)
+ALERTS = TableSpec(45, "alerts", "alert", Alert)
+ALERT_CHANNELS = TableSpec(46, "alert_channels", "channel", AlertChannel, (_NAME,))
+ALERT_SILENCES = TableSpec(47, "alert_silences", "silence", AlertSilence)
+ALERT_SETTINGS = TableSpec(48, "alert_settings", "alert settings", AlertSettings)
+BACKUP_STATUSES = TableSpec(49, "backup_statuses", "backup status", BackupStatus)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -480,6 +490,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(PROXY_SETTINGS, DISABLED_PROXIES, DOMAINS),
     *(ISSUER_SETTINGS, ACME_ACCOUNTS, PRIVATE_CAS, CERTIFICATES),
     PROXY_TARGETS,
+    *(ALERTS, ALERT_CHANNELS, ALERT_SILENCES, ALERT_SETTINGS, BACKUP_STATUSES),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

@@ -12,6 +12,7 @@ from proto.objects.access import (
     Role,
     membership_id,
 )
+from proto.objects.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, BackupStatus
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
 from proto.objects.cluster import (
@@ -187,10 +188,15 @@ __all__ = [
     "AccessSettings",
     "Account",
     "AcmeAccount",
+    "Alert",
+    "AlertChannel",
+    "AlertSettings",
+    "AlertSilence",
     "ApiToken",
     "AttachedContainer",
     "AttachmentRequest",
     "Attempts",
+    "BackupStatus",
     "CacheSettings",
     "CachedImage",
     "ClientCertificate",

@@ -20,6 +20,13 @@ class Departure(StrEnum):
     """The host shuts down, and stops all containers."""
 
 
+DOWN_REASONS = {
+    Departure.RESTART: "swarmd was stopped and did not come back",
+    Departure.SHUTDOWN: "the host was shut down",
+}
+"""The message of a node that is DOWN after it has announced its departure."""
+
+
 class Absence(Stored, frozen=True):
     """Why a node is DISCONNECTED. It gets no new tasks, but is not DOWN yet.
 

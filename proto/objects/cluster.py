@@ -23,6 +23,7 @@ from proto.ids import ClusterID, NodeID, ServiceID, TaskID
 from proto.levels import FIRST_LEVEL
 from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.access import AccessSettings, Account, Collection, Grant, Group, Membership, Role
+from proto.objects.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, BackupStatus
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
 from proto.objects.disk import DiskStatus
@@ -296,6 +297,7 @@ class UpdateStatus(Stored, frozen=True):
             clients to a task that was to be stopped.
         step: how many steps the update has passed (`proto/updatesteps.py`).
         failure: why the leader has found the new version failing although its tasks run.
+        rollback_cause: why the update was rolled back; "" if it was not, or by a user.
     """
 
     state: UpdateState
@@ -306,6 +308,7 @@ class UpdateStatus(Stored, frozen=True):
     late_nodes: tuple[str, ...] = ()
     step: int = 0
     failure: str = ""
+    rollback_cause: str = ""
 
 
 class ServiceEndpoint(Stored, frozen=True):
@@ -680,6 +683,11 @@ Object = (
     | AcmeAccount
     | PrivateCA
     | ManagedCertificate
+    | Alert
+    | AlertChannel
+    | AlertSilence
+    | AlertSettings
+    | BackupStatus
 )
 
 ObservedObject = Cluster | Node | Service

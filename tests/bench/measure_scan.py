@@ -27,12 +27,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 
-from engine.scanning.subjects import service_subjects
 from lab.image import make_rootfs_tar
 from manager.access.rights import ADMINISTRATOR
 from manager.controllers.scanning import jobs
 from manager.controllers.scanning.layers import take_inventory
 from manager.scanning.running import running_tasks
+from manager.scanning.services import service_subjects
 from manager.store import Transaction, View
 from proto import objects
 from proto.scanning import DatabaseStatus

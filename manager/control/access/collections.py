@@ -28,7 +28,16 @@ from proto.collections import (
     parse_collection,
 )
 from proto.errors import InvalidError, NameConflictError, PreconditionError
-from proto.objects import Collection, DomainAssignment, Grant, Node, NodeSpec, Quota, TrustPolicy
+from proto.objects import (
+    AlertChannel,
+    Collection,
+    DomainAssignment,
+    Grant,
+    Node,
+    NodeSpec,
+    Quota,
+    TrustPolicy,
+)
 from proto.subjects import COLLECTIONS_MAX, check_description
 
 replace = msgspec.structs.replace
@@ -116,6 +125,7 @@ def _contents(view: View, path: str) -> list[str]:
     counts["repositories"] = view.repositories.count("collection", path)
     counts["image policies"] = sum(row.collection == path for row in view.table(TrustPolicy))
     counts["domains"] = sum(row.collection == path for row in view.table(DomainAssignment))
+    counts["alert channels"] = sum(row.collection == path for row in view.table(AlertChannel))
     counts["collections"] = sum(
         row.id != ROOT and parent_of(row.id) == path for row in view.collections
     )

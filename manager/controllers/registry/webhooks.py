@@ -1,34 +1,17 @@
-"""Calls a webhook. Errors name neither its URL nor its response, which may both hold secrets."""
+"""Calls the webhook of a repository."""
 
 from __future__ import annotations
 
-import asyncio
-import functools
-import hmac
-import ssl
-from http import HTTPStatus
+from typing import TYPE_CHECKING
 
-import aiohttp
 import msgspec
-from yarl import URL
 
 from gotext.timestamps import rfc3339
 from manager.control.registry.targets import check_allowed
+from manager.controllers.webhook import build_headers, call_url
 from manager.store import View
-from proto.errors import UnavailableError, reason_of
+from proto.aliases import module_getattr
 from proto.objects import Delivery
-
-CALL_SECONDS_MAX = 10.0
-
-
-@functools.lru_cache(maxsize=1)
-def _context(ca_pem: str) -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    # Python 3.13's default rejects many private CAs that other programs accept.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    if ca_pem:
-        context.load_verify_locations(cadata=ca_pem)
-    return context
 
 
 async def call_webhook(view: View, delivery: Delivery) -> None:
@@ -47,28 +30,14 @@ async def call_webhook(view: View, delivery: Delivery) -> None:
     event = {"id": delivery.id, "time": rfc3339(delivery.created_at)}
     names = ("action", "repository", "tag", "digest", "actor")
     body = msgspec.json.encode(event | {name: getattr(delivery, name) for name in names})
-    headers = {"Content-Type": "application/json", "X-Swarm-Delivery": delivery.id}
-    if webhook.secret:
-        signature = hmac.digest(webhook.secret.encode(), body, "sha256").hex()
-        headers["X-Swarm-Signature"] = f"sha256={signature}"
-    tls = await asyncio.to_thread(_context, settings.webhook_ca_pem)
-    try:
-        url = URL(webhook.url, encoded=True)
-        async with (
-            asyncio.timeout(CALL_SECONDS_MAX),
-            aiohttp.ClientSession() as session,
-            session.post(url, data=body, headers=headers, ssl=tls, allow_redirects=False) as answer,
-        ):
-            status = answer.status
-    except TimeoutError:
-        raise UnavailableError(f"no response within {CALL_SECONDS_MAX:.0f} s") from None
-    except aiohttp.ClientConnectorCertificateError:
-        raise UnavailableError(
-            "the target's certificate is not trusted: see swarm repo webhook allow --ca"
-        ) from None
-    except aiohttp.ClientConnectorError as error:
-        raise UnavailableError(f"cannot connect: {reason_of(error.os_error)}") from None
-    except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise UnavailableError(f"the request failed ({type(error).__name__})") from None
-    if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
-        raise UnavailableError(f"the response has the status {status}")
+    await call_url(
+        webhook.url,
+        body,
+        build_headers(delivery.id, body, webhook.secret),
+        ca_pem=settings.webhook_ca_pem,
+        trust_advice="see swarm repo webhook allow --ca",
+    )
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

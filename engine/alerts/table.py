@@ -1,0 +1,137 @@
+"""The API's routes for alerts. Their handlers are loaded at the first request."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+
+from engine.attempts import Kind
+from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.targets import SWARM, created, listed, whole
+from engine.requests import body_decoder
+from proto.alertwire import (
+    ALERTS_PATH,
+    CHANNELS_PATH,
+    SETTINGS_PATH,
+    SILENCES_PATH,
+    ChannelSpec,
+    CreatedChannel,
+    SettingsChange,
+    SilenceSpec,
+    WireAlert,
+    WireChannel,
+    WireSettings,
+    WireSilence,
+)
+from proto.late import LateName, call_late
+
+if TYPE_CHECKING:
+    import engine.alerts.alerts
+    import engine.alerts.channels
+else:
+    engine = LateName("engine")
+
+_BODY_BYTES_MAX = 256 * 1024
+_CHANNEL = f"{CHANNELS_PATH}/{{name}}"
+
+
+def _describe_silence(_request: web.Request, spec: SilenceSpec) -> Mapping[str, str]:
+    return {"object": spec.object, "seconds": f"{spec.seconds:g}"}
+
+
+def _describe_channel(request: web.Request, _body: object) -> Mapping[str, str]:
+    return {"channel": request.match_info["name"]}
+
+
+ROUTES = (
+    Route(
+        *("GET", ALERTS_PATH, call_late(engine.alerts.alerts.list_alerts)),
+        *("alert.list", listed("alert")),
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            "List the alerts, newest first.",
+            query={"all": "With 1, also those that are resolved."},
+            response=list[WireAlert],
+        ),
+    ),
+    Route(
+        *("GET", SILENCES_PATH, call_late(engine.alerts.alerts.list_silences)),
+        *("alert.list", listed("alert")),
+        consistency=Consistency.FRESH,
+        doc=Doc("List the silences.", response=list[WireSilence]),
+    ),
+    Route(
+        *("POST", SILENCES_PATH, call_late(engine.alerts.alerts.silence)),
+        *("alert.silence", whole("alert")),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(SilenceSpec), _BODY_BYTES_MAX),
+        audit_details=_describe_silence,
+        doc=Doc("Silence the alerts of an object.", request=SilenceSpec, response=WireSilence),
+    ),
+    Route(
+        *("DELETE", SILENCES_PATH, call_late(engine.alerts.alerts.unsilence)),
+        *("alert.silence", whole("alert")),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audited_query=("object",),
+        doc=Doc("End a silence.", query={"object": "Such as `node/w1`."}, status=204),
+    ),
+    Route(
+        *("GET", CHANNELS_PATH, call_late(engine.alerts.channels.list_channels)),
+        *("channel.list", listed("channel")),
+        consistency=Consistency.FRESH,
+        doc=Doc("List the channels, without their URLs.", response=list[WireChannel]),
+    ),
+    Route(
+        *("POST", CHANNELS_PATH, call_late(engine.alerts.channels.create)),
+        *("channel.create", created("channel")),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(ChannelSpec), _BODY_BYTES_MAX),
+        audited_query=("collection",),
+        doc=Doc(
+            "Add a channel.",
+            query={"collection": "The collection whose alerts it gets."},
+            request=ChannelSpec,
+            response=CreatedChannel,
+            status=201,
+        ),
+    ),
+    Route(
+        *("DELETE", _CHANNEL, call_late(engine.alerts.channels.remove)),
+        *("channel.remove", whole("channel")),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audit_details=_describe_channel,
+        doc=Doc("Remove a channel.", status=204),
+    ),
+    Route(
+        *("POST", f"{_CHANNEL}/test", call_late(engine.alerts.channels.send_test)),
+        *("channel.test", whole("channel")),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audit_details=_describe_channel,
+        doc=Doc("Send a test message to a channel.", status=204),
+    ),
+    Route(
+        *("GET", SETTINGS_PATH, call_late(engine.alerts.channels.inspect_settings)),
+        *("alert.configure", SWARM),
+        consistency=Consistency.FRESH,
+        doc=Doc("Describe the heartbeat and the allowed targets.", response=WireSettings),
+    ),
+    Route(
+        *("POST", SETTINGS_PATH, call_late(engine.alerts.channels.configure)),
+        *("alert.configure", SWARM),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(SettingsChange), _BODY_BYTES_MAX),
+        doc=Doc(
+            "Set the heartbeat, which is sent at once, or change the targets that teams may use.",
+            request=SettingsChange,
+            response=WireSettings,
+        ),
+    ),
+)

@@ -1,0 +1,1 @@
+"""The decisions about alerts: rules, damping, and who is told. Pure."""

@@ -1,0 +1,161 @@
+"""Finds the services that may have a problem, and the nodes to which it is due."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from manager.control.service_changes import is_up_to_date
+from manager.dispatcher.mesh import is_serving
+from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
+from manager.proxy.reach import obstacle
+from manager.proxy.table import claims_of, proxy_settings
+from manager.store import View
+from proto.ids import NodeID, ServiceID
+from proto.objects import (
+    GlobalMode,
+    Node,
+    NodeAvailability,
+    NodeState,
+    ReplicatedMode,
+    Service,
+    Task,
+)
+from proto.objects.absence import DOWN_REASONS
+from proto.routes import Route, closed_ports
+from proto.states import TaskState
+
+FAILED_STATES = frozenset({TaskState.FAILED, TaskState.REJECTED})
+
+
+def is_away(node: Node) -> bool:
+    """Tell whether a node is down or disconnected."""
+    return node.status.state in {NodeState.DOWN, NodeState.DISCONNECTED}
+
+
+def is_in_maintenance(node: Node) -> bool:
+    """Tell whether a node is drained, or has announced its restart or shutdown."""
+    if node.spec.availability is NodeAvailability.DRAIN:
+        return True
+    if node.status.state is NodeState.DOWN:
+        return node.status.message in DOWN_REASONS.values()
+    return node.absence is not None and node.absence.departure is not None
+
+
+class Health(NamedTuple):
+    """A service with a task that does not simply run.
+
+    Attributes:
+        slots: the tasks of each slot, oldest first.
+        lacking: the slots that have no task that serves, and should have one.
+        causes: for those of them that were on nodes which are away or drained, these nodes.
+        failed: its failed tasks, without those of a version that was replaced.
+        dark_routes: its routes that no task serves.
+    """
+
+    service: Service
+    slots: Mapping[Slot, list[Task]]
+    lacking: tuple[Slot, ...]
+    causes: Mapping[Slot, list[Node]]
+    failed: list[Task]
+    dark_routes: tuple[str, ...]
+
+    @property
+    def absent_nodes(self) -> list[Node]:
+        """The nodes of all `causes`."""
+        return list({node.id: node for nodes in self.causes.values() for node in nodes}.values())
+
+    @property
+    def is_updating(self) -> bool:
+        """Whether its tasks are being replaced."""
+        status = self.service.update_status
+        return status is not None and status.state.is_active
+
+
+def find_unhealthy(view: View) -> list[Health]:
+    """Describe the services that need a closer look; a healthy one costs a glance at each task."""
+    absent = {node.id: node for node in view.nodes if is_away(node) or is_in_maintenance(node)}
+    ids = {task.service_id for task in view.tasks if _is_suspect(task, absent)}
+    services = filter(None, map(view.services.get, sorted(ids)))
+    return [_assess_service(view, service, absent) for service in services]
+
+
+def _is_suspect(task: Task, absent: Mapping[NodeID, Node]) -> bool:
+    status = task.status
+    if task.node_id in absent or status.state in FAILED_STATES:
+        return True
+    if task.desired_state > TaskState.RUNNING:
+        return False
+    has_failed_before = task.attempts is not None and task.attempts.failures > 0
+    return (
+        status.state is not TaskState.RUNNING
+        or has_failed_before
+        or bool(closed_ports(status.message))
+    )
+
+
+def _assess_service(view: View, service: Service, absent: Mapping[NodeID, Node]) -> Health:
+    slots: dict[Slot, list[Task]] = {}
+    for task in sorted(view.tasks.find("service_id", service.id), key=number_of):
+        if task.desired_state is not TaskState.REMOVE:
+            slots.setdefault(slot_of(task), []).append(task)
+    lacking = tuple(
+        slot
+        for slot, tasks in sorted(slots.items())
+        if not any(_is_well(view, task) for task in tasks)
+        and _is_needed(view, service, tasks[-1], absent)
+    )
+    causes = {}
+    for slot in lacking:
+        places = {node_id for task in slots[slot][-2:] for node_id in (task.node_id, task.home)}
+        if nodes := [absent[node_id] for node_id in sorted(places & absent.keys())]:
+            causes[slot] = nodes
+    failed = [
+        task
+        for tasks in slots.values()
+        for task in tasks
+        if task.status.state in FAILED_STATES and is_up_to_date(view, task)
+    ]
+    dark_routes = _find_dark_routes(view, service) if lacking else ()
+    return Health(service, slots, lacking, causes, failed, dark_routes)
+
+
+def _is_needed(view: View, service: Service, newest: Task, absent: Mapping[NodeID, Node]) -> bool:
+    """Tell whether a slot should have a task, unlike one that is done or was scaled away."""
+    if is_wanted(newest):
+        return newest.status.state is not TaskState.COMPLETE
+    mode = service.spec.mode
+    is_kept = isinstance(mode, GlobalMode) or (
+        isinstance(mode, ReplicatedMode) and mode.replicas > 0
+    )
+    is_lost = newest.status.state in FAILED_STATES or (
+        newest.node_id in absent and newest.status.state is not TaskState.COMPLETE
+    )
+    return is_kept and is_lost and is_up_to_date(view, newest)
+
+
+def _is_well(view: View, task: Task) -> bool:
+    return is_serving(view, task) and not closed_ports(task.status.message)
+
+
+def _find_dark_routes(view: View, service: Service) -> tuple[str, ...]:
+    if proxy_settings(view) is None:
+        return ()
+    claims = claims_of(view, service.id, service.spec)
+    routes = (claim.route for claim in claims if claim.route is not None and not claim.error)
+    return tuple(
+        route.name
+        for route in routes
+        if not route.options.redirect
+        and not _is_served(view, route, view.services.find_ids("route", route.name))
+    )
+
+
+def _is_served(view: View, route: Route, service_ids: Iterable[str]) -> bool:
+    return any(
+        is_serving(view, task)
+        and not obstacle(view, task)
+        and route.port not in closed_ports(task.status.message)
+        for service_id in service_ids
+        for task in view.tasks.find("service_id", ServiceID(service_id))
+    )

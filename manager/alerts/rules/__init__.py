@@ -1,0 +1,1 @@
+"""The rules of alerts; `table.py` lists them. Pure."""

@@ -1,0 +1,44 @@
+"""All rules that the leader applies. A feature adds its own to one of the two lists."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from manager.alerts.conditions import Condition
+from manager.alerts.rules import advisories, lapses, nodes, services
+from manager.alerts.situation import Situation
+from proto.objects import PrivateCA
+
+Rule = Callable[[Situation], Iterable[Condition]]
+
+
+def _find_failed_certificates(situation: Situation) -> Iterable[Condition]:
+    if not len(situation.view.table(PrivateCA)):
+        return ()
+    from manager.alerts.rules import certificates  # noqa: PLC0415 -- only with a proxy
+
+    return certificates.find_failed_certificates(situation)
+
+
+RULES: tuple[Rule, ...] = (
+    nodes.find_absent_nodes,
+    nodes.find_endangered_quorum,
+    nodes.find_full_disks,
+    services.find_service_problems,
+    advisories.find_vulnerable_services,
+    lapses.find_failing_channels,
+)
+"""Applied after each change of the state."""
+
+SLOW_RULES: tuple[Rule, ...] = (
+    _find_failed_certificates,
+    lapses.find_expiring_credentials,
+    lapses.find_expiring_node_certificates,
+    lapses.find_late_backup,
+)
+"""Applied twice a minute, since they are costly or concern days."""
+
+
+def apply_rules(rules: Iterable[Rule], situation: Situation) -> list[Condition]:
+    """Return the conditions that hold."""
+    return [condition for rule in rules for condition in rule(situation)]

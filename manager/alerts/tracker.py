@@ -1,0 +1,156 @@
+"""Turns conditions into alerts: waits until they have lasted, and damps those that flap.
+
+A tracker remembers only for how long it has seen a condition, or missed one. A new leader starts
+these times again, which can delay a message but loses none.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from manager.alerts.conditions import Condition, Cover
+from manager.alerts.silences import find_silence_end
+from proto.collections import ROOT
+from proto.ids import new_id
+from proto.objects import Alert, AlertSilence
+from proto.objects.alerts import CRITICAL
+from proto.text import printable
+
+CLEAR_SECONDS = 15.0
+"""How long a condition must be gone before its alert is resolved."""
+FLAPPING_CLEAR_SECONDS = 600.0
+"""The same for an alert that was resolved `FLAPS_MIN` times in the `FLAP_SECONDS` before it."""
+FLAPS_MIN = 2
+FLAP_SECONDS = 900.0
+ACTIVE_MAX = 2_000
+HISTORY_MAX = 1_000
+HISTORY_SECONDS = 30 * 86_400
+TEXT_CHARACTERS_MAX = 500
+
+replace = msgspec.structs.replace
+
+
+class Moment(NamedTuple):
+    """A time: `wall` in seconds since the epoch, and `monotonic` for durations."""
+
+    wall: float
+    monotonic: float
+
+
+class _Wait(NamedTuple):
+    """Since when a condition holds, and the longest hold that it has had meanwhile."""
+
+    start: Moment
+    seconds: float
+
+
+class Tracker:
+    """Decides which alerts are raised, changed and resolved."""
+
+    def __init__(self, rng: random.Random) -> None:
+        """Take the IDs of alerts from `rng`."""
+        self._rng = rng
+        self._waits: dict[tuple[str, Cover], _Wait] = {}
+        self._gone_since: dict[str, Moment] = {}
+
+    def decide(
+        self,
+        alerts: Collection[Alert],
+        silences: Collection[AlertSilence],
+        conditions: Iterable[Condition],
+        now: Moment,
+    ) -> list[Alert]:
+        """Return the alerts that are new or have changed. It may be repeated if they are lost."""
+        active = {row.key: row for row in alerts if not row.resolved_at}
+        holding = {condition.key: condition for condition in conditions}
+        waits, self._waits = self._waits, {}
+        changed, room = [], ACTIVE_MAX - len(active)
+        for key, condition in sorted(holding.items()):
+            wait = waits.get((key, condition.cover), _Wait(now, 0.0))
+            wait = _Wait(wait.start, max(wait.seconds, condition.hold_seconds))
+            self._waits[key, condition.cover] = wait
+            is_due = _is_due(condition, wait, now)
+            if (alert := active.get(key)) is not None:
+                if (updated := _update_alert(alert, condition, is_due=is_due)) != alert:
+                    changed.append(updated)
+            elif is_due and room > 0:
+                room -= 1
+                changed.append(self._create_alert(condition, wait.start.wall))
+        gone = [row for key, row in sorted(active.items()) if key not in holding]
+        self._gone_since = {row.key: self._gone_since.get(row.key, now) for row in gone}
+        flaps = _count_flaps(alerts, gone)
+        for row in gone:
+            since = self._gone_since[row.key]
+            seconds = FLAPPING_CLEAR_SECONDS if flaps[row.key] >= FLAPS_MIN else CLEAR_SECONDS
+            if now.monotonic - since.monotonic >= seconds:
+                is_muted = row.is_muted or bool(find_silence_end(silences, row, since.wall))
+                changed.append(replace(row, resolved_at=since.wall, is_muted=is_muted))
+        return changed
+
+    def _create_alert(self, condition: Condition, seen_at: float) -> Alert:
+        alert = Alert(
+            id=new_id(self._rng),
+            key=condition.key,
+            rule=condition.rule,
+            since=condition.since or seen_at,
+            severity=condition.severity,
+            items=condition.items,
+            is_for_team=condition.cover is Cover.NODE,
+        )
+        return _copy_texts(alert, condition)
+
+
+def _is_due(condition: Condition, wait: _Wait, now: Moment) -> bool:
+    has_no_team = condition.cover is Cover.NODE and condition.collection == ROOT
+    if condition.cover is Cover.OTHER or has_no_team:
+        return False
+    return now.wall >= condition.due_at and now.monotonic - wait.start.monotonic >= wait.seconds
+
+
+def _copy_texts(alert: Alert, condition: Condition) -> Alert:
+    return replace(
+        alert,
+        subject=condition.subject,
+        collection=condition.collection,
+        summary=printable(condition.summary, TEXT_CHARACTERS_MAX),
+        affects=printable(condition.affects, TEXT_CHARACTERS_MAX),
+        advice=printable(condition.advice, TEXT_CHARACTERS_MAX),
+        is_muted=condition.is_muted,
+    )
+
+
+def _update_alert(alert: Alert, condition: Condition, *, is_due: bool) -> Alert:
+    """Follow a condition. The severity never falls, so that its rise is told only once."""
+    alert = _copy_texts(alert, condition)
+    if not is_due:
+        return alert
+    severity = CRITICAL if CRITICAL in {alert.severity, condition.severity} else alert.severity
+    is_worse = severity != alert.severity or not set(condition.items) <= set(alert.items)
+    return replace(
+        alert,
+        severity=severity,
+        items=condition.items,
+        revision=alert.revision + is_worse,
+        is_for_team=alert.is_for_team and condition.cover is Cover.NODE,
+    )
+
+
+def _count_flaps(alerts: Iterable[Alert], gone: Sequence[Alert]) -> Counter[str]:
+    starts = {row.key: row.since - FLAP_SECONDS for row in gone}
+    if not starts:
+        return Counter()
+    return Counter(
+        row.key for row in alerts if row.key in starts and row.resolved_at > starts[row.key]
+    )
+
+
+def find_forgotten(alerts: Iterable[Alert], now: float) -> list[Alert]:
+    """Return the resolved alerts that leave the history."""
+    history = sorted((row for row in alerts if row.resolved_at), key=lambda row: -row.resolved_at)
+    oldest = now - HISTORY_SECONDS
+    return [row for i, row in enumerate(history) if i >= HISTORY_MAX or row.resolved_at < oldest]

@@ -1,0 +1,1 @@
+"""The loops that raise alerts and deliver them."""

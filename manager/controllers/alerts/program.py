@@ -1,0 +1,75 @@
+"""The child process that sends one message with Apprise.
+
+Apprise's log quotes URLs and responses. So a failure is reported in words of our own.
+"""
+
+from __future__ import annotations
+
+import io
+import logging
+import os
+import re
+import signal
+import ssl
+import sys
+
+import apprise
+import msgspec
+
+from manager.controllers.alerts.jobs import SECONDS_MAX, Job
+
+_CAUSES = {
+    "CERTIFICATE_VERIFY_FAILED": "the server's certificate is not trusted",
+    "Connection refused": "cannot connect: connection refused",
+    "unreachable|No route to host": "cannot connect: the server is unreachable",
+    "Name or service not known|name resolution|Failed to resolve": "its host name is unknown",
+    "timed out": "the server does not respond",
+    "WRONG_VERSION_NUMBER|STARTTLS": "the server does not speak TLS as the URL says",
+}
+_STATUS = re.compile(r"error=([0-9]{3})\b|\(([45][0-9]{2}), b['\"]")
+# These render Markdown in what Apprise sends them as plain text.
+_RENDER_MARKDOWN = frozenset({"discord", "mmost", "mmosts"})
+_MARKDOWN = re.compile(r"[\\*_~`|#]")
+
+
+def _explain_failure(log_text: str) -> str:
+    if status := _STATUS.search(log_text):
+        return f"the server has answered with the status {status[1] or status[2]}"
+    causes = (cause for pattern, cause in _CAUSES.items() if re.search(pattern, log_text))
+    return next(causes, "the service has not accepted the message")
+
+
+def send_job(job: Job) -> str:
+    """Do a job, and return why it has failed; "" if it has not."""
+    asset = apprise.AppriseAsset(
+        app_id="Swarm", app_desc="Swarm", image_url_mask="", image_url_logo="", http_redirects=False
+    )
+    service = apprise.Apprise.instantiate(job.url, asset=asset)
+    if service is None:
+        return f"Apprise cannot use this {job.kind}:// URL: see its documentation for the format"
+    if not job.body:
+        return ""
+    title, body = job.title, job.body
+    if job.kind in _RENDER_MARKDOWN and "format=markdown" not in job.url:
+        title, body = (_MARKDOWN.sub(r"\\\g<0>", text) for text in (title, body))
+    sender, log_text = apprise.Apprise(asset=asset), io.StringIO()
+    sender.add(service)
+    logger, handler = logging.getLogger("apprise"), logging.StreamHandler(log_text)
+    logger.setLevel(logging.DEBUG)
+    logger.addHandler(handler)
+    try:
+        is_sent = sender.notify(body, title, notify_type=job.level, body_format="text")
+    finally:
+        logger.removeHandler(handler)
+    return "" if is_sent else _explain_failure(log_text.getvalue())
+
+
+def main() -> None:
+    """Read a job, do it, and answer."""
+    signal.alarm(SECONDS_MAX)  # Also if the daemon has died.
+    paths = ssl.get_default_verify_paths()
+    if path := paths.cafile or paths.capath:
+        os.environ["REQUESTS_CA_BUNDLE"] = path
+    job = msgspec.json.decode(sys.stdin.buffer.readline(), type=Job)
+    sys.stdout.write(send_job(job) + "\n")
+    sys.stdout.flush()

@@ -1,0 +1,132 @@
+"""What is about to lapse: credentials, node certificates and backups. Pure.
+
+`swarm doctor` and the rules of alerts both use these judgements.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from gotext.durations import human_duration
+from manager.doctor.cluster import names_of
+from manager.store import Transaction, View
+from proto.checks import Check, some_of
+from proto.levels import ALERTS_LEVEL
+from proto.objects import NANOSECONDS, BackupStatus, Node, NodeState
+from proto.objects.alerts import BACKUP_STATUS_ID
+
+DAY_SECONDS = 86_400
+EXPIRY_WARNING_SECONDS = 7 * DAY_SECONDS
+NODE_LIFE_SHARE_MIN = 0.15
+"""A node renews its certificate while at least a fifth of its lifetime is left."""
+BACKUP_GRACE_SECONDS = 2 * 3600
+BACKUP_INTERVAL_SECONDS_MAX = 7 * DAY_SECONDS
+
+CREDENTIAL_REMEDY = (
+    "Issue a new one (swarm client create, swarm token create), give it to its user, and remove "
+    "the old one."
+)
+NODE_REMEDY = "The node has failed to renew it: swarm info on that node shows why."
+BACKUP_REMEDY = "See journalctl -u swarm-backup on the manager that takes the backups."
+
+
+class Credential(NamedTuple):
+    """A client certificate or API token; `kind` is `client` or `token`."""
+
+    kind: str
+    id: str
+    name: str
+    account_id: str
+    issued_at: float
+    expires_at: float
+
+    @property
+    def title(self) -> str:
+        """What messages call it."""
+        return f"{'client certificate' if self.kind == 'client' else 'API token'} {self.name}"
+
+
+def find_expiring_credentials(view: View, now: float) -> list[Credential]:
+    """Return those that have expired or soon will. Sign-ins are left out: they are meant to end."""
+    clients = (
+        Credential("client", row.id, row.name, row.account_id, row.created_at, row.valid_until)
+        for row in view.clients
+        if not row.is_session
+    )
+    tokens = (
+        Credential("token", row.id, row.name, row.account_id, row.created_at, row.expires_at)
+        for row in view.tokens
+        if not row.is_session
+    )
+    found = (row for row in (*clients, *tokens) if row.expires_at - now < EXPIRY_WARNING_SECONDS)
+    return sorted(found, key=lambda row: (row.expires_at, row.id))
+
+
+def find_unrenewed_nodes(view: View, now: float) -> list[Node]:
+    """Return the connected nodes that should have renewed their certificates by now."""
+    lifetime = view.require_cluster().spec.node_cert_expiry_ns / NANOSECONDS
+    margin = min(lifetime * NODE_LIFE_SHARE_MIN, EXPIRY_WARNING_SECONDS)
+    return [
+        node
+        for node in view.nodes
+        if node.status.state is NodeState.READY and 0 < node.certificate_until < now + margin
+    ]
+
+
+def find_backup_deadline(status: BackupStatus | None) -> float | None:
+    """Return when the next scheduled backup is late; None if none is expected."""
+    if status is None or not status.scheduled_at:
+        return None
+    interval = min(max(status.interval_seconds, DAY_SECONDS), BACKUP_INTERVAL_SECONDS_MAX)
+    return status.scheduled_at + interval + BACKUP_GRACE_SECONDS
+
+
+def get_backup_status(view: View) -> BackupStatus | None:
+    """Return the record of backups; None before the first."""
+    return view.table(BackupStatus).get(BACKUP_STATUS_ID)
+
+
+def record_backup(tx: Transaction, *, is_scheduled: bool) -> None:
+    """Note that a client has stored a backup. A cluster that is being upgraded cannot."""
+    if tx.feature_level < ALERTS_LEVEL:
+        return
+    row = msgspec.structs.replace(
+        get_backup_status(tx) or tx.create(BackupStatus()), last_at=tx.now
+    )
+    if is_scheduled:
+        interval = tx.now - row.scheduled_at if row.scheduled_at else 0.0
+        row = msgspec.structs.replace(row, scheduled_at=tx.now, interval_seconds=interval)
+    tx.update(row)
+
+
+def check_lapses(view: View, now: float) -> Iterator[Check]:
+    """Yield the checks of `swarm doctor`."""
+    if credentials := find_expiring_credentials(view, now):
+        names = [f"{row.title} ({_describe_expiry(row.expires_at - now)})" for row in credentials]
+        what = f"These credentials expire soon: {some_of(names)}."
+        yield Check("certificates", "warning", what, CREDENTIAL_REMEDY)
+    if nodes := find_unrenewed_nodes(view, now):
+        what = "The node's certificate expires soon."
+        yield Check("certificates", "warning", what, NODE_REMEDY, names_of(nodes))
+    if view.feature_level >= ALERTS_LEVEL:
+        yield _check_backup(get_backup_status(view), now)
+
+
+def _describe_expiry(seconds: float) -> str:
+    return f"in {human_duration(seconds).lower()}" if seconds > 0 else "expired"
+
+
+def _check_backup(status: BackupStatus | None, now: float) -> Check:
+    schedule = "Schedule daily backups: see /etc/default/swarm-backup, or swarm backup --keep."
+    if status is None:
+        return Check("backups", "advice", "No backup of the cluster is recorded.", schedule)
+    what = f"The last backup was taken {human_duration(now - status.last_at).lower()} ago"
+    deadline = find_backup_deadline(status)
+    if deadline is None:
+        return Check("backups", "advice", f"{what}, and none is scheduled.", schedule)
+    if now > deadline:
+        return Check("backups", "warning", f"{what}; the scheduled one is late.", BACKUP_REMEDY)
+    return Check("backups", "ok", f"{what}.")

@@ -1,0 +1,134 @@
+"""Damping, silences, changes of leader, channels that are down, and the limits."""
+
+import random
+
+import pytest
+
+from manager.alerts import tracker
+from manager.alerts.conditions import Condition
+from manager.alerts.metrics import build_alert_family
+from manager.alerts.rules.local import Standing, find_local_problems
+from manager.alerts.silences import add_silence, remove_silence
+from manager.store import Transaction
+from proto.errors import InvalidError, NotFoundError
+from proto.objects import Absence, Alert, AlertChannel, Departure, Node, NodeState
+from tests.unit.alerts.conftest import replace
+
+FIRING, RESOLVED = "firing node-down node/w1", "resolved node-down node/w1"
+
+
+def outage(story, down_seconds, up_seconds):
+    """Take w1 down and bring it back; return what `ops` has got."""
+    story.set_node("w1", NodeState.DOWN)
+    got = story.wait(down_seconds)
+    story.set_node("w1", NodeState.READY)
+    return got + story.wait(up_seconds)
+
+
+def transact(story, change):
+    """Apply a transaction."""
+    tx = Transaction(story.view, story.now)
+    change(tx)
+    story.view = tx.to_view()
+
+
+def test_flapping_node_gives_three_pairs_of_messages(story):
+    """The third alert stays until the node has been up for ten minutes."""
+    assert outage(story, 20, 60) == []
+    got = [message for _ in range(30) for message in outage(story, 60, 60)]
+    assert got == [FIRING, RESOLVED, FIRING, RESOLVED, FIRING]
+    assert story.wait(600) == [RESOLVED]
+    story.wait(900)
+    assert outage(story, 60, 60) == [FIRING, RESOLVED]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_each_outage_is_told_once_whatever_leader_and_channel_do(story, seed):
+    """Leaders change, and the channel is down, at random."""
+    rng = random.Random(seed)
+    for _ in range(4):
+        for state, steps in ((NodeState.DOWN, 12), (NodeState.READY, 200)):
+            story.set_node("w1", state)
+            for _ in range(steps):
+                if rng.random() < 0.1:
+                    story.elect()
+                if rng.random() < 0.02:
+                    story.down ^= {"ops"}
+                story.wait(5)
+    story.down.clear()
+    story.wait(5)
+    assert story.got["ops"] == [FIRING, RESOLVED] * 4
+
+
+def test_silence_holds_back_only_what_ends_within_it(story):
+    """An alert that was told is resolved despite a silence."""
+    transact(story, lambda tx: add_silence(tx, "node/W1", 600))
+    assert outage(story, 60, 60) == []
+    story.set_node("w1", NodeState.DOWN)
+    assert story.wait(470) == []
+    assert build_alert_family(story.view, (), story.now).samples == []
+    assert story.wait(15) == [FIRING]
+    assert [
+        sample.labels["rule"] for sample in build_alert_family(story.view, (), story.now).samples
+    ] == ["node-down"]
+    transact(story, lambda tx: add_silence(tx, "node/w1", 600))
+    assert outage(story, 5, 60) == [RESOLVED]
+    transact(story, lambda tx: remove_silence(tx, "node/w1"))
+
+
+@pytest.mark.parametrize(
+    ("subject", "seconds", "error"),
+    [
+        ("node/w9", 60, NotFoundError),
+        ("w1", 60, NotFoundError),
+        ("node/w1", 0, InvalidError),
+        ("node/w1", float("nan"), InvalidError),
+        ("node/w1", 1e9, InvalidError),
+    ],
+)
+def test_silence_that_would_do_nothing_is_rejected(story, subject, seconds, error):
+    """A mistyped name would otherwise let the messages through."""
+    with pytest.raises(error):
+        transact(story, lambda tx: add_silence(tx, subject, seconds))
+
+
+def test_new_channel_gets_what_is_wrong_now_and_no_history(story):
+    """Nor does it get the end of an earlier alert."""
+    outage(story, 60, 60)
+    story.set_node("m3", NodeState.DOWN)
+    story.wait(60)
+    story.put(AlertChannel(id="new", name="new"))
+    story.wait(5)
+    assert story.got["new"] == ["firing node-down node/m3"]
+
+
+def test_alerts_and_their_texts_are_bounded():
+    """Control characters of users' text do not reach a terminal."""
+    texts = dict.fromkeys(("summary", "affects", "advice"), "\x1b[2J\n" + "x" * 1000)
+    many = [
+        Condition(rule="r", identity=str(i), subject="s", summary="", affects="", advice="")
+        for i in range(2100)
+    ]
+    many[0] = replace(many[0], **texts)
+    alerts = tracker.Tracker(random.Random(1)).decide([], [], many, tracker.Moment(1, 1))
+    assert len(alerts) == tracker.ACTIVE_MAX
+    assert (len(alerts[0].summary), alerts[0].summary.isprintable()) == (500, True)
+    history = [Alert(id=str(i), resolved_at=i) for i in range(1, tracker.HISTORY_MAX + 3)]
+    assert [row.id for row in tracker.find_forgotten(history + alerts, 2000)] == ["2", "1"]
+    assert len(tracker.find_forgotten(history + alerts, 31 * 86_400)) == len(history)
+
+
+def test_one_of_the_remaining_managers_reports_a_lost_quorum(story):
+    """If the others have announced a reboot, it waits for ten minutes."""
+    voters = frozenset({"m1", "m2", "m3", "m4", "m5"})
+    facts = story.facts._replace(voters=voters, unreachable=frozenset({"m3", "m4", "m5"}))
+
+    def judge(name):
+        (found,) = find_local_problems(story.view, facts, Standing(name, has_lost_quorum=True))
+        return found.is_muted, found.hold_seconds
+
+    assert [judge("m1"), judge("m2")] == [(False, 30), (True, 30)]
+    (unknown,) = find_local_problems(story.view, story.facts, Standing("m1", has_lost_quorum=True))
+    assert unknown.hold_seconds == 30
+    story.change(Node, "m3", absence=Absence(departure=Departure.SHUTDOWN))
+    assert judge("m1") == (False, 600)
