@@ -1,5 +1,6 @@
 """What holds for every test."""
 
+import gc
 import os
 import shutil
 import signal
@@ -15,6 +16,15 @@ settings.load_profile("house")
 
 # A shell's background job ignores SIGINT, and so would every client that a test interrupts.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# By default Python looks for cycles after every 700 new objects, among millions that stay.
+gc.set_threshold(50_000, 10, 10)
+
+
+def pytest_collection_finish():
+    """Exempt the loaded modules and the collected tests from later searches for cycles."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True)

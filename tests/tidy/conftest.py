@@ -1,14 +1,11 @@
 """What holds for the tests of the text itself."""
 
-from collections.abc import Iterator
-
-import pytest
+from pathlib import Path
 
 from tests.tidy.syntax import parts_of
 
 
-@pytest.fixture(autouse=True, scope="package")
-def _forget_trees() -> Iterator[None]:
+def pytest_runtest_teardown(nextitem):
     """Drop the syntax trees at the end: a gigabyte of them would slow down all other tests."""
-    yield
-    parts_of.cache_clear()
+    if nextitem is None or not nextitem.path.is_relative_to(Path(__file__).parent):
+        parts_of.cache_clear()

@@ -8,7 +8,7 @@ import re
 import tomllib
 from pathlib import Path
 
-from tests.tidy.syntax import parts_of
+from tests.tidy.syntax import find_parts
 
 SHELLS = tomllib.loads(Path(__file__).with_name("shells.toml").read_text())
 
@@ -33,10 +33,22 @@ HARMLESS = re.compile(
     r"|urllib\.parse(\.\w+)?"
 )
 
+# The parts of the syntax by which a module can use something; see `_used`.
+_USERS = (
+    ast.AsyncFunctionDef, ast.Await, ast.AsyncFor, ast.AsyncWith, ast.Import, ast.ImportFrom,
+    ast.Attribute, ast.Call,
+)  # fmt: skip
+
 
 def impurities(source):
     """List what a module uses or does that makes it a shell, sorted."""
-    nodes = list(_walk(parts_of(source)[0]))
+    unused = {
+        part
+        for node in find_parts(source, ast.ClassDef, ast.If)
+        for root in _never_run(node)
+        for part in ast.walk(root)
+    }
+    nodes = [node for node in find_parts(source, *_USERS) if node not in unused]
     whole = {
         alias.asname or alias.name.partition(".")[0]
         for node in nodes
@@ -48,18 +60,14 @@ def impurities(source):
     return sorted(name for name in used if not HARMLESS.fullmatch(name))
 
 
-def _walk(node):
-    """Yield what runs: neither types, nor protocols, which say what somebody else does."""
+def _never_run(node):
+    """Return what does not run: types, and protocols, which say what somebody else does."""
     match node:
         case ast.ClassDef(bases=bases) if any(_name(base) == "Protocol" for base in bases):
-            return
-        case ast.If(test=test, orelse=others) if _name(test) == "TYPE_CHECKING":
-            for other in others:
-                yield from _walk(other)
-            return
-    yield node
-    for child in ast.iter_child_nodes(node):
-        yield from _walk(child)
+            return [node]
+        case ast.If(test=test, body=body) if _name(test) == "TYPE_CHECKING":
+            return [test, *body]
+    return []
 
 
 def _used(node, whole):

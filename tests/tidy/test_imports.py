@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 
 from tests.packages import PACKAGES, ROOT
-from tests.tidy.syntax import parts_of
+from tests.tidy.syntax import find_parts
 from tests.tidy.test_house import tracked
 
 
@@ -28,16 +28,18 @@ def file_of(module: str, importer: Path) -> Path | None:
 def bound(path: Path) -> set[str] | None:
     """Return the names that a module has; None where only running it would tell."""
     names: set[str] = {"__doc__", "__file__", "__name__"}
-    for node in parts_of(path.read_text()):
+    definitions = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+    for node in find_parts(path.read_text(), ast.Name, ast.Import, ast.ImportFrom, *definitions):
         match node:
+            case ast.Name():
+                if isinstance(node.ctx, ast.Store):
+                    names.add(node.id)
             case ast.FunctionDef(name="__getattr__") | ast.ImportFrom(names=[ast.alias(name="*")]):
                 return None
             case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef():
                 names.add(node.name)
             case ast.Import() | ast.ImportFrom():
                 names |= {(one.asname or one.name).partition(".")[0] for one in node.names}
-            case ast.Name(ctx=ast.Store()):
-                names.add(node.id)
     return names
 
 
@@ -45,8 +47,8 @@ def test_what_is_imported_exists() -> None:
     """A name that moved is found by everybody who uses it."""
     missing = []
     for path in tracked("tests/*.py"):
-        for node in parts_of(path.read_text()):
-            if not isinstance(node, ast.ImportFrom) or node.level or node.module is None:
+        for node in find_parts(path.read_text(), ast.ImportFrom):
+            if node.level or node.module is None:
                 continue
             source = file_of(node.module, path)
             names = None if source is None else bound(source)

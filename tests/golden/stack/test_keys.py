@@ -12,6 +12,7 @@ from __future__ import annotations
 import copy
 import os
 import re
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -162,6 +163,12 @@ def place(document: Any, path: str) -> tuple[Any, Any]:
 
 def requests(document: object) -> tuple[str, str]:
     """Return what a file asks of the cluster, and the warnings about it."""
+    return requests_of_text(yaml.dump(document, Dumper=yaml.CSafeDumper))
+
+
+@cache
+def requests_of_text(text: str) -> tuple[str, str]:
+    """Load each text once: most keys are compared with the same file."""
     files = {
         "/s/env": "A=1",
         "/s/more": "A=2",
@@ -183,7 +190,7 @@ def requests(document: object) -> tuple[str, str]:
     settings = LoadSettings(
         directory="/s", home="/h", variables=variables, read=read, warn=said.append, builds_all=True
     )
-    manifest = load([("f", yaml.safe_dump(document))], settings)
+    manifest = load([("f", text)], settings)
     builds, manifest = plan_builds("app", manifest, settings)
     conversion = Conversion("app", manifest)
     found = (
@@ -201,7 +208,7 @@ def effect_of(key: str) -> str:
     """Try a key with several values, and say what becomes of it."""
     effects = {}
     for value in (EXAMPLES[key],) if key in EXAMPLES else VALUES:
-        document = yaml.safe_load(BASE)
+        document = yaml.load(BASE, yaml.CSafeLoader)
         for start, (path, content) in AROUND.items():
             if f"{key}.".startswith(f"{start}."):
                 parent, name = place(document, path)

@@ -12,7 +12,6 @@ from manager.dispatcher.detector import ORPHAN_SECONDS
 from manager.dispatcher.liveness import REGISTRATIONS_BURST, HeartbeatSettings
 from manager.dispatcher.machine import UPDATES_MAX
 from manager.dispatcher.writer import Writer
-from manager.store.watch import WATCH_EVENTS_MAX
 from pki.identity import WORKER_ROLE
 from proto.assignments import CompleteAssignments, Numbered, SessionInfo, StatusUpdate
 from proto.errors import (
@@ -513,13 +512,14 @@ def test_a_message_has_a_hundred_changes_at_most(play):
     play(scenario)
 
 
-def test_no_change_is_missed_when_events_are_lost(play):
+def test_no_change_is_missed_when_events_are_lost(play, monkeypatch):
     """After more events than a watch holds, everything is told anew."""
+    monkeypatch.setattr("manager.store.watch.WATCH_EVENTS_MAX", 100)
 
     async def scenario(world):
         session, _, _ = await opened(world, is_local=True)
         await world.store.batch(
-            range(WATCH_EVENTS_MAX + 10),
+            range(1000),
             lambda tx, i: tx.create(msgspec.structs.replace(world.node("n1"), id=f"extra{i}")),
         )
         watch = world.store._watches[-1]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import pickle
 import random
 import time
 from pathlib import Path
@@ -97,12 +98,13 @@ def changed(files: SimFiles, new: bytes, operation: int, *, is_power_lost: bool)
 def test_a_certificate_opens_after_a_crash_anywhere(prepare, certificate, is_power_lost):
     """Also when a second change is cut short after the first one was, at every pair of steps."""
     for first in itertools.count():
-        is_first_done = False
+        files = prepare(first)
+        is_first_done = changed(files, KEYS[1], first, is_power_lost=is_power_lost)
+        ring, _ = opened(files)
+        ring.close()
+        after_first = pickle.dumps(files)
         for second in itertools.count():
-            files = prepare(first)
-            is_first_done = changed(files, KEYS[1], first, is_power_lost=is_power_lost)
-            ring, _ = opened(files)
-            ring.close()
+            files = pickle.loads(after_first)
             is_done = changed(files, KEYS[2], second, is_power_lost=is_power_lost)
             ring, credentials = opened(files)
             assert credentials.source().key_pem == certificate["key_pem"]

@@ -101,6 +101,21 @@ class World:
         """Count what is taken of the nodes."""
         return Usage(self.tasks.values(), lambda task: needs_of(self.specs[task.spec_version]))
 
+    def _plan(self, usage, rng, *, is_thorough=False, kept=None) -> ServicePlan:
+        return step(
+            self.state(),
+            nodes=Nodes(self.nodes),
+            usage=usage,
+            history_limit=self.history_limit,
+            now=self.now,
+            times=Times(self.now, self.leads_since),
+            rng=rng,
+            addresses=self.addresses,
+            is_thorough=is_thorough,
+            update_obstacle=self.obstacle,
+            kept=kept,
+        )
+
     def step(self) -> ServicePlan:
         """Run one step, thoroughly and with the shortcut, and apply its plan."""
         usage = self.usage()
@@ -110,20 +125,9 @@ class World:
         for task_id in [*(task.id for task in self.kept.tasks), *self.tasks]:
             self.kept.put(task_id, self.tasks.get(task_id))
         plans = [
-            step(
-                self.state(),
-                nodes=Nodes(self.nodes),
-                usage=usage,
-                history_limit=self.history_limit,
-                now=self.now,
-                times=Times(self.now, self.leads_since),
-                rng=rng,
-                addresses=self.addresses,
-                is_thorough=rng is thorough,
-                update_obstacle=self.obstacle,
-                kept=self.kept if rng is keeping else None,
-            )
-            for rng in (thorough, self.rng, keeping)
+            self._plan(usage, thorough, is_thorough=True),
+            self._plan(usage, self.rng),
+            self._plan(usage, keeping, kept=self.kept),
         ]
         assert plans[0] == plans[1], "the shortcut comes to another plan"
         assert plans[0] == plans[2], "slots that were kept lead to another plan"
@@ -187,9 +191,14 @@ class World:
             The smallest number of tasks that ran at the end of any tenth of a second.
         """
         least = len(self.running())
-        for _ in range(seconds * 10):
-            while not self.step().is_empty:
-                self.obey()
+        rested, scratch = None, random.Random(0)
+        for tick in range(seconds * 10):
+            # While only time passes, the three ways to plan are compared once a second.
+            is_same = tick % 10 and self.tasks == rested
+            if not (is_same and self._plan(self.usage(), scratch).is_empty):
+                while not self.step().is_empty:
+                    self.obey()
+                rested = dict(self.tasks)
             for task in self.running():
                 lifetime = lifetimes.get(self.image(task), math.inf)
                 if task.status.running_at + lifetime <= self.now:
