@@ -36,6 +36,7 @@ from proto.objects import (
 from proto.states import TaskState
 from proto.updatesteps import UPDATE_STEPS
 from scheduler import eligible
+from tests.examples import examples
 
 _path = Path(__file__).parents[1] / "unit" / "orchestrator" / "conftest.py"
 _spec = importlib.util.spec_from_file_location("orchestrator_world", _path)
@@ -260,7 +261,7 @@ def _check_end(world):
     assert world.step().is_empty
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(50), deadline=None)
 @given(actions=_quiet_nodes, seed=st.integers(0, 2**32), replicas=st.integers(0, 5))
 def test_any_history_converges_and_is_then_idempotent(actions, seed, replicas):
     """Whatever happened: with good agents the number asked for runs, of the present template."""
@@ -286,7 +287,7 @@ def test_any_history_converges_and_is_then_idempotent(actions, seed, replicas):
 
 
 @pytest.mark.parametrize("is_global", [False, True])
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(75), deadline=None)
 @given(actions=_everything, seed=st.integers(0, 2**32), replicas=st.integers(0, 6))
 def test_whatever_nodes_do_no_wanted_task_is_left_where_it_cannot_run(
     is_global, actions, seed, replicas
@@ -302,7 +303,7 @@ def test_whatever_nodes_do_no_wanted_task_is_left_where_it_cannot_run(
 
 
 @pytest.mark.parametrize("is_global", [False, True])
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(50), deadline=None)
 @given(actions=_overlapping, seed=st.integers(0, 2**32), replicas=st.integers(0, 6))
 @example(
     actions=[
@@ -407,7 +408,7 @@ def test_history_never_grows_beyond_its_limit(is_global, actions, limit):
 
 
 @pytest.mark.parametrize("is_global", [False, True])
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(30), deadline=None)
 @given(
     count=st.integers(1, 8),
     config=st.builds(
@@ -432,7 +433,7 @@ def test_a_version_that_dies_soon_takes_one_batch_down_at_most(is_global, count,
     assert least >= (count if config.order == "start-first" else count - batch)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(30), deadline=None)
 @given(
     steps=st.lists(
         st.tuples(
