@@ -136,6 +136,11 @@ power-cuts: setup
 pushes: setup
 	SWARM_PUSHES=1000 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/registry/test_faults.py
 
+# 1,000 deployments from source and from a registry, on nodes with a 2 GiB disk. `make test-all` does 22.
+.PHONY: year
+year: setup
+	SWARM_DEPLOYMENTS=1000 $(PY) -m pytest -s tests/integration/cluster/test_year.py
+
 # 1,500 generated specs of each kind against a real daemon; SEED chooses them.
 specs: setup
 	SWARM_SPECS=1500 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py

@@ -41,6 +41,7 @@ nav:
       - operations.md
       - alerts.md
       - monitoring.md
+      - disk-space.md
       - audit.md
       - troubleshooting.md
       - failures.md

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     import cli.commands.context
     import cli.commands.context_login
     import cli.commands.copy
+    import cli.commands.diskusage
     import cli.commands.doctor
     import cli.commands.events
     import cli.commands.execute
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     import cli.commands.file
     import cli.commands.forward
     import cli.commands.image
+    import cli.commands.image_retention
     import cli.commands.image_store
     import cli.commands.lab
     import cli.commands.login
@@ -153,9 +155,10 @@ TABLES: dict[str, dict[str, Entry]] = {
         ),
         "info": declare_command(cli.commands.system.INFO, "Display system-wide information"),
         "version": declare_command(cli.commands.system.VERSION, "Show the version information"),
-        "system": Entry("", "system", "Commands for use by other programs", hidden=True),
+        "system": Entry("", "system", "Show the disk usage of nodes"),
     },
     "system": {
+        "df": declare_command(cli.commands.diskusage.USAGE, "Show what takes the space on nodes"),
         "dial-stdio": declare_command(
             cli.commands.system.DIAL_STDIO, "Proxy standard input and output to the daemon"
         ),
@@ -339,6 +342,7 @@ TABLES: dict[str, dict[str, Entry]] = {
         "logs": declare_command(cli.commands.container.LOGS, "Fetch the logs of a container"),
         "ls": declare_command(cli.commands.container.LIST, "List containers"),
         "list": declare_command(cli.commands.container.LIST, "List containers", hidden=True),
+        "prune": declare_command(cli.commands.container.PRUNE, "Remove all stopped containers"),
         "restart": declare_command(
             cli.commands.container.RESTART, "Restart one or more containers"
         ),
@@ -463,6 +467,7 @@ TABLES: dict[str, dict[str, Entry]] = {
         ),
         "pull": declare_command(cli.commands.image.PULL, "Download an image from a registry"),
         "push": declare_command(cli.commands.image.PUSH, "Upload an image to a registry"),
+        "retention": Entry("", "image retention", "Manage how long the store keeps names"),
         "rm": declare_command(cli.commands.image.REMOVE, "Remove one or more images"),
         "remove": declare_command(
             cli.commands.image.REMOVE, "Remove one or more images", hidden=True
@@ -473,6 +478,11 @@ TABLES: dict[str, dict[str, Entry]] = {
         "tag": declare_command(
             cli.commands.image.TAG, "Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE"
         ),
+    },
+    "image retention": {
+        "ls": declare_command(cli.commands.image_retention.LIST, "List the retention rules"),
+        "list": declare_command(cli.commands.image_retention.LIST, "List the rules", hidden=True),
+        "set": declare_command(cli.commands.image_retention.SET, "Replace the retention rules"),
     },
     "lab": {
         "up": declare_command(

@@ -10,19 +10,20 @@ from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.errors import DeniedError
+from proto.storenames import RETENTION_PATH
 
 NODE = Flag("node", "string", "Node to act on, through a manager (default: the one that is asked)")
 ALL_NODES = Flag("all-nodes", "", "List those of all nodes, through a manager", "A")
 
 
-def with_node(spec: Spec) -> Spec:
+def with_node(spec: Spec, *, for_disks: bool = False) -> Spec:
     """Give a command the flag. All its requests then have the parameter."""
 
     def run(console: Console, flags: Flags, arguments: list[str]) -> None:
         if NODE.name in flags and flags.is_on(ALL_NODES.name):
             raise CommandError("specify either --node or --all-nodes")
         if NODE.name in flags or flags.is_on(ALL_NODES.name):
-            _check_support(console)
+            _check_support(console, for_disks=for_disks)
             node = flags.text(NODE.name) if NODE.name in flags else "*"
             console.engine.common_query = {**console.engine.common_query, NODE.name: node}
         spec.run(console, flags, arguments)
@@ -30,10 +31,16 @@ def with_node(spec: Spec) -> Spec:
     return spec._replace(run=run, flags=(*spec.flags, NODE))
 
 
-def _check_support(console: Console) -> None:
-    """An earlier daemon would ignore the parameter, and act on its own objects."""
+def _check_support(console: Console, *, for_disks: bool = False) -> None:
+    """Reject an earlier daemon, which would ignore the parameter and act on its own objects.
+
+    It came later `for_disks`: for the prunes of images and networks.
+    """
     try:
-        console.engine.get("/usage/v1/node", {"services": "none"})
+        if for_disks:
+            console.engine.get(RETENTION_PATH)
+        else:
+            console.engine.get("/usage/v1/node", {"services": "none"})
     except DaemonError as error:
         if error.is_not_found:
             raise CommandError("this daemon cannot reach other nodes: upgrade swarmd") from None

@@ -75,6 +75,7 @@ from engine.routes import (
 from engine.scanning import table as scans
 from engine.shared import SHARED
 from engine.signin import table as signin
+from engine.space import table as space
 from engine.storage import table as storage
 from engine.streams import Streams
 from engine.trust import table as trust
@@ -127,6 +128,7 @@ _TABLES = (
     proxy.ROUTES,
     alerts.ROUTES,
     storage.ROUTES,
+    space.ROUTES,
     ui.ROUTES,
     openapi.ROUTES,
     METRICS_ROUTES,

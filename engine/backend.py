@@ -23,6 +23,7 @@ from nodeport.relay.api import NodeConnection
 from pki.identity import Credentials
 from proto.bucket import BucketReport
 from proto.checks import Check
+from proto.diskusage import DiskUsage
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
 from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.imagecache import CacheAnswer, CacheRequest
@@ -541,6 +542,9 @@ class HealthBackend(CoreBackend, Protocol):
 
     async def check_node(self) -> Sequence[Check]:
         """Check this node, whatever its state."""
+
+    async def measure_disk(self) -> DiskUsage:
+        """Measure what takes the space in the state directory; raises `OSError`."""
 
     async def note_backup(self, omitted: str) -> None:
         """Remember for `check_node` why the last backup has no images; "" if all is well."""

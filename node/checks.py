@@ -18,6 +18,7 @@ from pki.renewal import LIFE_MAX
 from proto.checks import Check, Grade, or_else_ok, some_of
 from proto.objects import DiskState, DiskStatus
 from worker.runtime.api import ContainerConfig
+from worker.runtime.logroom import is_unlimited
 
 FREE_SHARE_MIN, FREE_BYTES_AMPLE = LOW_SHARE, LOW_BYTES_MAX
 TRACKED_SHARE_MAX = 0.8
@@ -188,6 +189,14 @@ def _disks(node: NodeReadings) -> Iterator[Check]:
             "failure" if node.state_disk.state is DiskState.FULL else "warning",
             f"{text[0].upper()}{text[1:]}.",
             "Run swarm system df to see what takes the space. Remove that, or enlarge the disk.",
+        )
+    if unlimited := sorted(one.name for one in node.running if is_unlimited(one.log)):
+        yield Check(
+            "disk",
+            "advice",
+            f"The logs of these containers are not rotated: {some_of(unlimited)}.",
+            'Set log-opts = { max-size = "20m", max-file = "5" } in /etc/swarm/swarmd.toml and '
+            "restart swarmd, or give them --log-opt max-size. It applies to new containers.",
         )
     remedy = "Remove files from it, or enlarge it."
     for disk in node.disks:

@@ -102,6 +102,16 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "founding"
 
     @property
+    def log_rotation_file(self) -> Path:
+        """The empty file that exists if the node's last cluster rotates logs by default."""
+        return self.state_dir / "rotate-logs"
+
+    @property
+    def disk_note_file(self) -> Path:
+        """What takes the space, while the disk is short of it; see `worker.diskspace`."""
+        return self.run_dir / "disk-usage"
+
+    @property
     def audit_dir(self) -> Path:
         """The audit log, which stays when the node leaves its cluster."""
         return self.state_dir / "audit"

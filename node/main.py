@@ -59,6 +59,7 @@ from proto.clock import Clock, SystemClock
 from proto.errors import InUseError, InvalidError, RuntimeFailedError, SwarmError
 from proto.waiting import until_first
 from resolver.client import ResolverProcess
+from worker.diskspace import NOTE_VARIABLE
 from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
 from worker.images.store import ImageStore
 from worker.networking import Networking
@@ -313,6 +314,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
     namespaces = config.run_dir / "netns"
     tunnel = await asyncio.to_thread(Tunnel, config.instance)
     configure_registries(config)
+    os.environ[NOTE_VARIABLE] = str(config.disk_note_file)
     images = await ImageStore.open(config.images_dir, clock)
     if config.userns_remap:
         place = config.run_dir / "users" / "check"
@@ -327,6 +329,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         defaults=config.defaults,
         clock=clock,
         api_socket=config.socket,
+        rotates_logs=config.log_rotation_file.exists,
     )
     subnets = BridgeSubnets(config.bridge_subnets_file)
     own_networks = standalone_networks(config, clock, subnets)

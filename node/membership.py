@@ -366,6 +366,7 @@ def _first_cluster(
         subnet_size=new.subnet_size,
         data_path_port=new.data_path_port,
         feature_level=FEATURE_LEVEL,
+        rotates_logs=True,
         # The new root counts as the forced rotation, so that only a higher number causes another
         # one.
         last_forced_rotation=new.spec.ca_force_rotate,

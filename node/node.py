@@ -50,6 +50,7 @@ from nodeport.relay.api import Accept, NodeConnection
 from pki.kek import Kek
 from proto.checks import Check
 from proto.clock import Clock
+from proto.diskusage import DiskUsage
 from proto.errors import (
     InvalidError,
     LockedError,
@@ -398,6 +399,10 @@ class SwarmNode:
             web_port=self._parts.managing.web_port,
             disk=self._parts.disk.judge(),
         )
+
+    async def measure_disk(self) -> DiskUsage:
+        """Measure what takes the space in the state directory."""
+        return await self._parts.disk.measure()
 
     async def note_backup(self, omitted: str) -> None:
         """Remember why the last backup has no images."""

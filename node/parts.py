@@ -24,6 +24,7 @@ from node.machine import Machine, describe
 from node.managing import Managing
 from node.protection import PortProtection
 from node.resources import NodeResources
+from node.space.cleaner import DiskCleaner
 from node.space.monitor import DiskMonitor
 from node.steps import Steps
 from proto.assignments import AgentState, SessionInfo
@@ -142,11 +143,21 @@ class Parts:
             self._published_ports,
             self.link.switch.report_traffic,
         )
-        self.disk = DiskMonitor(config, clock, self.link.switch.describe_now)
+        cleaner = DiskCleaner(
+            self,
+            identity_file=config.identity_file,
+            images=images,
+            builds=self.builds,
+            clock=clock,
+            rng=rng,
+        )
+        self.disk = DiskMonitor(config, clock, self.link.switch.describe_now, cleaner)
+        self.builds.make_room = self.disk.make_room
         self._containers = Containers(
             config,
             self.resources,
-            images=images,
+            # The simulator's images, which come without standalone containers, have no origins.
+            images=images if standalone is None else images.for_tasks(),
             runtime=runtime,
             network=network,
             dispatcher=self.link.switch,
@@ -351,6 +362,7 @@ class Parts:
             return
         self.link.learn(session.managers)
         self._cached_registries = session.cached_registries
+        self.disk.set_log_rotation(is_on=session.rotates_logs)
         if self.resources.agent is not None:
             self.resources.agent.meter.want(session.measures_usage)
         standalone = self.resources.standalone

@@ -160,6 +160,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
         cached_registries: those whose images the node gets from the pull-through cache.
         move_to: the manager to which the node should move its session, or
             `proto.hosting.ANY_MANAGER`; "" if it should stay.
+        rotates_logs: whether the node rotates the logs that have no `max-size`.
     """
 
     session_id: str
@@ -172,6 +173,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
     measures_usage: bool = False
     cached_registries: tuple[str, ...] = ()
     move_to: str = ""
+    rotates_logs: bool = False
 
     def says_the_same(self, other: SessionInfo) -> bool:
         """Tell whether another message would tell the node nothing new.
@@ -191,6 +193,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
             and self.measures_usage is other.measures_usage
             and self.cached_registries == other.cached_registries
             and self.move_to == other.move_to
+            and self.rotates_logs is other.rotates_logs
         )
 
 

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 
 import msgspec
 
+DISK_PATH = "/disk/v1"
+
 IMAGES = "images"
 LOGS = "container logs"
 CONTAINERS = "containers"
@@ -14,7 +16,7 @@ BUILD_CACHE = "build cache"
 IMAGE_STORE = "image store"
 CLUSTER_STATE = "cluster state"
 AUDIT_LOG = "audit log"
-OTHER = "other"
+OTHER = "other files"
 KINDS = (
     *(IMAGES, CONTAINERS, LOGS, VOLUMES, BUILD_CACHE),
     *(IMAGE_STORE, CLUSTER_STATE, AUDIT_LOG, OTHER),

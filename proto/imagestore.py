@@ -85,3 +85,22 @@ class CopyReport(msgspec.Struct, frozen=True, tag=True):
 
 StoreChange = Upload | SetName | MoveName | CopyReport | RecordBlob | RecordManifest | ScanChange
 """What a manager asks the leader to store."""
+
+
+CANDIDATES_MAX = 500
+"""About how many images a node asks at once."""
+
+
+class RemovalCandidate(msgspec.Struct, frozen=True, kw_only=True):
+    """An image that a node would remove, unless the cluster still needs it.
+
+    Attributes:
+        digests: those of its manifests and indexes.
+        tags: all its tags, as full references.
+        published: those of its tags that keep it until they have expired in the store.
+    """
+
+    image_id: str
+    digests: tuple[str, ...] = ()
+    tags: tuple[str, ...] = ()
+    published: tuple[str, ...] = ()

@@ -94,7 +94,7 @@ ALERTS_LEVEL = 11
 """From this level on a cluster has alerts and channels, and knows when it was backed up."""
 
 DISK_LEVEL = 11
-"""From this level on nodes report their disks, and remove the images that nothing names."""
+"""From this level on nodes report their disks, and the names of the image store can expire."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -173,6 +173,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             "UpdateStatus.rollback_cause",
             # Disk space.
             *("DiskState", "DiskStatus", "NodeDescription.disk"),
+            *("Cluster.rotates_logs", "Cluster.image_retention", "ExpiredName"),
         ),
         worker_level_min=1,
     ),

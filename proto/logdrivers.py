@@ -32,8 +32,8 @@ _FILES = frozenset({"max-file", "max-size"})
 _WITHOUT_EFFECT = frozenset({"compress", "max-buffer-size", "mode"})
 # Of drivers that send the output elsewhere: the node keeps it as well, for `logs`.
 _CACHE = frozenset({"cache-compress", "cache-disabled", "cache-max-file", "cache-max-size"})
-_KEPT_BYTES, _KEPT_FILES = 20_000_000, 5
-"""What the node keeps with the driver `local`, and of output that is sent elsewhere."""
+KEPT_BYTES, KEPT_FILES = 20_000_000, 5
+"""What the node keeps with the driver `local`, of output that is sent elsewhere, and by default."""
 
 
 class LogSettings(msgspec.Struct, frozen=True):
@@ -109,8 +109,8 @@ def log_settings_of(driver: Driver | None) -> LogSettings:
     is_sent = name in OPTIONS
     start = "cache-" if is_sent else ""
     is_limited = is_sent or name == "local"
-    max_bytes = _max_bytes(options, f"{start}max-size", _KEPT_BYTES if is_limited else 0)
-    files_max = _max_files(options, f"{start}max-file", _KEPT_FILES if is_limited else 1)
+    max_bytes = _max_bytes(options, f"{start}max-size", KEPT_BYTES if is_limited else 0)
+    files_max = _max_files(options, f"{start}max-file", KEPT_FILES if is_limited else 1)
     for option in ("env-regex", "labels-regex"):
         _search(options.get(option, ""), f"log opt {option}")
     return LogSettings(

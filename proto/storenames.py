@@ -15,6 +15,7 @@ BUILT, PUSHED = "cluster", "registry"
 """Its values. Nodes need `REGISTRY_LEVEL` for an image that was pushed, or is an index."""
 
 STORE_PATH = "/imagestore/v1"
+RETENTION_PATH = f"{STORE_PATH}/retention"
 STORAGE_PATH = "/registry/v1/storage"
 CACHE_PATH = "/registry/v1/cache"
 

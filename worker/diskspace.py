@@ -6,6 +6,8 @@ import errno
 import os
 from pathlib import Path
 
+import msgspec
+
 from proto.errors import ResourceExhaustedError
 
 FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -18,6 +20,38 @@ RESERVE_BYTES_MAX = 1 << 30
 RESERVE_PERCENT = 10
 """The reserve on a small disk."""
 _RESERVE_INODES_MAX = 10_000
+
+
+NOTE_VARIABLE = "SWARM_DISK_NOTE"
+"""Names the file in which the daemon keeps a `DiskNote`, also for its child processes."""
+
+
+class DiskNote(msgspec.Struct, frozen=True):
+    """What takes the space of a disk. Any user may get an error, so it names only kinds.
+
+    Attributes:
+        largest: the largest kinds with their sizes; `first` is the largest, without its size.
+    """
+
+    device: int
+    first: str
+    largest: str
+
+
+def _read_note(directory: Path) -> DiskNote | None:
+    """Return the daemon's note on a directory's disk; it has none while there is enough space."""
+    try:
+        note = msgspec.json.decode(Path(os.environ[NOTE_VARIABLE]).read_bytes(), type=DiskNote)
+        return note if note.device == directory.stat().st_dev else None
+    except (KeyError, OSError, msgspec.DecodeError):
+        return None  # The error that needs it is raised in any case.
+
+
+def explain_space(directory: Path, *, has_sizes: bool = True) -> str:
+    """Say what takes the space of a directory's disk, and where to learn more."""
+    if (note := _read_note(directory)) is None:
+        return "swarm system df shows what takes the space"
+    return f"most is taken by {note.largest if has_sizes else note.first}; see swarm system df"
 
 
 def full_disk(directory: Path) -> str:
@@ -39,8 +73,8 @@ def full_disk(directory: Path) -> str:
         return ""
     what = "is full" if has_names else "is out of inodes"
     return (
-        f"the disk of {directory} {what}: remove unused images and volumes (docker image prune, "
-        "docker volume prune) or use a larger disk; running tasks are not affected"
+        f"the disk of {directory} {what}: {explain_space(directory, has_sizes=False)}; free "
+        "some space or use a larger disk; running tasks are not affected"
     )
 
 
@@ -80,6 +114,5 @@ def reserve_error(directory: Path) -> ResourceExhaustedError:
     reserve = reserve_bytes(found.f_blocks * found.f_frsize)
     return ResourceExhaustedError(
         f"no space left on device: the last {reserve >> 20} MiB of the disk of {directory} are "
-        "reserved for the cluster's state; free some space (docker builder prune, docker image "
-        "prune) or use a larger disk"
+        f"reserved for the cluster's state; {explain_space(directory)}"
     )

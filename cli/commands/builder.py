@@ -39,6 +39,8 @@ def _usage(console: Console, flags: Flags, _arguments: list[str]) -> None:
 
 
 def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    if "builder" in flags and "node" in flags:
+        raise CommandError("specify either --builder or --node")
     if not flags.is_on("force"):
         what = "all build cache" if flags.is_on("all") else "all build cache that no image uses"
         common.confirm(console, what, "builder prune")
@@ -46,7 +48,7 @@ def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
         "all": "1" if flags.is_on("all") else None,
         "keep-storage": str(max(flags.get("keep-storage", 0), flags.get("reserved-space", 0))),
         "filters": common.filters_of(flags),
-        "builder": flags.get("builder"),
+        "builder": flags.get("builder") or flags.get("node"),
     }
     report = console.engine.call("POST", "/build/prune", query)
     if deleted := report.get("CachesDeleted"):
@@ -71,6 +73,7 @@ PRUNE = Spec(
         common.FILTER,
         Flag("force", "", "Do not prompt for confirmation", "f"),
         Flag("keep-storage", "bytes", "Amount of cache to keep", parse=size_bytes),
+        Flag("node", "string", "The same as --builder"),
         Flag("reserved-space", "bytes", "The same as --keep-storage", parse=size_bytes),
     ),
     "[OPTIONS]",

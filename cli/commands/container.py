@@ -19,7 +19,7 @@ from cli.logstream import FrameReader
 from cli.nodeflag import ALL_NODES, listed, with_node
 from cli.program import Console, Spec
 from cli.transport import quoted
-from gotext.units import parse_bytes, parse_nano_cpus
+from gotext.units import human_size, parse_bytes, parse_nano_cpus
 from proto.errors import InvalidError
 from proto.text import whole_number
 from stack.ports import Port, parse_short, split_host
@@ -138,6 +138,15 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
     common.each(arguments, remove)
 
 
+def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    if not flags.is_on("force"):
+        common.confirm(console, "all stopped standalone containers", "container prune")
+    answer = console.engine.call("POST", "/containers/prune", {"filters": common.filters_of(flags)})
+    if deleted := answer.get("ContainersDeleted"):
+        console.line("\n".join(["Deleted Containers:", *deleted, ""]))
+    console.line(f"Total reclaimed space: {human_size(answer.get('SpaceReclaimed', 0))}")
+
+
 def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
     path = f"/containers/{quoted(arguments[0])}"
     has_terminal = console.engine.get(f"{path}/json")["Config"]["Tty"]
@@ -200,6 +209,16 @@ REMOVE = with_node(
         _CONTAINERS,
         least=1,
         most=None,
+    )
+)
+PRUNE = with_node(
+    Spec(
+        _prune,
+        (
+            common.FILTER._replace(short=""),
+            Flag("force", "", "Do not prompt for confirmation", "f"),
+        ),
+        "[OPTIONS]",
     )
 )
 LOGS = with_node(

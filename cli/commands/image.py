@@ -12,6 +12,7 @@ from cli.collectionflag import COLLECTION
 from cli.commands import common
 from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags, grouped
+from cli.nodeflag import with_node
 from cli.program import Console, Spec
 from cli.transport import filters, quoted
 from gotext.units import human_size
@@ -451,14 +452,17 @@ REMOVE = Spec(
     least=1,
     most=None,
 )
-PRUNE = Spec(
+_PRUNE = Spec(
     _prune,
     (
         Flag("all", "", "Remove all unused images, not just dangling ones", "a"),
-        Flag("cluster", "", "Forget the missing images of the cluster's store that are unused"),
+        Flag(
+            "cluster", "", "Prune the cluster's store: missing images, or with --all unused names"
+        ),
         _ONLY_IN,
         common.FILTER._replace(short=""),
         Flag("force", "", "Do not prompt for confirmation", "f"),
     ),
     "[OPTIONS]",
 )
+PRUNE = with_node(_PRUNE, for_disks=True)

@@ -104,9 +104,14 @@ def remove_stored(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def prune_stored(console: Console, flags: Flags) -> None:
-    """Forget the missing images that only old versions of services and stacks name."""
-    if flags.is_on("all") or flags.many("filter") or flags.text("collection"):
-        raise CommandError("--cluster cannot be used with --all, --collection or --filter")
+    """Forget the missing images that only rollbacks need; with --all, remove unused names."""
+    if flags.text("collection") or flags.text("node"):
+        raise CommandError("--cluster cannot be used with --collection or --node")
+    if flags.is_on("all"):
+        _prune_names(console, flags)
+        return
+    if flags.many("filter"):
+        raise CommandError("with --cluster, --filter needs --all, which removes unused names")
     if not flags.is_on("force"):
         common.confirm(console, "all missing images that only a rollback needs", "image prune")
     for image in console.engine.get(f"{STORE_PATH}/images"):
@@ -121,6 +126,16 @@ def prune_stored(console: Console, flags: Flags) -> None:
             console.warn(f"Kept: {error.reason}")
         else:
             console.line(f"Deleted: {name}")
+
+
+def _prune_names(console: Console, flags: Flags) -> None:
+    if not flags.is_on("force"):
+        which = "the matching" if flags.many("filter") else "all"
+        what = f"{which} names of the cluster's store that no service or rollback needs"
+        common.confirm(console, what, "image prune")
+    query = {"filters": common.filters_of(flags)}
+    for name in console.engine.post(f"{STORE_PATH}/prune", query=query)["NamesDeleted"]:
+        console.line(f"Untagged: {name}")
 
 
 def _publish(console: Console, flags: Flags, arguments: list[str]) -> None:

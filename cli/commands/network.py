@@ -10,6 +10,7 @@ from cli.commands import common
 from cli.errors import CommandError
 from cli.flags import Flag, Flags, grouped, signed
 from cli.keyvalues import as_mapping, label
+from cli.nodeflag import with_node
 from cli.program import Console, Spec
 from cli.transport import filters, quoted
 
@@ -139,10 +140,13 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    path, what = "/networks/prune", "all networks not used by at least one service"
+    if "node" in flags:
+        path, what = "/networks/v1/prune", "all networks of that node that no container uses"
     if not flags.is_on("force"):
-        common.confirm(console, "all networks not used by at least one service", "network prune")
+        common.confirm(console, what, "network prune")
     wanted = filters(grouped(flags.many("filter")))
-    answer = console.engine.call("POST", "/networks/prune", {"filters": wanted})
+    answer = console.engine.call("POST", path, {"filters": wanted})
     deleted = answer.get("NetworksDeleted") or []
     if deleted:
         console.line("Deleted Networks:")
@@ -236,8 +240,9 @@ REMOVE = Spec(
     least=1,
     most=None,
 )
-PRUNE = Spec(
+_PRUNE = Spec(
     _prune,
     (common.FILTER._replace(short=""), Flag("force", "", "Do not prompt for confirmation", "f")),
     "[OPTIONS]",
 )
+PRUNE = with_node(_PRUNE, for_disks=True)

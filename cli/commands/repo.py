@@ -42,11 +42,12 @@ def _seconds(text: str) -> float:
     return int(days[1]) * 86_400.0 if days else parse_positive_duration(text) / 1e9
 
 
-def _rule(text: str) -> dict[str, Any] | None:
+def parse_rule(text: str, pattern_key: str = "tags") -> dict[str, Any] | None:
+    """Read a retention rule as the API has it; None for `none`."""
     if text == _NONE:
         return None
     readers: dict[str, tuple[str, Callable[[str], object]]] = {
-        "tags": ("Pattern", str),
+        pattern_key: ("Pattern", str),
         "last": ("KeepLast", unsigned),
         "age": ("KeepSeconds", _seconds),
     }
@@ -54,7 +55,7 @@ def _rule(text: str) -> dict[str, Any] | None:
     for part in text.split(","):
         key, equals, value = part.strip().partition("=")
         if not equals or key not in readers:
-            raise InvalidError("use tags=PATTERN,last=COUNT,age=DURATION, or none")
+            raise InvalidError(f"use {pattern_key}=PATTERN,last=COUNT,age=DURATION, or none")
         member, read = readers[key]
         rule[member] = read(value)
     return rule
@@ -73,7 +74,7 @@ _FLAGS = (
         "keep",
         "list",
         "Retention rule, such as tags=pr-*,last=10,age=30d: other matching tags go; or none",
-        parse=_rule,
+        parse=parse_rule,
         many=True,
     ),
     Flag(

@@ -42,6 +42,8 @@ from proto.ids import ImageID
 from proto.objects import Node
 from proto.references import parse_reference
 from worker.build.daemon import refusal_of
+from worker.build.supervisor import BuildSupervisor
+from worker.images.state import BUILD
 
 RELAY_PATH = "/build/v1/relay"
 CALLS_MAX = 64
@@ -179,7 +181,7 @@ class RemoteBuilder:
             images = self._backend.images.within(access)
             await images.adopt(ImageID(built.image_id))
             for name in built.names:
-                await images.tag(built.image_id, name)
+                await images.tag(built.image_id, name, origin=BUILD)
             entered = [each.name for each in publications if each.digest]
             await images.mark_published(entered, built.image_id)
         note = "\n".join(publication.message for publication in publications)
@@ -206,7 +208,16 @@ async def opened_builder(
         async with _relayed(request, node) as link:
             yield RemoteBuilder(backend, node, link, tags, request)
         return
-    async with backend.builds.use() as path:
+    async with open_local_builder(backend.builds, request) as builder:
+        yield builder
+
+
+@contextlib.asynccontextmanager
+async def open_local_builder(
+    builds: BuildSupervisor, request: web.Request | None = None
+) -> AsyncIterator[LocalBuilder]:
+    """Connect with this node's builder, for one request; raises as `opened_builder`."""
+    async with builds.use() as path:
         with socket.socket(socket.AF_UNIX) as connected:
             connected.setblocking(False)
             try:

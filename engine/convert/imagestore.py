@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from engine.convert.registry import WireRule
 from engine.gate.policy import Resource
 from engine.gate.targets import resource_of
 from gotext.timestamps import rfc3339
@@ -120,3 +121,15 @@ def _users(
         if shows(Resource("stack", row.stack, row.stack, {NAMESPACE_LABEL: row.stack}))
     ]
     return sorted(running), sorted(keeping)
+
+
+class WireRetention(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """The retention rules of the store's names; a pattern is for a whole name, such as `shop:*`."""
+
+    retention: tuple[WireRule, ...]
+
+
+class WirePrunedNames(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """The names that a prune has removed."""
+
+    names_deleted: tuple[str, ...]

@@ -46,7 +46,7 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
-from proto.levels import REACH_LEVEL
+from proto.levels import DISK_LEVEL, REACH_LEVEL
 from proto.objects import Node, StandaloneSpec
 from proto.references import parse_reference
 from worker.addressing import endpoints_of
@@ -62,6 +62,7 @@ NODE_SECONDS_MAX = 5.0
 NODES_AT_ONCE_MAX = 32
 
 _SENT_HEADERS = ("Accept", "Content-Type", "X-Registry-Auth")
+_DISK_ACTIONS = frozenset({"disk.inspect", "image.prune", "network.prune"})
 _VOLUMES, _CONTAINERS = "/volumes", "/containers/json"
 
 
@@ -101,9 +102,10 @@ def _mandate(request: web.Request, node: Node, rights: Rights | None = None) -> 
     Raises:
         PreconditionError: the node would ignore them.
     """
-    if node.description.engine.feature_level < REACH_LEVEL:
+    level = DISK_LEVEL if declared(request).action in _DISK_ACTIONS else REACH_LEVEL
+    if node.description.engine.feature_level < level:
         raise PreconditionError(
-            f"node {node.name} needs feature level {REACH_LEVEL} for this: upgrade swarmd on it"
+            f"node {node.name} needs feature level {level} for this: upgrade swarmd on it"
         )
     rights = rights_of(request) if rights is None else rights
     return mandate_for(rights, may_schedule=rights.may_schedule(node))

@@ -564,7 +564,7 @@ ROUTES = (
         reaches_nodes=True,
     ),
     Route("POST", "/images/load", load, "image.load", whole("image"), body=UPLOAD),
-    Route("POST", "/images/prune", prune, "image.prune", whole("image")),
+    Route("POST", "/images/prune", prune, "image.prune", whole("image"), reaches_nodes=True),
     Route(
         "GET",
         "/images/{name:.+}/json",

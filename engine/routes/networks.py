@@ -435,12 +435,20 @@ async def prune(request: web.Request) -> web.StreamResponse:
     return await with_report(request, lambda tell: _prune(request, filters, tell))
 
 
-async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
+async def prune_own(request: web.Request) -> web.StreamResponse:
+    """Remove this node's own networks that are not in use, and none of the cluster's."""
+    filters = parse_filters(request.query.get("filters", ""), NETWORK_PRUNE_FILTERS)
+    return await with_report(request, lambda tell: _prune(request, filters, tell, is_own=True))
+
+
+async def _prune(
+    request: web.Request, filters: Filters, tell: Removed, *, is_own: bool = False
+) -> Json:
     removed, rights = [], rights_of(request)
     until = until_of(filters, request.app[CLOCK].wall())
     standalone = standalone_of(request)
     # Another manager that forwards this means the cluster's networks only.
-    if standalone is not None and CALLER not in request:
+    if standalone is not None and (is_own or CALLER not in request):
         used = {place.network_id for one in standalone.summaries() for place in one.memberships}
         for own in standalone.networks.all():
             is_old = until is None or own.created_at < until
@@ -451,6 +459,8 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
                 request.app[JOURNAL].network_changed("destroy", own)
                 removed.append(own.spec.name)
                 tell(own.spec.name)
+    if is_own:
+        return {"NetworksDeleted": removed or None}
     try:
         networks = backend_of(request).control().networks
     except UnavailableError:
@@ -522,6 +532,19 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         is_local=prunes_own,
+    ),
+    Route(
+        "POST",
+        "/networks/v1/prune",
+        prune_own,
+        "network.prune",
+        whole("network"),
+        reaches_nodes=True,
+        doc=Doc(
+            "Remove the unused networks that belong to one node, not to the cluster.",
+            query={"filters": "As for `POST /networks/prune`."},
+            response=dict[str, Any],
+        ),
     ),
     Route(
         "POST",

@@ -57,6 +57,7 @@ ADMIN_ONLY = _actions(
     task="tunnel",
     audit="read",
     doctor="check",
+    disk="inspect",
     access="inspect update",
     user="create update remove",
     account="create update remove",

@@ -154,6 +154,7 @@ class _Common(msgspec.Struct, frozen=True):
     spread_seconds: float
     measures_usage: bool
     cached_registries: tuple[str, ...]
+    rotates_logs: bool
 
 
 class _Where:
@@ -668,6 +669,7 @@ class DispatcherMachine:
                 spread_seconds(len(view.nodes)),
                 self._is_measuring(),
                 cached_registries(view),
+                view.cluster is not None and view.cluster.rotates_logs,
             )
         return self._common
 
@@ -682,6 +684,7 @@ class DispatcherMachine:
             spread_seconds=common.spread_seconds,
             measures_usage=common.measures_usage,
             cached_registries=common.cached_registries,
+            rotates_logs=common.rotates_logs,
             move_to=session.move_to,
             renew_certificate=node.id in self._facts.renewing
             or session.has_certificate_of_other_role(node),

@@ -47,6 +47,7 @@ from proto.objects import (
     DisabledProxy,
     Dismissal,
     DomainAssignment,
+    ExpiredName,
     File,
     FileVersion,
     Grant,
@@ -478,6 +479,7 @@ ALERT_CHANNELS = TableSpec(46, "alert_channels", "channel", AlertChannel, (_NAME
 ALERT_SILENCES = TableSpec(47, "alert_silences", "silence", AlertSilence)
 ALERT_SETTINGS = TableSpec(48, "alert_settings", "alert settings", AlertSettings)
 BACKUP_STATUSES = TableSpec(49, "backup_statuses", "backup status", BackupStatus)
+EXPIRED_NAMES = TableSpec(50, "expired_names", "expired image name", ExpiredName)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -491,6 +493,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(ISSUER_SETTINGS, ACME_ACCOUNTS, PRIVATE_CAS, CERTIFICATES),
     PROXY_TARGETS,
     *(ALERTS, ALERT_CHANNELS, ALERT_SILENCES, ALERT_SETTINGS, BACKUP_STATUSES),
+    EXPIRED_NAMES,
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

@@ -25,6 +25,8 @@ LOW_RESERVES_MIN = 2
 """On a small disk, the warning begins at this many times the reserve."""
 RECOVERY_RESERVES = 0.25
 """A state ends only when this many times the reserve is free beyond its threshold."""
+PRESSURE_RESERVES = 0.5
+"""The node cleans up when less than this many times the reserve is free beyond the warning."""
 
 FILLING_SECONDS = 24 * 3600
 """A disk that will be full within this time is FILLING, until twice this time is left."""
@@ -59,8 +61,18 @@ def low_bytes(total_bytes: int) -> int:
 
 def is_under_pressure(disk: DiskSample) -> bool:
     """Tell whether to remove unused images and the build cache, so that no warning is needed."""
-    wanted = low_bytes(disk.total_bytes) + reserve_bytes(disk.total_bytes)
-    return disk.free_bytes < wanted or disk.free_inodes < _low_inodes(disk.total_inodes)
+    return missing_bytes(disk) > 0 or lacks_inodes(disk)
+
+
+def missing_bytes(disk: DiskSample) -> int:
+    """Return how much has to be freed to end the pressure on a disk's space."""
+    margin = int(PRESSURE_RESERVES * reserve_bytes(disk.total_bytes))
+    return max(0, low_bytes(disk.total_bytes) + margin - disk.free_bytes)
+
+
+def lacks_inodes(disk: DiskSample) -> bool:
+    """Tell whether a disk has nearly run out of inodes."""
+    return disk.free_inodes < _low_inodes(disk.total_inodes)
 
 
 def _low_inodes(total: int) -> int:

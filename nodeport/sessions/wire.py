@@ -206,6 +206,7 @@ def _info(session: SessionInfo) -> pb.SessionInfo:
         measures_usage=session.measures_usage,
         cached_registries=session.cached_registries,
         move_to=session.move_to,
+        rotates_logs=session.rotates_logs,
     )
 
 
@@ -228,6 +229,7 @@ def session_of(info: pb.SessionInfo) -> SessionInfo:
         measures_usage=info.measures_usage,
         cached_registries=tuple(info.cached_registries),
         move_to=info.move_to,
+        rotates_logs=info.rotates_logs,
     )
 
 

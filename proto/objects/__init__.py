@@ -65,7 +65,7 @@ from proto.objects.files import (
     file_version_id,
     with_contents,
 )
-from proto.objects.images import ClusterImage, ImageBlob, ImageTag
+from proto.objects.images import ClusterImage, ExpiredName, ImageBlob, ImageTag
 from proto.objects.network import (
     ATTACHMENTS_BYTES_MAX,
     BRIDGE_NETWORK,
@@ -223,6 +223,7 @@ __all__ = [
     "EndpointMode",
     "EndpointSpec",
     "EngineDescription",
+    "ExpiredName",
     "ExternalCA",
     "File",
     "FileSpec",

@@ -28,7 +28,7 @@ from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCerti
 from proto.objects.clients import ClientCertificate
 from proto.objects.disk import DiskStatus
 from proto.objects.files import Config, FileVersion, Secret
-from proto.objects.images import ClusterImage, ImageTag
+from proto.objects.images import ClusterImage, ExpiredName, ImageTag
 from proto.objects.network import (
     DATA_PATH_PORT,
     SUBNET_SIZE,
@@ -49,6 +49,7 @@ from proto.objects.registry import (
     RegistrySettings,
     Repository,
     RepositoryManifest,
+    RetentionRule,
     UploadedBlob,
 )
 from proto.objects.scanning import Dismissal, ScanReport, VulnDatabase
@@ -624,6 +625,10 @@ class Cluster(Stored, frozen=True):
     feature_level: int = FIRST_LEVEL
     # Of the services that were removed last, the newest first.
     left_data: tuple[LeftData, ...] = ()
+    # Whether logs without `max-size` are rotated. Clusters from before level 11 do not.
+    rotates_logs: bool = False
+    # The rules for the names of the image store that are in no repository.
+    image_retention: tuple[RetentionRule, ...] = ()
 
     @override
     def __repr__(self) -> str:
@@ -653,6 +658,7 @@ Object = (
     | StackRevision
     | ClusterImage
     | ImageTag
+    | ExpiredName
     | Account
     | Group
     | Membership

@@ -96,3 +96,15 @@ class ImageTag(Stored, frozen=True):
     def tag(self) -> str:
         """The part after the colon."""
         return self.id.rpartition(":")[2]
+
+
+class ExpiredName(Stored, frozen=True):
+    """A name that a prune or a retention rule has removed, so that nodes remove their copies too.
+
+    That the store lacks a name says too little: after a restore, a node may have the only copy.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0

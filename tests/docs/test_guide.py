@@ -14,7 +14,7 @@ PAGES = (
     *("services", "stacks", "networking", "secrets", "volumes", "images", "placement"),
     *("build", "containers", "cli", "monitoring", "audit", "troubleshooting", "cluster-images"),
     *("other-nodes", "access", "sign-in", "web", "signing", "registry", "proxy", "ci"),
-    *("traefik", "alerts"),
+    *("traefik", "alerts", "disk-space"),
 )
 
 

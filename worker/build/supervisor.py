@@ -33,6 +33,8 @@ class BuildSupervisor:
             store has no such name.
         fetch_granted: the same for an image that a manager has let this node read, by digest.
         digest_of: looks a name up in the cluster's store.
+        make_room: frees disk space if that is short; it is called before each use.
+        uses: how many uses have ended.
         idle_seconds: how long an unused process stays.
     """
 
@@ -51,6 +53,8 @@ class BuildSupervisor:
         self.fetch: Fetch | None = None
         self.fetch_granted: Fetch | None = None
         self.digest_of: DigestOf | None = None
+        self.make_room: Callable[[], Awaitable[None]] | None = None
+        self.uses = 0
         self.idle_seconds = IDLE_SECONDS
         self._standalone = standalone
         self._program = program
@@ -65,6 +69,11 @@ class BuildSupervisor:
     def has_cache(self) -> bool:
         """Whether this node has ever built."""
         return self._standalone is not None and Path(self.settings.state_dir).exists()
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether a build or another request is running."""
+        return self._users > 0
 
     def start(self) -> None:
         """Begin to remove what the builder of a killed daemon has left."""
@@ -90,9 +99,12 @@ class BuildSupervisor:
         if self._timer is not None:
             self._timer.cancel()
         try:
+            if self.make_room is not None:
+                await self.make_room()
             await self._ensure_running()
             yield self.settings.socket
         finally:
+            self.uses += 1
             self._users -= 1
             if not self._users and not self._is_closed:
                 loop = asyncio.get_running_loop()

@@ -77,6 +77,7 @@ class Content:
 
     Attributes:
         access: the rights with which it is used.
+        origin: that of the images that it adds; "" for a user's (see `state.Provenance`).
         pending_manifests: the manifests of pulls that have not succeeded yet, by digest.
     """
 
@@ -90,6 +91,7 @@ class Content:
     ) -> None:
         """Take over the state that `recovered` has read."""
         self.access = FULL_ACCESS
+        self.origin = ""
         self.disk = disk
         self.parsed = parsed
         self.pending_manifests: dict[str, bytes] = {}
@@ -434,11 +436,13 @@ class Content:
         parent: ImageID = ImageID(""),  # noqa: B008 -- a string
         pulled_by: Mapping[str, bytes] | None = None,
         is_built: bool = False,
+        origin: str = "",
     ) -> None:
         """Add an image. All its layers must exist and be pinned.
 
         `pulled_by` has the indexes and the manifest of an image that comes from a registry.
         """
+        is_pulled, origin = pulled_by is not None, origin or self.origin
         documents = {**(pulled_by or {}), **(dict([manifest]) if manifest else {})}
         record = ImageRecord(
             diff_ids=parsed.diff_ids,
@@ -452,11 +456,15 @@ class Content:
         await self.in_thread(lambda _: self.disk.sync())
         await self.commit(
             lambda state: states.with_image(
-                state, parsed.id, record, names, is_pulled=pulled_by is not None
+                state, parsed.id, record, names, is_pulled=is_pulled, origin=origin
             ),
             documents={parsed.id: config, **documents},
             parsed=parsed,
         )
+
+    async def claim(self, image_id: ImageID) -> None:
+        """Make an image a user's, so that the node never removes it by itself."""
+        await self.commit(lambda state: states.with_provenance(state, image_id, None))
 
     def image(self, image_id: ImageID, parts: Mapping[str, StoreState] | None = None) -> Image:
         """Return an image with the names that it has in `parts`, by default in all in reach.

@@ -220,7 +220,9 @@ def with_copy(held: StoreState, state: StoreState, image_id: ImageID) -> StoreSt
         return held
     for other_id, record in state.records():
         if other_id == image_id and not record.is_hidden:
-            return states.with_image(held, image_id, record)
+            provenance = record.provenance and replace(record.provenance, tags=())
+            copied = states.with_image(held, image_id, record)
+            return states.with_provenance(copied, image_id, provenance)
     raise no_such_image(image_id)
 
 

@@ -128,6 +128,8 @@ async def pull(
         ):
             pulled = await pull_from(repository, scratch)
     digest, image_id = pulled
+    if not content.origin:  # The node may have had it already, for a task.
+        await content.claim(image_id)
     progress(ProgressMessage(status=f"Digest: {digest}"))
     is_new = before is None or before[0] != image_id
     what = "Downloaded newer image" if is_new else "Image is up to date"

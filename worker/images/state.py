@@ -19,6 +19,9 @@ VERSION = 1
 _DIRECTORY_NAME_LENGTH = 12
 _DOCUMENTS_MAX = 16
 
+TASK, BUILD, STORE = "task", "build", "store"
+"""An image was pulled for a task, built under a name, or is in the cluster's store."""
+
 
 class Blob(msgspec.Struct, frozen=True):
     """A blob that a manifest refers to."""
@@ -48,6 +51,25 @@ class LayerRecord(msgspec.Struct, frozen=True, kw_only=True):
     size_bytes: int
 
 
+class Provenance(msgspec.Struct, frozen=True, kw_only=True):
+    """Marks an image that the node may remove by itself; see `node/space/images.py`.
+
+    An image loses it for good when a user pulls, loads, imports or tags it. Older versions drop it,
+    which is safe.
+
+    Attributes:
+        origin: `TASK`, `BUILD` or `STORE`.
+        repository: that of the name under which it came.
+        sequence: is higher for an image that came later.
+        tags: those that only pulls for tasks have ever set, as full references.
+    """
+
+    origin: str
+    repository: str
+    sequence: int
+    tags: tuple[str, ...] = ()
+
+
 class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     """An image.
 
@@ -63,6 +85,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
         documents: the digests of the last indexes and manifests by which it was pulled. They are
             kept, since registries meter requests for them.
         is_built: whether its manifest is the builder's, whose layers a push has to compress.
+        provenance: None for an image that is a user's, or whose origin is not known.
     """
 
     diff_ids: tuple[str, ...]
@@ -73,6 +96,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     parent: ImageID = ImageID("")
     documents: tuple[str, ...] = ()
     is_built: bool = False
+    provenance: Provenance | None = None
 
 
 class StoreState(msgspec.Struct, frozen=True, kw_only=True):
@@ -153,9 +177,12 @@ def with_image(
     names: Iterable[references.Reference] = (),
     *,
     is_pulled: bool = False,
+    origin: str = "",
 ) -> StoreState:
-    """Add an image with names; if the image exists, its manifest is kept."""
-    present = state.images.get(image_id)
+    """Add an image with names; if it exists, its manifest is kept. No `origin` means a user."""
+    present, names = state.images.get(image_id), list(names)
+    provenance = _derive_provenance(state, present, names, origin)
+    record = msgspec.structs.replace(record, provenance=provenance)
     if present is not None and not record.manifest:
         record = msgspec.structs.replace(
             record, manifest=present.manifest, blobs=present.blobs, is_built=present.is_built
@@ -167,6 +194,40 @@ def with_image(
     for name in names:
         result = with_name(result, name, image_id, is_pulled=is_pulled)
     return result
+
+
+def _derive_provenance(
+    state: StoreState, present: ImageRecord | None, names: list[references.Reference], origin: str
+) -> Provenance | None:
+    former = None if present is None else present.provenance
+    if not origin or not names or (former is None and present and not present.is_hidden):
+        return None
+    if former is not None and origin == STORE:
+        return former
+
+    def is_own(tag: str) -> bool:
+        holder = state.images[state.tags[tag]].provenance if tag in state.tags else None
+        return tag not in state.tags or (holder is not None and tag in holder.tags)
+
+    pulled = [name.full() for name in names if origin == TASK and not name.digest]
+    known = (record.provenance for record in state.images.values())
+    return Provenance(
+        origin=origin,
+        repository=names[0].name,
+        sequence=1 + max((other.sequence for other in known if other), default=0),
+        tags=tuple(sorted({*(former.tags if former else ()), *filter(is_own, pulled)})),
+    )
+
+
+def with_provenance(
+    state: StoreState, image_id: ImageID, provenance: Provenance | None
+) -> StoreState:
+    """Set the provenance of an image, if it exists; None makes it a user's."""
+    record = state.images.get(image_id)
+    if record is None or record.provenance == provenance:
+        return state
+    record = msgspec.structs.replace(record, provenance=provenance)
+    return msgspec.structs.replace(state, images={**state.images, image_id: record})
 
 
 def with_name(
@@ -190,9 +251,12 @@ def with_name(
 def with_published(state: StoreState, tags: Iterable[str], image_id: str) -> StoreState:
     """Note that the cluster's store has got an image under some tags, if they still name it."""
     new = {tag for tag in tags if state.tags.get(tag) == image_id} - state.published_tags
-    return (
-        msgspec.structs.replace(state, published_tags=state.published_tags | new) if new else state
-    )
+    if not new:
+        return state
+    if (provenance := state.images[ImageID(image_id)].provenance) is not None:
+        provenance = msgspec.structs.replace(provenance, origin=STORE)
+        state = with_provenance(state, ImageID(image_id), provenance)
+    return msgspec.structs.replace(state, published_tags=state.published_tags | new)
 
 
 def without_names(state: StoreState, names: Collection[str]) -> StoreState:

@@ -123,6 +123,12 @@ class ImageStore:
         store.pull_cache = self.pull_cache
         return store
 
+    def for_tasks(self) -> ImageStore:
+        """Return the store whose pulls are the node's own, not a user's."""
+        store = self.within(self._content.access)
+        store.content.origin = states.TASK
+        return store
+
     @property
     def has_collections(self) -> bool:
         """Whether any image belongs to another collection than `/`."""
@@ -470,10 +476,11 @@ class ImageStore:
         if not self._content.access.is_admin:
             holdings.check_tag(self._content.whole, self._content.access, name)
 
-    async def tag(self, source: str, target: str) -> None:
+    async def tag(self, source: str, target: str, *, origin: str = "") -> None:
         """Give an image another name; if another image has that name, it loses it.
 
-        The collection gets the image, if that is another one's.
+        The collection gets the image, if that is another one's. Without an `origin` it is a user's
+        from now on.
 
         Raises:
             NotFoundError: the image `source` does not exist.
@@ -485,9 +492,9 @@ class ImageStore:
             raise InvalidError("refusing to create a tag with a digest reference")
 
         def change(state: StoreState) -> StoreState:
-            found = self.find(source)
-            held = holdings.with_copy(state, self._content.whole, found.image_id)
-            return states.with_name(held, name, found.image_id)
+            image_id = self.find(source).image_id
+            held = holdings.with_copy(state, self._content.whole, image_id)
+            return states.with_image(held, image_id, held.images[image_id], [name], origin=origin)
 
         await self._content.commit(change)
 

@@ -18,7 +18,7 @@ from typing import Protocol, TypeVar
 import structlog
 
 from proto.errors import ResourceExhaustedError, RuntimeFailedError, SwarmError, reason_of
-from worker.diskspace import FULL_ERRNOS
+from worker.diskspace import FULL_ERRNOS, explain_space
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -180,7 +180,7 @@ def sentence_of(error: OSError, where: Path) -> SwarmError:
     if error.errno in FULL_ERRNOS:
         return ResourceExhaustedError(
             f"no space left on device: {where} is full; remove unused images (docker image prune) "
-            "or use a larger disk"
+            f"or use a larger disk; {explain_space(where)}"
         )
     file = error.filename if error.filename is not None else where
     name = file.decode(errors="replace") if isinstance(file, bytes) else str(file)

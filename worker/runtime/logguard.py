@@ -2,7 +2,7 @@
 
 Without free space nothing works on a node: containers cannot be created, their output and exit
 codes are lost, and a manager cannot store a change. An endless output without a limit gets there in
-minutes. So before the disk is full, the largest of the logs that are being written loses its older
+minutes. So before builds are rejected, the largest log that is being written loses its older
 half, again and again, until there is room. What becomes free is a hole in the file: so the monitor
 need not be told, and readers skip it (`logs`).
 
@@ -29,6 +29,7 @@ from worker.runtime import syscalls
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logroom import (
     LogUse,
+    cut_threshold_bytes,
     free_bytes_wanted,
     holes_of,
     log_to_shorten,
@@ -77,8 +78,9 @@ class LogGuard:
         """Look at the disk the more often the less space is free, as long as containers run."""
         while self._directories:
             found = os.statvfs(self._root)
-            wanted = free_bytes_wanted(found.f_blocks * found.f_frsize)
-            pause = seconds_until_short(found.f_bavail * found.f_frsize, wanted)
+            total, free = found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
+            wanted = free_bytes_wanted(total)
+            pause = seconds_until_short(free, cut_threshold_bytes(total))
             if not pause and not await jobthread.begin(partial(self._make_room, wanted)):
                 pause = _NOTHING_TO_DO_SECONDS
             await asyncio.sleep(pause)

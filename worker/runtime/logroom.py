@@ -13,6 +13,9 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from proto.ids import ContainerID
+from proto.logdrivers import KEPT_BYTES, KEPT_FILES
+from worker.diskspace import reserve_bytes
+from worker.runtime.api import JsonLogLimits, LogConfig
 
 PAUSE_SECONDS_MAX = 0.1
 """How much output a container can write over its limit at most, if it suddenly writes faster."""
@@ -24,6 +27,8 @@ _BYTES_A_SECOND_MAX = 100 << 20
 # has room for.
 _EARLY_PART = 1 / 16
 
+CUT_RESERVES = 1.5
+"""Logs are cut when less than this many times the disk's reserve is free, so that builds go on."""
 _FREE_BYTES_WANTED = 64 << 20
 _FREE_PART_WANTED = 1 / 20
 _DISK_PAUSE_SECONDS_MAX = 10.0
@@ -45,6 +50,25 @@ class LogGrowth(msgspec.Struct, frozen=True):
         """Return the growth from a later look at the same file."""
         seconds = max(now - self.seen_at, PAUSE_SECONDS_MIN / 2)
         return LogGrowth(size, now, max(0, size - self.size) / seconds)
+
+
+def is_unlimited(config: LogConfig) -> bool:
+    """Tell whether a log has no limit, although nobody has asked for that by `max-size=-1`."""
+    is_chosen = bool(config.options.get("max-size"))
+    return config.driver == "json-file" and not config.max_bytes and not is_chosen
+
+
+def add_default_limit(config: LogConfig) -> LogConfig:
+    """Limit a log that has no `max-size`. One file is kept as two halves, as in `log_of`."""
+    if not is_unlimited(config):
+        return config
+    files = config.files_max if config.options.get("max-file") else KEPT_FILES
+    return msgspec.structs.replace(
+        config,
+        max_bytes=KEPT_BYTES // 2 if files == 1 else KEPT_BYTES,
+        files_max=max(2, files),
+        json=config.json and JsonLogLimits(max_bytes=KEPT_BYTES, files_max=files),
+    )
 
 
 def room_of(max_bytes: int, files_max: int, older_bytes: int) -> int:
@@ -77,8 +101,13 @@ class LogUse(msgspec.Struct, frozen=True):
 
 
 def free_bytes_wanted(disk_bytes: int) -> int:
-    """Return how much of a disk logs leave free."""
+    """Return the least that cutting logs must be able to free: a smaller log is left alone."""
     return min(_FREE_BYTES_WANTED, int(disk_bytes * _FREE_PART_WANTED))
+
+
+def cut_threshold_bytes(disk_bytes: int) -> int:
+    """Return how much of a disk logs leave free."""
+    return int(CUT_RESERVES * reserve_bytes(disk_bytes))
 
 
 def seconds_until_short(free_bytes: int, wanted_bytes: int) -> float:

@@ -90,6 +90,7 @@ from worker.runtime.idranges import choose_range
 from worker.runtime.jsonlog.following import JsonLogs
 from worker.runtime.limits import missing_limits, resources_of
 from worker.runtime.logguard import LogGuard
+from worker.runtime.logroom import add_default_limit
 from worker.runtime.logs import LogReader
 from worker.runtime.logservers.connections import refuse_missing
 from worker.runtime.logservers.sending import LogServers, has_rest
@@ -174,6 +175,7 @@ class OciRuntime:
         defaults: ContainerDefaults = ContainerDefaults(),  # noqa: B008 -- frozen
         clock: Clock | None = None,
         api_socket: Path | None = None,
+        rotates_logs: Callable[[], bool] = bool,
     ) -> None:
         """Take over the containers below `root`.
 
@@ -187,7 +189,9 @@ class OciRuntime:
             defaults: the limits and name servers of containers without their own.
             clock: the clock; by default that of the machine.
             api_socket: what a mount of Docker's socket gets on a host without dockerd.
+            rotates_logs: tells whether a new container's log gets the default limit.
         """
+        self._rotates_logs = rotates_logs
         for directory in (root, run / binaries.name, run / "exec"):
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._root = root
@@ -322,7 +326,7 @@ class OciRuntime:
         if not config.argv:
             raise RuntimeFailedError("no command specified")
         refuse_missing(config.log.target)
-        config = self._with_api_socket(config)
+        config = self._add_log_limit(self._with_api_socket(config))
         directory = self._directory(config.id)
         if directory.path.exists() or directory.state_directory.exists():
             state = directory.state(config.id, directory.config(), self._boot_id).state
@@ -395,6 +399,11 @@ class OciRuntime:
                     lock = self._volume_locks[directory] = asyncio.Lock()
                 await stack.enter_async_context(lock)
             yield
+
+    def _add_log_limit(self, config: ContainerConfig) -> ContainerConfig:
+        if not self._rotates_logs():
+            return config
+        return msgspec.structs.replace(config, log=add_default_limit(config.log))
 
     def _with_disk(self, error: RuntimeFailedError) -> RuntimeFailedError:
         """Add to an error that the disk is full, if it is: programs often do not say that."""

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import asyncio
+from collections.abc import Collection, Sequence
+from functools import partial
 from typing import assert_never
 
 import msgspec
 
 from manager.access.caller import caller_of, rights_in
 from manager.control.admission import note_use
-from manager.control.images import limits
+from manager.control.images import limits, references, retention
 from manager.control.images.access import collections_of
 from manager.control.images.usage import garbage, is_used, unused_since
 from manager.control.registry import contents
@@ -27,8 +29,8 @@ from proto.errors import (
     PreconditionError,
 )
 from proto.ids import NodeID
-from proto.imagestore import CopyReport, MoveName, SetName, StoreChange, Upload
-from proto.objects import ClusterImage, ImageTag
+from proto.imagestore import CopyReport, MoveName, RemovalCandidate, SetName, StoreChange, Upload
+from proto.objects import ClusterImage, ImageTag, RetentionRule
 from proto.references import is_digest
 from proto.registry import RecordBlob, RecordManifest
 from proto.scanchanges import ScanChange
@@ -50,6 +52,7 @@ class ImageControl:
         """Change names and images in `store`."""
         self._store = store
         self._unused_since: dict[str, float] = {}
+        self._revisions: references.RevisionCache = {}
 
     async def apply(self, manager_id: NodeID, change: StoreChange) -> int:
         """Store what a manager asks for; for `SetName`, return the number of copies.
@@ -126,6 +129,59 @@ class ImageControl:
             forget_image(tx, image)
 
         await self._store.update(write)
+
+    async def find_unneeded(self, candidates: Sequence[RemovalCandidate]) -> list[int]:
+        """Return the positions of the images that a node may remove. Any manager can.
+
+        Raises:
+            UnavailableError: no majority has confirmed that this manager's state is current.
+        """
+        view = await self._store.read_barrier()
+        named = await self._find_references(view)
+        return [i for i, one in enumerate(candidates) if not references.is_needed(view, named, one)]
+
+    async def _find_references(self, view: View) -> references.References:
+        named, self._revisions = await asyncio.to_thread(
+            references.find_references, view, self._revisions
+        )
+        return named
+
+    async def prune_names(self, patterns: Sequence[str], until: float | None) -> list[str]:
+        """Remove the unused names outside repositories that the caller may remove; return them.
+
+        Args:
+            patterns: a name must match one of them, if there are any.
+            until: a name must have been set before this time, in seconds since the epoch.
+        """
+        view = await self._store.read_barrier()
+        return await self._expire(view, retention.select_pruned(view, patterns, until))
+
+    async def set_retention(self, rules: Sequence[RetentionRule]) -> None:
+        """Replace the retention rules of the names outside repositories."""
+        retention.check_rules(rules)
+
+        def write(tx: Transaction) -> None:
+            tx.update(replace(tx.require_cluster(), image_retention=tuple(rules)))
+
+        await self._store.update(write)
+
+    async def apply_retention(self, now: float) -> list[str]:
+        """Remove the names that the rules do not keep, and return them; the leader calls this."""
+        view = self._store.view()
+        if old := retention.select_forgotten(view, now):
+            await self._store.batch(old, retention.forget_expired)
+        if view.cluster is None or not view.cluster.image_retention:
+            return []
+        return await self._expire(view, await asyncio.to_thread(retention.select_due, view, now))
+
+    async def _expire(self, view: View, tags: Sequence[ImageTag]) -> list[str]:
+        named = await self._find_references(view) if tags else references.References()
+        unused = [tag for tag in tags if not references.is_tag_used(view, named, tag)]
+        removed: list[str] = []
+        for start in range(0, len(unused), retention.REMOVALS_MAX):
+            some = unused[start : start + retention.REMOVALS_MAX]
+            removed += await self._store.update(partial(retention.expire_names, tags=some))
+        return removed
 
     async def collect(self, now: float) -> list[str]:
         """Delete unused images, and forget the copies of former managers; return what is deleted.

@@ -25,5 +25,5 @@ def check_room_for_name(view: View) -> None:
 def _full(limit: int, noun: str) -> ResourceExhaustedError:
     return ResourceExhaustedError(
         f"the cluster's image store has {limit} {noun}, which is the limit: remove some with "
-        "swarm image rm --cluster"
+        "swarm image rm --cluster, or swarm image prune --cluster --all"
     )

@@ -12,7 +12,7 @@ from manager.control.registry.releases import release, release_dependents
 from manager.store import Transaction, View
 from manager.store.repositories import subject_of_tag, tags_of
 from proto.errors import ConflictError
-from proto.objects import ImageTag, Repository, RepositoryManifest, content_id
+from proto.objects import ExpiredName, ImageTag, Repository, RepositoryManifest, content_id
 
 
 def delete_tag(tx: Transaction, tag: ImageTag, actor: str) -> None:
@@ -21,6 +21,8 @@ def delete_tag(tx: Transaction, tag: ImageTag, actor: str) -> None:
     if repository is not None and is_immutable(repository, tag.tag):
         raise immutable_error(tag)
     tx.delete(ImageTag, tag.id)
+    if tag.id in tx.table(ExpiredName):  # It was set again since.
+        tx.delete(ExpiredName, tag.id)
     if repository is None:
         return
     announce(tx, repository, "delete", tag.tag, tag.digest, actor=actor)

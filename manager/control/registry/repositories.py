@@ -18,7 +18,15 @@ from manager.control.registry.targets import TARGETS_MAX, check_allowed, parse_u
 from manager.store import Transaction
 from manager.store.repositories import manifests_of, with_collection
 from proto.errors import ConflictError, InvalidError, NotFoundError
-from proto.objects import Delivery, ImageTag, Repository, RepositoryManifest, UploadedBlob, Webhook
+from proto.objects import (
+    Delivery,
+    ImageTag,
+    Repository,
+    RepositoryManifest,
+    RetentionRule,
+    UploadedBlob,
+    Webhook,
+)
 from proto.objects.notes import INT64_MAX
 from proto.subjects import check_description
 from proto.text import quoted
@@ -70,7 +78,12 @@ def _check_settings(tx: Transaction, repository: Repository, given: Mapping[str,
                 f"invalid pattern {quoted(pattern)}: use the characters of tags, and * ? [ ]"
             )
     numbers = [repository.quota_bytes, repository.untagged_seconds or 0]
-    numbers += [number for rule in rules for number in (rule.keep_last, rule.keep_seconds)]
+    check_limits(rules, numbers)
+
+
+def check_limits(rules: Sequence[RetentionRule], others: Sequence[float] = ()) -> None:
+    """Check the counts and ages of retention rules, and some other numbers."""
+    numbers = [*others, *(n for rule in rules for n in (rule.keep_last, rule.keep_seconds))]
     if not all(0 <= number <= INT64_MAX for number in numbers):
         raise InvalidError(f"a quota, a count or a duration must be from 0 to {INT64_MAX}")
     for rule in rules:

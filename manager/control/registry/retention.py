@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from fnmatch import fnmatchcase
 
 import msgspec
@@ -17,7 +18,15 @@ from manager.control.registry.releases import (
 )
 from manager.store import Transaction, View
 from manager.store.repositories import subject_of_tag, tags_of
-from proto.objects import ImageTag, Repository, RepositoryManifest, UploadedBlob
+from proto.levels import DISK_LEVEL
+from proto.objects import (
+    ExpiredName,
+    ImageTag,
+    Repository,
+    RepositoryManifest,
+    RetentionRule,
+    UploadedBlob,
+)
 
 UPLOADED_BLOB_SECONDS = 3600.0
 """How long a blob waits for its manifest."""
@@ -34,20 +43,36 @@ def expired_tags(view: View, repository: Repository, now: float) -> list[ImageTa
         return []
     found = view.image_tags.find("repository", repository.id)
     tags = [tag for tag in found if not subject_of_tag(tag.tag)]
-    tags.sort(key=lambda tag: (pushed_at(tag), tag.version, tag.id), reverse=True)
+    return [
+        tag
+        for tag in select_expired(tags, repository.retention, now, lambda tag: tag.tag)
+        if not is_immutable(repository, tag.tag) and not is_deployed(view, tag.digest)
+    ]
+
+
+def select_expired(
+    tags: Iterable[ImageTag],
+    rules: Iterable[RetentionRule],
+    now: float,
+    text_of: Callable[[ImageTag], str],
+) -> list[ImageTag]:
+    """Return the tags whose text matches a rule, and that no rule keeps; the oldest first."""
+    newest = sorted(tags, key=lambda tag: (pushed_at(tag), tag.version, tag.id), reverse=True)
     matched, kept = set(), set()
-    for rule in repository.retention:
-        matching = (tag for tag in tags if fnmatchcase(tag.tag, rule.pattern))
+    for rule in rules:
+        matching = (tag for tag in newest if fnmatchcase(text_of(tag), rule.pattern))
         for rank, tag in enumerate(matching):
             matched.add(tag.id)
             if rank < rule.keep_last or now - pushed_at(tag) < rule.keep_seconds:
                 kept.add(tag.id)
-    return [
-        tag
-        for tag in reversed(tags)
-        if tag.id in matched and tag.id not in kept
-        if not is_immutable(repository, tag.tag) and not is_deployed(view, tag.digest)
-    ]
+    return [tag for tag in reversed(newest) if tag.id in matched and tag.id not in kept]
+
+
+def expire_tag(tx: Transaction, tag: ImageTag, actor: str) -> None:
+    """Delete a tag, and let the nodes that have built or fetched it remove theirs."""
+    delete_tag(tx, tag, actor)
+    if tx.feature_level >= DISK_LEVEL and tag.id not in tx.table(ExpiredName):
+        tx.create(ExpiredName(id=tag.id))
 
 
 def pushed_at(tag: ImageTag) -> float:
@@ -77,7 +102,7 @@ def apply_retention(tx: Transaction, name: str, count_max: int) -> None:
         return
     tx.allow_parts()
     for tag in expired_tags(tx, repository, tx.now)[:count_max]:
-        delete_tag(tx, tag, ACTOR)
+        expire_tag(tx, tag, ACTOR)
     for row in expired_manifests(tx, repository, tx.now)[:count_max]:
         _remove(tx, row)
 

@@ -7,6 +7,7 @@ Changes only wake the loops. Each round compares the disk with the replicated st
 from __future__ import annotations
 
 import asyncio
+import itertools
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -30,6 +31,9 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 ROUND_SECONDS = 3.0
 """How often a manager lists its blobs, repeats failed fetches, and the leader collects images."""
+
+RETENTION_ROUNDS = 3
+"""The leader applies the retention rules of the store's names in every so many rounds."""
 
 FETCHES_MAX = 4
 """How many images a manager fetches at once."""
@@ -77,13 +81,17 @@ class Replica:
                 self._copies.changed.set()
 
     async def _tick(self) -> None:
-        while True:
+        for rounds in itertools.count(1):
             await asyncio.sleep(ROUND_SECONDS + len(self._directory.sizes) / 10_000)
             try:
                 await self._directory.scan()
                 if self._manager.store.term:
                     for digest in await self._manager.control.images.collect(self._clock.wall()):
                         log.info("unused_image_deleted", digest=digest)
+                if self._manager.store.term and rounds % RETENTION_ROUNDS == 0:
+                    images = self._manager.control.images
+                    for name in await images.apply_retention(self._clock.wall()):
+                        log.info("image_name_expired", image=name)
             except SwarmError as error:
                 log.warning("image_round_failed", error=error.message)
             self._copies.changed.set()

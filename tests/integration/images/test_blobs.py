@@ -98,6 +98,18 @@ async def test_a_damaged_layer_is_named_as_such_and_leaves_nothing(stores, posit
     assert [*disk.layers.iterdir(), *disk.blobs.iterdir(), *disk.scratch.iterdir()] == []
 
 
+async def test_a_fetched_image_that_a_user_has_pulled_by_its_digest_stays(stores, tmp_path):
+    """It has no tag that would keep it."""
+    _, target = stores
+    reference, _ = await transfer(*stores, "one")
+    fetched = FetchedImages(tmp_path / "fetched", target, tuple)
+    await fetched.add(reference.digest, 0.0)
+    await target.content.claim(target.resolve(reference.familiar).id)
+    await fetched.collect(2 * UNUSED_SECONDS_MAX)
+    assert target.has(reference.familiar)
+    assert list((tmp_path / "fetched").iterdir()) == []
+
+
 async def test_unused_images_are_removed_unless_a_user_has_tagged_them(stores, tmp_path):
     """The records outlive the daemon."""
     _, target = stores

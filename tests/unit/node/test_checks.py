@@ -8,7 +8,7 @@ from manager.authority.root import create_root
 from manager.doctor.cluster import clock_check, quorum_checks, root_checks, security_checks
 from node.checks import DiskRoom, NodeReadings, checks_of
 from proto.objects import Cluster, ClusterSpec
-from worker.runtime.api import ContainerConfig, ContainerMount
+from worker.runtime.api import ContainerConfig, ContainerMount, LogConfig
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,10 @@ from worker.runtime.api import ContainerConfig, ContainerMount
         ({"images_omitted": "they are too large"}, "images", "warning"),
         ({"stopped": 500}, "leftovers", "advice"),
         ({"insecure_registries": ("registry:5000",)}, "security", "advice"),
-        ({"running": (ContainerConfig(id="c", is_privileged=True),)}, "security", "advice"),
+        (
+            {"running": (ContainerConfig(id="c", is_privileged=True, log=LogConfig(max_bytes=1)),)},
+            *("security", "advice"),
+        ),
     ],
 )
 def test_one_fault_gives_one_finding(readings, topic, grade):

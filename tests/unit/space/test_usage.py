@@ -37,7 +37,7 @@ def test_each_file_counts_once(tmp_path):
         "containers": 3,
         "volumes": 7,
         "build cache": 1,
-        "other": 6,
+        "other files": 6,
     }
     du = int(subprocess.check_output(["du", "-sB1", tmp_path]).split()[0])
     assert 0 <= du - sum(usage.kinds.values()) < 64 * 1024

@@ -172,11 +172,13 @@ class BuildImages:
             if any(content.state.tags.get(tag) != parsed.id or tag in published for tag in full):
                 await content.commit(
                     lambda state: (
-                        states.with_image(state, parsed.id, present, names)
+                        states.with_image(state, parsed.id, present, names, origin=states.BUILD)
                         if parsed.id in state.images
                         else state
                     )
                 )
+            if not names:  # Its user knows it by its ID.
+                await content.claim(parsed.id)
             if parsed.id in content.state.images:
                 return AddedImage(id=parsed.id, digest=present.manifest)
         blobs = tuple(self._blob_of(diff_id) for diff_id in parsed.diff_ids)
@@ -187,7 +189,13 @@ class BuildImages:
         )
         digest = digest_of(manifest)
         await content.add_image(
-            parsed, config, names, manifest=(digest, manifest), blobs=blobs, is_built=True
+            parsed,
+            config,
+            names,
+            manifest=(digest, manifest),
+            blobs=blobs,
+            is_built=True,
+            origin=states.BUILD,
         )
         return AddedImage(id=parsed.id, digest=digest)
 

@@ -22,7 +22,7 @@ from worker.images.config import ImagePlatform, digest_of, parse_config
 from worker.images.content import Content, check_digests
 from worker.images.disk import StoreDirectory
 from worker.images.pulling import INDEX_DEPTH_MAX
-from worker.images.state import LayerRecord
+from worker.images.state import STORE, LayerRecord
 from worker.images.tarsplit import LARGE_LAYER_BYTES_MIN, splitting
 from worker.images.unpack import LayerUnpacker, Unpacked
 from worker.images.work import Reader
@@ -141,6 +141,7 @@ async def install(
                     [name],
                     parent=ImageID("") if present is None else present.parent,
                     pulled_by=documents,
+                    origin=STORE,
                 )
         except BaseException:
             await content.collect()

@@ -1,7 +1,8 @@
 """Remembers the images that came from the cluster's store, and removes those that nothing uses.
 
-Each has an empty file, named by the digest of its manifest. Only the name with that digest is
-removed, so an image that a user has tagged stays.
+Each has a file, named by the digest of its manifest. Only the name with that digest is removed, so
+an image that a user has tagged stays. Earlier versions wrote empty files. With any other, an image
+without a `Provenance` is known to be a user's, and stays even without a tag.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from proto.errors import ConflictError, NotFoundError
 from proto.references import hex_of
 from worker.diskspace import spare_bytes
 from worker.images.removal import Uses
+from worker.images.state import StoreState
 from worker.images.store import ImageStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -40,6 +42,14 @@ def expired(unused_since: Mapping[str, float], now: float, *, is_disk_low: bool)
     ]
 
 
+def _keeps_users_image(state: StoreState, name: str) -> bool:
+    """Tell whether a name belongs to a user's image that has no tag to keep it."""
+    image_id = state.digests.get(name)
+    if image_id is None or image_id in state.tags.values():
+        return False
+    return state.images[image_id].provenance is None
+
+
 class FetchedImages:
     """The images that this node has from the cluster's store."""
 
@@ -55,7 +65,8 @@ class FetchedImages:
 
         def write(_: object) -> None:
             self._directory.mkdir(mode=0o700, exist_ok=True)
-            (self._directory / hex_of(digest)).touch()
+            if not (record := self._directory / hex_of(digest)).exists():
+                record.write_bytes(b"1")
 
         self._unused_since[digest] = now
         await self._images.content.in_thread(write)
@@ -81,12 +92,15 @@ class FetchedImages:
             await self._remove(digest, names[digest])
 
     async def _remove(self, digest: str, names: list[str]) -> None:
+        record, content = self._directory / hex_of(digest), self._images.content
+        knows_origins = await content.in_thread(lambda _: record.stat().st_size > 0)
         for name in names:
+            if knows_origins and _keeps_users_image(content.state, name):
+                continue
             try:
                 await self._images.remove(name, in_use=self._in_use())
             except (ConflictError, NotFoundError) as error:
                 log.debug("fetched_image_kept", image=name, reason=error.message)
                 return  # A container or a user was faster; the next round looks again.
             log.info("fetched_image_removed", image=name)
-        record = self._directory / hex_of(digest)
-        await self._images.content.in_thread(lambda _: record.unlink(missing_ok=True))
+        await content.in_thread(lambda _: record.unlink(missing_ok=True))

@@ -1,0 +1,1 @@
+"""The API for disk space: usage, and the removal of unused images and names."""
