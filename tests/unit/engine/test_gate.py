@@ -221,7 +221,7 @@ def test_a_voucher_carries_any_name_and_rejects_what_it_cannot_read():
 NEWER = (
     *("/openapi/", "/stacks/", "/imagestore", "/access/", "/disk/"),
     *("/signin/", "/tokens/", "/providers/", "/web/"),
-    *("/v2/", "/registry/", "/scans/", "/trust/", "/watch/", "/proxy/"),
+    *("/v2/", "/registry/", "/scans/", "/trust/", "/watch/", "/proxy/", "/alerts/"),
 )
 
 
