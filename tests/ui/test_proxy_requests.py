@@ -19,6 +19,7 @@ _FETCH = """async ([path, method, bytes]) => {
 REQUESTS = (("GET", 0), ("POST", 10), ("POST", 1 << 21))
 
 
+@pytest.mark.capability("a browser's request runs at most once")
 @pytest.mark.parametrize("scheme", ["https", "http"])
 async def test_browser_request_runs_at_most_once(site, scheme):  # noqa: F811 -- the fixture
     """It speaks HTTP/2 with TLS, and HTTP/1.1 without. Only a GET is repeated, by the proxy."""

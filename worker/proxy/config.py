@@ -49,6 +49,17 @@ _MESSAGES = {
 }
 _SCHEMES = ("http", "https")
 _REPEAT_ONCE = ["retries 1", "retry-on conn-failure empty-response 502"]
+# HAProxy 2.6 returns no HTTP/2 credit for the data of a stream that it has reset. It enlarges a
+# connection's window when it accepts the first data. So if the first upload were answered before
+# that, it could use up the initial 64 KiB, and no later request could send a body.
+_AWAIT_FIRST_BYTE = [
+    ".if version_before(3.0)",
+    (
+        f"http-request wait-for-body time {CLIENT_SILENCE_SECONDS_MAX}s at-least 1 if "
+        "{ fc_http_major eq 2 } { req.hdr_val(content-length) gt 0 } !{ req.hdr(expect) -m found }"
+    ),
+    ".endif",
+]
 # Source: Mozilla's "intermediate" configuration, without the slow DHE ciphers.
 _CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 # The query is left out, since it often holds tokens.
@@ -192,7 +203,8 @@ def _edge(config: ProxyConfig, surroundings: Surroundings, *, is_tls: bool) -> s
     lines += [f"acl trusted src {parse_network(network)}" for network in config.trusted]
     if config.trusted:
         lines.append("tcp-request connection expect-proxy layer4 if trusted")
-    lines += [*scripts.RESPOND_RULES, *rules.edge_rules(), f"default_backend relay_{scheme}"]
+    lines += [*scripts.RESPOND_RULES, *rules.edge_rules(), *_AWAIT_FIRST_BYTE * is_tls]
+    lines.append(f"default_backend relay_{scheme}")
     return _section(f"frontend edge_{scheme} from clients", lines)
 
 
