@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 import structlog
@@ -169,6 +170,10 @@ async def add_headers(request: web.Request, response: web.StreamResponse) -> Non
     response.headers.update(request.app[HEADERS])
     if request.get(STALE):
         response.headers["Warning"] = STALE_WARNING
+    if "Upgrade" in request.headers and response.status != HTTPStatus.SWITCHING_PROTOCOLS:
+        # What the client has sent since may be input and no request; see `earlyinput`.
+        response.force_close()
+        response.headers["Connection"] = "close"
 
 
 if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.

@@ -7,6 +7,8 @@ import pytest
 from aiohttp import web
 
 from engine.earlyinput import UpgradeFilter
+from engine.middleware import add_headers
+from engine.requests import HEADERS
 from engine.takeover import Answered, taken_over
 from engine.uploads import DirectUploads
 
@@ -87,3 +89,24 @@ async def test_early_input_reaches_the_handler(earlier, split):
     finally:
         writer.close()
         await server.shutdown()
+
+
+async def test_connection_ends_after_a_declined_upgrade():
+    """The filter is off then, so the early input of a second attempt on it would be lost."""
+    app = web.Application()
+    app[HEADERS] = {}
+    app.on_response_prepare.append(add_headers)
+    runner, (own, other) = web.AppRunner(app), socket.socketpair()
+    await runner.setup()
+    await asyncio.get_running_loop().connect_accepted_socket(
+        lambda: DirectUploads().watched(runner.server()), other
+    )
+    reader, writer = await asyncio.open_unix_connection(sock=own)
+    try:
+        writer.write(UPGRADE)
+        response = await asyncio.wait_for(reader.read(), 30)
+        assert response.startswith(b"HTTP/1.1 404")
+        assert b"\r\nConnection: close\r\n" in response
+    finally:
+        writer.close()
+        await runner.cleanup()
