@@ -32,11 +32,13 @@ from proto.clock import Clock
 from proto.collections import ROOT
 from proto.ids import new_id
 from proto.imagecache import is_cached
+from proto.late import LateName
 from proto.managers import ManagerPeer
 from proto.objects import Departure, NodeDescription, NodeRole
 from raft.core import NOBODY
 from worker.apisockets import ApiSockets
 from worker.build.supervisor import BuildSupervisor
+from worker.children import find_module
 from worker.images.cached import PullCache
 from worker.images.clusterroots import use_cluster_roots
 from worker.images.store import ImageStore
@@ -50,6 +52,7 @@ from worker.summary import ContainerSummary
 if TYPE_CHECKING:
     from aiohttp import web
 
+    import engine.build.main
     from manager.controllers import host
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
@@ -57,6 +60,8 @@ if TYPE_CHECKING:
     from node.manager import Manager
     from node.portwatch import PortWatch
     from node.taskapi import TaskCalls
+else:
+    engine = LateName("engine")
 
 
 class Parts:
@@ -112,7 +117,8 @@ class Parts:
         images.pull_cache = PullCache(
             self._is_cached, lambda request: self.cluster_images().find_cached(request)
         )
-        self.builds = BuildSupervisor(config.builder, images, standalone)
+        builder = find_module(engine.build.main.main)
+        self.builds = BuildSupervisor(config.builder, images, standalone, program=builder)
         self.builds.publish = lambda names, access: self.cluster_images().publish(
             names, None, access
         )

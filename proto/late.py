@@ -13,7 +13,7 @@ For one or two names, put an ordinary `import` into a function. A table of many 
 from __future__ import annotations
 
 import importlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import ParamSpec, TypeVar
 
 P = ParamSpec("P")
@@ -43,6 +43,18 @@ def split_name(late: object) -> tuple[str, str]:
     assert isinstance(late, LateName)
     module, _, name = str(late).rpartition(".")
     return module, name
+
+
+def export_late(package: str, names: Iterable[object]) -> Callable[[str], object]:
+    """Return the `__getattr__` of a package that imports these `LateName`s at their first use."""
+    modules = {name: module for module, name in map(split_name, names)}
+
+    def load(name: str) -> object:
+        if name not in modules:
+            raise AttributeError(f"module {package!r} has no attribute {name!r}")
+        return getattr(importlib.import_module(modules[name]), name)
+
+    return load
 
 
 def call_late(function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:

@@ -36,6 +36,7 @@ MODULES = {
     "node.scanning": "manager.controllers.scanning",
     "node.supervisor": "manager.controllers.supervisor",
     "node.tls": "manager.controllers.certificates",
+    "proto.lazy": "node.released.exports",
     "proto.objects.scans": "proto.objects.scanning",
     "proto.objects.tls": "proto.objects.certificates",
     "proto.scans": "proto.scanning",

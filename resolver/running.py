@@ -13,19 +13,24 @@ import signal
 import socket
 import struct
 import sys
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from proto import linux
 from proto.ids import ContainerID
+from proto.late import LateName, split_name
 from resolver import requests
+
+if TYPE_CHECKING:
+    import resolver.opener
+    import resolver.process
+else:
+    resolver = LateName("resolver")
 
 _PACKAGE = Path(__file__).parent
 # It starts its session itself: portable builds of Python lack `setsid` in `posix_spawn`.
-_PROGRAM = (
-    "import os, sys; os.setsid(); sys.path.append(sys.argv[1]); "
-    "from resolver.{} import main; main()"
-)
+_PROGRAM = "import os, sys; os.setsid(); sys.path.append(sys.argv[1]); from {} import main; main()"
 _VERSION_CHARACTERS = 12
 _REPLY_SECONDS_MAX = 10.0
 # The first reply waits for the start of an interpreter, which is slow on a busy machine.
@@ -179,7 +184,7 @@ def spawn(run: Path, version: str) -> Running:
             path.chmod(0o600)
             pid = os.posix_spawn(
                 sys.executable,
-                _command("process"),
+                _command(resolver.process.main),
                 {},
                 file_actions=[
                     (os.POSIX_SPAWN_DUP2, listener.fileno(), 0),
@@ -195,7 +200,8 @@ def spawn(run: Path, version: str) -> Running:
     return Running(ours, version, pid, is_starting=True)
 
 
-def _command(module: str) -> list[str]:
+def _command(main: Callable[[], None]) -> list[str]:
+    module = split_name(main)[0]
     return [sys.executable, "-I", "-S", "-c", _PROGRAM.format(module), str(_PACKAGE.parent)]
 
 
@@ -238,7 +244,7 @@ class Opener:
         with theirs:
             pid = os.posix_spawn(
                 sys.executable,
-                _command("opener"),
+                _command(resolver.opener.main),
                 {},
                 file_actions=[
                     (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0),

@@ -5,15 +5,22 @@ from typing import TYPE_CHECKING
 from manager.control.advice import warnings_about
 from manager.control.registry_auth import AuthSource
 from manager.control.update_orders import UpdateOrder
-from proto.lazy import lazy_exports
+from proto.late import LateName, export_late
 
 # A worker never loads these.
 if TYPE_CHECKING:
+    import manager.control.control
+    import manager.control.service_changes
     from manager.control.control import Control
     from manager.control.service_changes import ServiceStatus
 else:
-    __getattr__ = lazy_exports(
-        __name__, {"control": ("Control",), "service_changes": ("ServiceStatus",)}
-    )
+    manager = LateName("manager")
+
+_LATE = (
+    manager.control.control.Control,
+    manager.control.service_changes.ServiceStatus,
+)
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this package.
+    __getattr__ = export_late(__name__, _LATE)
 
 __all__ = ["AuthSource", "Control", "ServiceStatus", "UpdateOrder", "warnings_about"]

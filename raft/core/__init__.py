@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from proto.lazy import lazy_exports
+from proto.late import LateName, export_late
 from raft.core.values import (
     NOBODY,
     Accepted,
@@ -22,6 +22,11 @@ from raft.core.values import (
 
 # A worker never loads these.
 if TYPE_CHECKING:
+    import raft.core.config
+    import raft.core.membership
+    import raft.core.messages
+    import raft.core.node
+    import raft.core.ready
     from raft.core.config import CoreConfig
     from raft.core.membership import (
         AddLearner,
@@ -39,27 +44,28 @@ if TYPE_CHECKING:
     from raft.core.node import Core
     from raft.core.ready import Ready
 else:
-    __getattr__ = lazy_exports(
-        __name__,
-        {
-            "config": ("CoreConfig",),
-            "membership": (
-                "AddLearner",
-                "Change",
-                "Demote",
-                "Promote",
-                "Readdress",
-                "RemoveMember",
-                "bootstrap",
-                "decode_membership",
-                "encode_membership",
-                "force_new_cluster",
-            ),
-            "messages": ("Message", "decode", "encode"),
-            "node": ("Core",),
-            "ready": ("Ready",),
-        },
-    )
+    raft = LateName("raft")
+
+_LATE = (
+    raft.core.config.CoreConfig,
+    raft.core.membership.AddLearner,
+    raft.core.membership.Change,
+    raft.core.membership.Demote,
+    raft.core.membership.Promote,
+    raft.core.membership.Readdress,
+    raft.core.membership.RemoveMember,
+    raft.core.membership.bootstrap,
+    raft.core.membership.decode_membership,
+    raft.core.membership.encode_membership,
+    raft.core.membership.force_new_cluster,
+    raft.core.messages.Message,
+    raft.core.messages.decode,
+    raft.core.messages.encode,
+    raft.core.node.Core,
+    raft.core.ready.Ready,
+)
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this package.
+    __getattr__ = export_late(__name__, _LATE)
 
 __all__ = [
     "NOBODY",

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from worker.build.host.child import BuilderChild
 
 PROGRAM = "engine.build.main"
-"""The module whose `main` is the builder process."""
+"""The released default of `program`; the daemon passes a name that mypy checks."""
 
 
 class BuildSupervisor:

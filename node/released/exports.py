@@ -1,7 +1,4 @@
-"""Lets a package export names whose modules are imported only when a name is first used.
-
-A worker needs a few types of the manager's packages, but not the code behind them.
-"""
+"""The released `proto.lazy`, which names exports by strings; see `proto.late.export_late`."""
 
 from __future__ import annotations
 
