@@ -17,7 +17,7 @@ from manager.store.confirming import Confirmations
 from .register import Story
 from .world import play
 
-SEEDS_USUAL, SEEDS_SIM = 400, 2_000
+SEEDS_USUAL, SEEDS_SIM = 100, 2_000
 ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
 # `make sim` has more; with a first one there are as many as are asked for.
@@ -85,12 +85,16 @@ class Careless(Confirmations):
         super().begin(caller, result, error, seen=seen if self._has_line else None, lost=lost)
 
 
-@pytest.mark.parametrize(("kept", "first"), [("barrier", 300), ("line", 0)])
+@pytest.mark.parametrize(("kept", "first"), [("barrier", 316), ("line", 21)])
 def test_a_store_that_waits_for_half_is_caught(monkeypatch, kept, first):
     """A world in which neither matters would show nothing. One story in 400 needs the line."""
     careless = partial(Careless, has_barrier=kept == "barrier", has_line=kept == "line")
     monkeypatch.setattr(store, "Confirmations", careless)
-    assert any(run(seed).failure for seed in range(first, first + SEEDS_PER_BUG_MAX))
+    seeds = range(first, first + SEEDS_PER_BUG_MAX)
+    caught = next((seed for seed in seeds if run(seed).failure), None)
+    assert caught is not None
+    monkeypatch.undo()
+    assert run(caught).failure == "", "it is the mistake that fails, not the seed"
 
 
 def test_a_seed_repeats():

@@ -19,6 +19,15 @@ ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
 SEEDS = max(ASKED, SEEDS_SIM if ASKED else SEEDS_USUAL)
 PORTIONS = 20
 SEEDS_PER_BUG_MAX = 2000
+# The seeds that are tried first for bugs that few seeds show. One that is outdated only costs time.
+KNOWN_SEEDS = {
+    "stale-reply-counted": 471, "concurrent-changes": 174, "change-before-own-commit": 238,
+    "commit-stored-before-entries": 61, "lease-from-receipt": 88, "read-before-own-commit": 64,
+    "removed-never-stands": 195, "checksum-not-verified": 125, "promise-ends-with-term": 110,
+    "no-promise": 73, "own-vote-at-once": 405, "half-elects": 259, "removed-count-on": 175,
+    "snapshot-of-newest-membership": 69, "one-answer-confirms": 206, "joins-round-under-way": 164,
+    "answers-former-life": 164,
+}  # fmt: skip
 
 
 @pytest.mark.parametrize("portion", range(PORTIONS))
@@ -41,7 +50,7 @@ def test_safety_does_not_rest_on_knowing_who_left(monkeypatch):
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_caught(bug):
     """A simulator that misses a known mistake would miss an unknown one."""
-    for seed in range(SEEDS_PER_BUG_MAX):
+    for seed in (KNOWN_SEEDS.get(bug, 0), *range(SEEDS_PER_BUG_MAX)):
         outcome = run_seed(seed, bug=bug)
         if outcome.failure:
             break
