@@ -1,5 +1,6 @@
 """A real swarmd on a host of namespaces, reached from outside by its socket."""
 
+import contextlib
 import json
 import os
 import shutil
@@ -141,9 +142,9 @@ def rootfs(tmp_path_factory):
     return path
 
 
-@pytest.fixture
-def bare_node():
-    """A host whose daemon is not started."""
+@contextlib.contextmanager
+def running_host():
+    """Run a host whose daemon is not started."""
     needs.program("docker")
     root = Path(tempfile.mkdtemp(prefix="swt-"))
     node = NodeUnderTest(root)
@@ -154,6 +155,13 @@ def bare_node():
         node.close_client()
         node.host.stop()
         shutil.rmtree(root, ignore_errors=True)
+
+
+@pytest.fixture
+def bare_node():
+    """A host whose daemon is not started."""
+    with running_host() as node:
+        yield node
 
 
 @pytest.fixture
@@ -169,6 +177,49 @@ def node(idle_node):
     """A node that is the manager of a swarm of its own."""
     idle_node.init()
     return idle_node
+
+
+@pytest.fixture(scope="module")
+def _module_node(rootfs):
+    with running_host() as node:
+        node.start_daemon()
+        node.docker("import", str(rootfs), "bb:1")
+        yield node
+
+
+@pytest.fixture
+def shared_idle_node(_module_node):
+    """One `idle_node` for a whole module, without the containers and volumes of earlier tests."""
+    yield _module_node
+    api = _module_node.api.api
+    for container in api.containers(all=True):
+        api.remove_container(container["Id"], v=True, force=True)
+    for volume in api.volumes()["Volumes"] or ():
+        api.remove_volume(volume["Name"])
+
+
+@pytest.fixture(scope="module")
+def _module_manager(_module_node):
+    _module_node.init()
+    return _module_node
+
+
+@pytest.fixture
+def shared_node(_module_manager):
+    """One `node` for a whole module, without the services of earlier tests."""
+    yield _module_manager
+    api = _module_manager.api.api
+    for service in api.services():
+        api.remove_service(service["ID"])
+
+    def is_empty():
+        for container in api.containers():
+            # It may have ended since it was listed; if not, this saves its grace period.
+            with contextlib.suppress(docker.errors.APIError):
+                api.kill(container["Id"])
+        return not api.tasks() and not api.containers(all=True)
+
+    eventually(is_empty, what="all tasks are removed")
 
 
 @pytest.fixture(name="eventually")

@@ -8,6 +8,12 @@ import pytest
 
 
 @pytest.fixture
+def node(shared_node):
+    """These tests share a node."""
+    return shared_node
+
+
+@pytest.fixture
 def container(node, eventually):
     """Have the container of a running task."""
     node.create("web", command=("sh", "-c", "echo hello; echo wrong >&2; exec sleep 1000"))
@@ -89,6 +95,7 @@ def test_what_a_command_leaves_behind_costs_nothing(node, container):
 @pytest.mark.parametrize("script", ["sleep 4321; true", "while true; do echo x; sleep 0.1; done"])
 def test_a_command_goes_on_without_its_user(node, container, eventually, script):
     """Whether it prints or not: the stock client also hangs up when its user presses the keys."""
+    commands = []
     for has_terminal in (False, True):
         created = node.api.api.exec_create(
             container.id, ["sh", "-c", script], stdin=True, tty=has_terminal
@@ -96,8 +103,9 @@ def test_a_command_goes_on_without_its_user(node, container, eventually, script)
         connection = node.api.api.exec_start(created, socket=True, tty=has_terminal)
         eventually(lambda one=created: node.api.api.exec_inspect(one)["Pid"], what="it runs")
         hang_up(connection)
-        time.sleep(3)
-        assert node.api.api.exec_inspect(created)["Running"]
+        commands.append(created)
+    time.sleep(3)
+    assert [node.api.api.exec_inspect(one)["Running"] for one in commands] == [True, True]
 
 
 def test_a_terminal_has_the_size_of_the_clients(node, container):

@@ -22,6 +22,12 @@ RUNS = int(os.environ.get("SWARM_CONTAINER_RUNS", "40"))
 
 
 @pytest.fixture
+def idle_node(shared_idle_node):
+    """These tests share a node."""
+    return shared_idle_node
+
+
+@pytest.fixture
 def one(idle_node):
     """A running container of a user."""
     idle_node.docker("run", "-d", "--name", "one", "bb:1", "sleep", "1000")
@@ -246,6 +252,7 @@ def test_volumes_of_containers(idle_node):
 @pytest.mark.capability("health checks")
 def test_health_and_events(idle_node, eventually):
     """A health check runs in the container, and others hear of its result."""
+    start = time.time()
     check = ("--health-cmd", "test -e /ok", "--health-interval", "100ms", "--health-retries", "1")
     idle_node.docker("run", "-d", "--name", "sick", *check, "bb:1", "sleep", "1000")
     sick = idle_node.api.containers.get("sick")
@@ -257,7 +264,7 @@ def test_health_and_events(idle_node, eventually):
     eventually(lambda: is_now("unhealthy"), what="it is unhealthy")
     sick.exec_run("touch /ok")
     eventually(lambda: is_now("healthy"), what="it is healthy")
-    found = idle_node.api.events(since=1, until=int(time.time()) + 1, decode=True)
+    found = idle_node.api.events(since=start, until=int(time.time()) + 1, decode=True)
     with contextlib.closing(found) as events:
         found = [one for one in events if one["Type"] in {"container", "network"}]
     assert [one["Action"] for one in found[:3]] == ["create", "connect", "start"]
@@ -280,8 +287,12 @@ def test_a_container_shows_its_parts(one):
     assert found["NetworkSettings"]["Networks"]["bridge"]["IPAddress"] in seen
 
 
-def test_the_tasks_of_a_swarm_beside_them(node, eventually):
+def test_the_tasks_of_a_swarm_beside_them(bare_node, rootfs, eventually):
     """Both are listed; a task's container that is stopped is replaced, and cannot be renamed."""
+    node = bare_node
+    node.start_daemon()
+    node.docker("import", str(rootfs), "bb:1")
+    node.init()
     node.docker("run", "-d", "--name", "own", "bb:1", "sleep", "1000")
     script = "trap 'exit 7' USR1; touch /ready; sleep 1000 & wait"
     options = ("--restart-delay", "0s", "--stop-signal", "USR1", "--stop-grace-period", "60s")

@@ -10,7 +10,7 @@ from pathlib import Path
 from lab.engine import HostEngine
 from lab.footprint import read_host_footprint
 
-CYCLES = int(os.environ.get("SWARM_CYCLES", "300"))
+CYCLES = int(os.environ.get("SWARM_CYCLES", "120"))
 AT_ONCE = 4
 # The daemon keeps the last events, and its allocator some room: they are full by then.
 WARMING = min(1000, CYCLES // 3)

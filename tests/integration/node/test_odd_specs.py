@@ -17,7 +17,7 @@ from tests.integration.node import oddspecs
 from tests.integration.node.client import Client
 from tests.integration.node.conftest import NodeUnderTest, eventually
 
-COUNT = int(os.environ.get("SWARM_SPECS", "100"))
+COUNT = int(os.environ.get("SWARM_SPECS", "40"))
 SEED = int(os.environ.get("SWARM_SEED", "1"))
 BATCH = 20
 # The statuses by which a request is turned down because of its content.

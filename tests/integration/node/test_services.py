@@ -9,6 +9,12 @@ HOST = "10.77.0.1"
 HTTPD = ("sh", "-c", "exec httpd -f -p 80 -h /www")
 
 
+@pytest.fixture
+def node(shared_node):
+    """These tests share a node."""
+    return shared_node
+
+
 def fetch(node, address):
     """Fetch from the client namespace; returns the text, or "refused"."""
     code = (
@@ -142,8 +148,10 @@ def test_a_gentle_stop_and_start_changes_nothing(node):
     assert before == node.wait_running("web", 3)
 
 
-def test_removal_leaves_nothing_behind(node, eventually):
+def test_removal_leaves_nothing_behind(idle_node, eventually):
     """Processes, mounts, cgroups, namespaces and links are as before the service."""
+    node = idle_node  # One of its own, on which nothing of an earlier test is still ending.
+    node.init()
 
     def processes():
         return sorted(node.host.exec("ps", "-eo", "comm=").stdout.split())

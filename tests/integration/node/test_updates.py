@@ -9,6 +9,12 @@ DIES = ("sh", "-c", "sleep 1; exit 3")
 TAKES_ONE = ("--update-parallelism", "1", "--update-monitor", "1m")
 
 
+@pytest.fixture
+def node(shared_node):
+    """These tests share a node."""
+    return shared_node
+
+
 def _status(node, name):
     """Return where the update is; until the orchestrator has looked at the service, nowhere."""
     status = node.api.services.get(name).attrs.get("UpdateStatus")
