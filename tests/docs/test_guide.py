@@ -11,7 +11,8 @@ from tests.labnames import own_name, remove_leftovers
 from tests.machines.environments import conda_program
 
 PAGES = (
-    *("services", "stacks", "networking", "secrets", "volumes", "images", "placement"),
+    pytest.param("services", marks=pytest.mark.capability("the user guide")),
+    *("stacks", "networking", "secrets", "volumes", "images", "placement"),
     *("build", "containers", "cli", "monitoring", "audit", "troubleshooting", "cluster-images"),
     *("other-nodes", "access", "sign-in", "web", "signing", "registry", "proxy", "ci"),
     *("traefik", "alerts", "disk-space"),
@@ -35,7 +36,6 @@ def lab(tmp_path_factory):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("page", PAGES)
-@pytest.mark.capability("the user guide")
 def test_examples_work(page, lab, tmp_path):
     """Each page removes its services, so that a reader can go on with any other."""
     run = shell_in(tmp_path)

@@ -46,8 +46,9 @@ def _leader(cluster, asked):
     return next(leaders, "")
 
 
-@pytest.mark.parametrize("kind", ["daemon", "host"])
-@pytest.mark.capability("leader failover")
+@pytest.mark.parametrize(
+    "kind", ["daemon", pytest.param("host", marks=pytest.mark.capability("leader failover"))]
+)
 def test_leader_dies_under_a_client(formed, eventually, kind):
     """A client of a follower only waits: no create fails and none is done twice."""
     leader = _leader(formed, "m1")
