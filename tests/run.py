@@ -1,8 +1,9 @@
 """Runs a test suite as parallel pytest processes, and shows their progress: `tools/test [SUITE]`.
 
-`quick` is `make test`, `slow` is the rest, and `all` is both. A suite has lanes that run at the
-same time, and the parts of a lane run one after the other. More than three lanes are hardly faster
-on two cores, and make daemons wait for the CPU for seconds.
+`quick` is `make test`, `slow` is the rest, and `all` is both; `ci` is `slow` and what `.ci/run`
+adds to it. A suite has lanes that run at the same time, and a lane that is free takes the next
+part. At most three lanes run labs of several daemons: on two cores, more would make the daemons
+wait for the CPU for seconds.
 """
 
 import argparse
@@ -12,6 +13,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
@@ -34,51 +36,86 @@ def pytest_part(name, *arguments, only_computes=False):
     return Part(name, command, only_computes)
 
 
-# The folders are divided so that the lanes of the slow suite take about equally long.
-NETWORKS = (
-    "tests/netns",
-    "tests/docs",
-    "tests/integration/access",
-    "tests/integration/bench",
-    "tests/integration/cli",
-    "tests/integration/engine",
-    "tests/integration/images",
-    "tests/integration/nodeport_raft",
-)
-CLUSTERS = ("tests/integration/cluster", "tests/integration/runtime")
-# A new directory in tests/integration belongs here until it is named above.
-NODES = (
-    "tests/conformance",
-    *(
-        name
-        for folder in sorted((ROOT / "tests/integration").iterdir())
-        if any(folder.rglob("test_*.py"))
-        and (name := str(folder.relative_to(ROOT))) not in NETWORKS + CLUSTERS
-    ),
-)
+def list_integration(*patterns):
+    """Return the folders and files of tests/integration that match patterns and contain tests."""
+    return [
+        str(path.relative_to(ROOT))
+        for pattern in patterns
+        for path in sorted((ROOT / "tests/integration").glob(pattern))
+        if path.is_file() or any(path.rglob("test_*.py"))
+    ]
 
-CHECK = Part("check", ("make", "--no-print-directory", "check"), only_computes=True)
+
+def list_groups():
+    """Return the groups of tests with labs of several daemons, and those of the other real tests.
+
+    Long groups come first, so that the lanes end at about the same time.
+    """
+    cluster = list_integration("cluster/**/test_*.py")
+    heavy = {
+        "cluster-1": cluster[::2],
+        "cluster-2": cluster[1::2],
+        "access": ["tests/docs", *list_integration("access")],
+    }
+    light = {
+        "node": list_integration("node"),
+        "netns": ["tests/netns"],
+        "runtime": list_integration("runtime", "worker"),
+        "raft": list_integration("raft*", "nodeport*", "mutation"),
+        "engine": list_integration("engine", "cli", "images"),
+        "clients": ["tests/conformance", *list_integration("authority", "bench", "builder")],
+    }
+    named = {"tests/integration/cluster", *chain(*heavy.values(), *light.values())}
+    # The registry, the proxy, and any new folder until it is named above.
+    others = [folder for folder in list_integration("*/") if folder not in named]
+    return heavy | {"others": others}, light
+
+
+def make_part(name, *arguments, only_computes=False):
+    """Return a part that runs make."""
+    return Part(name, ("make", "--no-print-directory", *arguments), only_computes)
+
+
+CHECK = make_part("check", "check", only_computes=True)
 UNIT = pytest_part("unit", "tests/tidy", "tests/unit", only_computes=True)
 PROPERTY = pytest_part("property", "tests/golden", "tests/property", only_computes=True)
 SIM = pytest_part("sim", "tests/sim", only_computes=True)
+CI_ONLY = (
+    make_part("ui", "ui-test", "M=capability"),
+    make_part("shop", "application", "SIZE=small"),
+    pytest_part("lowest", "tests/machines/test_pythons.py", "-k", "lowest"),
+)
 
 
-def real_parts(*selection):
-    """Return the parts with real containers, networks and disks."""
-    folders = {"clusters": CLUSTERS, "nodes": NODES, "networks": NETWORKS}
-    return [pytest_part(name, *selection, *paths) for name, paths in folders.items()]
+def real_parts(groups, *selection):
+    """Return a part for each group."""
+    return [pytest_part(name, *selection, *paths) for name, paths in groups.items()]
+
+
+def capability_parts():
+    """Return fewer parts, since some groups have no such test and each process takes seconds."""
+    heavy, light = list_groups()
+    merged = {
+        "cluster": heavy.pop("cluster-1") + heavy.pop("cluster-2"),
+        "access": heavy.pop("access") + light.pop("netns"),
+        "node": light.pop("node"),
+        "others": list(chain(*heavy.values(), *light.values())),
+    }
+    return real_parts(merged, "-m", "capability")
 
 
 def lanes_of(suite):
-    """Return the lanes of a suite."""
+    """Return the lanes of a suite. Lanes that share an iterator take its parts in turn."""
     if suite == "quick":
-        clusters, nodes, networks = real_parts("-m", "capability")
-        return [[clusters, nodes], [networks, PROPERTY], [CHECK, UNIT]]
-    if suite == "slow":
-        clusters, nodes, networks = real_parts("-m", "not capability")
-        return [[clusters], [nodes], [SIM, networks]]
-    clusters, nodes, networks = real_parts()
-    return [[clusters], [nodes], [CHECK, UNIT, PROPERTY, SIM, networks]]
+        real, computing = iter(capability_parts()), iter([UNIT, CHECK, PROPERTY])
+        return [chain(real, computing), chain(real, computing), chain(computing, real)]
+    selection = () if suite == "all" else ("-m", "not capability")
+    heavy, light = (real_parts(groups, *selection) for groups in list_groups())
+    computing = [UNIT, CHECK, SIM, PROPERTY] if suite == "all" else [SIM]
+    # These follow the two longest parts, since they are too long to end a lane.
+    light[2:2] = computing
+    heavy, light = iter([*heavy, *(CI_ONLY if suite == "ci" else ())]), iter(light)
+    return [chain(heavy, light), chain(heavy, light), chain(light, heavy), light]
 
 
 def lines_of(pipe, silence_seconds=SILENCE_SECONDS_MAX):
@@ -155,5 +192,5 @@ def run(lanes):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="tools/test", description=__doc__)
-    parser.add_argument("suite", nargs="?", choices=("quick", "slow", "all"), default="all")
+    parser.add_argument("suite", nargs="?", choices=("quick", "slow", "all", "ci"), default="all")
     sys.exit(run(lanes_of(parser.parse_args().suite)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import sys
 import tempfile
@@ -18,9 +19,12 @@ from tests.packages import ROOT
 def conda_program(name: str, version: str = "", package: str = "") -> Path:
     """Return a program from conda-forge, which is fetched once into `dist/conda`."""
     prefix = ROOT / "dist/conda" / f"{name}{version}"
-    if not (prefix / "bin" / name).exists():
-        wanted = (package or name) + (f"={version}" if version else "")
-        run("micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", wanted)
+    prefix.parent.mkdir(parents=True, exist_ok=True)
+    with Path(f"{prefix}.lock").open("w") as lock:  # Tests in other processes may want it too.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (prefix / "bin" / name).exists():
+            wanted = (package or name) + (f"={version}" if version else "")
+            run("micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", wanted)
     return prefix / "bin" / name
 
 

@@ -3,7 +3,7 @@
 import os
 import sys
 
-from tests.run import Part, lanes_of, lines_of, run
+from tests.run import ROOT, Part, lanes_of, lines_of, run
 
 
 def python(name, code):
@@ -30,6 +30,27 @@ def test_quick_and_slow_together_run_each_test_once():
     for folder in everything:
         markers = sorted(marker for path, marker in both if path == folder)
         assert markers in ([""], ["capability", "not capability"]), folder
+
+
+def test_every_file_with_real_daemons_is_in_one_part():
+    """Also one in a folder that the runner does not name."""
+    paths = [ROOT / path for path, _ in selections("all")]
+    for folder in ("conformance", "docs", "integration", "netns"):
+        for file in (ROOT / "tests" / folder).rglob("test_*.py"):
+            assert sum(path == file or path in file.parents for path in paths) == 1, file
+
+
+def test_ci_runs_all_of_the_slow_suite():
+    """`.ci/run` runs it in place of `make test-slow`."""
+    assert set(selections("ci")) > set(selections("slow"))
+
+
+def test_lanes_that_share_parts_run_each_once(capsys):
+    """Whichever lane is free takes the next."""
+    parts = iter([python(f"part{i}", f"print('ran {i}')") for i in range(5)])
+    assert run([parts, parts]) == 0
+    output = capsys.readouterr().out
+    assert [output.count(f"ran {i}\n") for i in range(5)] == [1] * 5
 
 
 def test_a_failure_fails_the_run_and_later_parts_still_run(capsys):
