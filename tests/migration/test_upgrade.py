@@ -17,13 +17,13 @@ import pytest
 
 from lab.engine import EngineRefusedError
 from proto.errors import SwarmError
-from proto.levels import ACCESS_LEVEL, FEATURE_LEVEL, IMAGE_STORE_LEVEL
+from proto.levels import ACCESS_LEVEL, FEATURE_LEVEL, IMAGE_STORE_LEVEL, PROXY_LEVEL
 from tests.bundles import Bundle
 from tests.packages import PACKAGES, ROOT
 
 FORMER_COMMIT = "69c3d727"
 UNGATED_COMMIT = "7c2bdb07"
-LEVELS = {UNGATED_COMMIT: 3, FORMER_COMMIT: FEATURE_LEVEL - 1}
+LEVELS = {UNGATED_COMMIT: 3, FORMER_COMMIT: PROXY_LEVEL}
 PRESENT = ROOT
 MANAGERS = ("m1", "m2", "m3")
 NEXT_LEVEL = FEATURE_LEVEL + 1

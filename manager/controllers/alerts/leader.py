@@ -71,8 +71,8 @@ class _Alerter:
             view = self._store.view()
             if view.feature_level < ALERTS_LEVEL:
                 continue
-            self._start_parts(view)
             await self._judge(view)
+            self._start_parts(view)  # Afterwards, so that no heartbeat hides rules that crash.
             try:
                 await self._store_alerts()
             except SwarmError as error:

@@ -11,6 +11,7 @@ from pathlib import Path
 from lab.image import make_rootfs_tar
 from proto.levels import (
     ACCESS_LEVEL,
+    ALERTS_LEVEL,
     HOMING_LEVEL,
     IMAGE_STORE_LEVEL,
     PROXY_LEVEL,
@@ -77,6 +78,21 @@ def add_routes(cluster, level):
         )
 
 
+def add_alerts(cluster, level):
+    """Leave a channel, a silence, and an alert that could not be delivered."""
+    if level >= ALERTS_LEVEL:
+        cluster.swarm("m1", "alert", "allow", "slack://")
+        cluster.swarm(
+            "m1", "alert", "channel", "add", "ops", "--url-stdin", data="http://localhost:1/"
+        )
+        cluster.swarm("m1", "alert", "silence", "service/web", "--for", "1h")
+        options = "-d --name broken --restart-delay 10ms bb:1 false"
+        cluster.swarm("m1", "service", "create", *options.split())
+        _eventually(lambda: cluster.api("m1", "GET", "/alerts/v1/channels")[0]["LastError"])
+        cluster.swarm("m1", "service", "rm", "broken")
+        _eventually(lambda: not cluster.api("m1", "GET", "/alerts/v1/alerts"))
+
+
 def record(cluster, level):
     """Fill the cluster, cut the power of its manager, and keep its files."""
     with tempfile.NamedTemporaryFile() as image:
@@ -103,6 +119,7 @@ def record(cluster, level):
             cluster.swarm("m1", *line.split())
     add_routes(cluster, level)
     add_volume(cluster, level)
+    add_alerts(cluster, level)
     if level >= RESTORE_LEVEL:
         backup = HERE / f"level-{level}.backup"
         cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")

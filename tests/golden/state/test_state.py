@@ -34,8 +34,8 @@ from node.membership import ManagerMembership
 from pki.kek import Kek
 from proto.clock import SystemClock
 from proto.errors import LockedError
-from proto.levels import HOMING_LEVEL, LEVELS, RESTORE_LEVEL, STACK_LEVEL
-from proto.objects import spec_version_id
+from proto.levels import ALERTS_LEVEL, HOMING_LEVEL, LEVELS, RESTORE_LEVEL, STACK_LEVEL
+from proto.objects import Alert, AlertChannel, spec_version_id
 from tests.golden.state.record import STACK
 from worker.db import WorkerDB
 
@@ -96,6 +96,9 @@ def check_contents(view: View, name: str) -> None:
         (cache,) = view.services.find("name", "cache")
         assert cache.homing.constraints == ("node.role==manager",)
         names.remove("cache")
+    if view.feature_level >= ALERTS_LEVEL:
+        assert [row.url for row in view.table(AlertChannel)] == ["http://localhost:1/"]
+        assert [(row.subject, row.told) for row in view.table(Alert)] == [("service/broken", {})]
     assert names == {"web", "nightly"}
 
 

@@ -100,6 +100,7 @@ class World:
         cluster.swarm("m1", "access", "update", "--schedule-on-managers")
         load_advisories(cluster)
         cluster.swarm("m1", "repo", "webhook", "allow", WEBHOOK)
+        cluster.swarm("m1", "alert", "allow", WEBHOOK)
         self.post("/access/v1/orgs", {"Name": "foreign-org"})
         self.post("/access/v1/teams", {"Name": "foreign-org/team"})
         self.post("/access/v1/service-accounts", {"Name": "foreign-account"})
@@ -167,6 +168,8 @@ class World:
         self.cluster.api("m1", "PUT", f"/v2/{word}-repo/manifests/1", artifact)
         self.post(f"/scans/v1/scan?name={word}-image:1")
         self.post(f"/scans/v1/dismissals{at}", dismissal_of(f"{word}-vuln"))
+        with contextlib.suppress(EngineRefusedError):  # Its name is taken.
+            self.post(f"/alerts/v1/channels{at}", {"Name": f"{word}-channel", "URL": WEBHOOK})
         self.cluster.docker("m2", "rm", "-f", f"{word}-container")
         idle = {"Image": IMAGE, "Cmd": ["sleep", "10000"]}
         self.post(f"/containers/create{at}&name={word}-container", idle, "m2")
@@ -224,6 +227,8 @@ class World:
         spec["Mode"] = {"Replicated": {"Replicas": 0}}
         if route.action == "repo.create":
             return {"Name": f"{self.asking}/new", "Collection": f"/Shared/{word}"}
+        if route.action == "channel.create":
+            return {"Name": f"{self.asking}-{word}", "URL": WEBHOOK}
         if route.action == "vuln.dismiss":
             return dismissal_of("CVE-1-1")
         if route.action == "stack.deploy":
