@@ -1,10 +1,15 @@
 """A manager and a worker on small disks: what they report, what they remove, and what stays."""
 
 import contextlib
+import json
 import os
+from functools import partial
+from urllib.parse import quote
 
 import pytest
 
+from tests.bundles import Bundle
+from tests.integration.access.teams import SHOP, user
 from tests.smalldisks import (
     MIB,
     REGISTRY,
@@ -67,6 +72,7 @@ def test_a_full_disk_is_reported_with_what_takes_it(cluster, tmp_path):
         assert rows["m1"]["Largest"][0]["Name"] == "volume filler"
         assert all(row["Outside"] < MIB for row in rows.values())
         assert "volume filler" in cluster.swarm("m1", "system", "df").stdout
+    assert cluster.swarm("w1", "system", "df").stdout.startswith("w1: ")
     assert cluster.api("m1", "GET", "/info")["Warnings"] is None
     build(cluster, tmp_path)
 
@@ -164,3 +170,31 @@ def test_names_of_the_store_expire(cluster, tmp_path, eventually):
         assert cluster.swarm("m1", *prune, "reference=shop:[03]").stdout == "Untagged: shop:3\n"
         eventually(lambda: list_images(cluster, "m1").isdisjoint(ids[2:4]))
     assert list_images(cluster, "m1") >= {ids[0], ids[1], ids[4]}
+
+
+def test_a_user_prunes_only_the_teams_own(cluster, rootfs):
+    """On another node and in the store; the disk's usage and the rules are for administrators."""
+    cluster.swarm("m1", "collection", "create", SHOP)
+    user(cluster, "alice", "restricted-control", SHOP)
+    cluster.docker("w1", "import", "--message", "theirs", rootfs, "theirs:1")
+    cluster.docker("w1", "network", "create", "theirs")
+    releases, in_shop = Releases(), ("--collection", SHOP)
+    hers = releases.add("1")
+    with releases.serve_on(cluster, ("w1",)):
+        create = ("container", "create", "--node", "w1", *in_shop, "--name", "hers")
+        cluster.swarm("m1", *create, f"{REGISTRY}/hers:1")
+    cluster.docker("w1", "rm", "hers")
+    assert hers in list_images(cluster, "w1")
+    cluster.swarm("m1", "image", "tag", *in_shop, "web:1", "hers:1")
+    cluster.swarm("m1", "image", "publish", *in_shop, "hers:1")
+    ask = partial(Bundle(cluster.lab.data / "bundle-alice").ask, cluster.host("m1"))
+
+    assert ask("GET", "/disk/v1?node=w1")[0] == 403
+    assert ask("PUT", "/imagestore/v1/retention", {"Retention": []})[0] == 403
+    assert ask("POST", "/imagestore/v1/unneeded", [])[0] == 403
+    assert json.loads(ask("POST", "/imagestore/v1/prune")[1]) == {"NamesDeleted": ["hers:1"]}
+    assert json.loads(ask("POST", "/networks/v1/prune?node=w1")[1]) == {"NetworksDeleted": None}
+    everything = quote('{"dangling":["false"]}')
+    assert ask("POST", f"/images/prune?node=w1&filters={everything}")[0] == 200
+    assert hers not in list_images(cluster, "w1")
+    cluster.docker("w1", "image", "inspect", "theirs:1")
