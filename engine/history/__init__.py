@@ -1,0 +1,1 @@
+"""The routes /history/v1: what nodes and services have used."""

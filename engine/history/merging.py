@@ -1,0 +1,67 @@
+"""Joins the records that several nodes have of one service. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from proto.history import Deployment, History, Point
+
+_MEANS = ("cpus", "memory_bytes", "read_rate", "write_rate", "receive_rate", "send_rate")
+
+
+class ServiceRecords:
+    """Adds up the nodes' records as they arrive, so that only one of them is in memory."""
+
+    def __init__(self) -> None:
+        """Begin without any."""
+        self._totals: dict[int, list[float]] = {}
+        self._seconds: dict[int, float] = {}
+        self._peaks: dict[int, int] = {}
+        self._deployments: dict[int, Deployment] = {}
+
+    def add(self, history: History) -> None:
+        """Add the records of one node."""
+        for point in history.points:
+            totals = self._totals.setdefault(point.time, [0.0] * len(_MEANS))
+            for i, field in enumerate(_MEANS):
+                totals[i] += getattr(point, field) * point.seconds
+            self._seconds[point.time] = max(self._seconds.get(point.time, 0.0), point.seconds)
+            self._peaks[point.time] = self._peaks.get(point.time, 0) + point.peak_memory_bytes
+        for row in history.deployments:
+            if row.time <= self._deployments.get(row.version, row).time:
+                self._deployments[row.version] = row
+
+    def list_points(self) -> list[Point]:
+        """Return the sums of all nodes.
+
+        A step's length is the longest that any node has measured. So a task that has moved away
+        from a failed node is not counted twice.
+        """
+        points = []
+        for time, totals in sorted(self._totals.items()):
+            if (seconds := self._seconds[time]) > 0:
+                cpus, *others = (total / seconds for total in totals)
+                points.append(
+                    Point(
+                        time=time,
+                        seconds=seconds,
+                        cpus=round(cpus, 5),
+                        peak_memory_bytes=self._peaks[time],
+                        **dict(zip(_MEANS[1:], map(round, others), strict=True)),
+                    )
+                )
+        return points
+
+    def list_deployments(self, stored: Iterable[Deployment], since: int) -> list[Deployment]:
+        """Return the changes of the task template since a time.
+
+        The cluster's state knows when the `stored` versions began, also those that never got a
+        task. Older ones are dated by their first task on any node.
+        """
+        versions = self._deployments | {row.version: row for row in stored}
+        changes, fingerprint = [], None
+        for _, row in sorted(versions.items()):
+            if row.fingerprint != fingerprint and row.time >= since:
+                changes.append(row)
+            fingerprint = row.fingerprint
+        return changes

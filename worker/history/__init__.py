@@ -1,0 +1,1 @@
+"""Records what this node and its services use, for 30 days."""
