@@ -69,12 +69,15 @@ class Capacity(_Wire, frozen=True, kw_only=True):
 
 
 class Deployment(_Wire, frozen=True, kw_only=True):
-    """A version of a service. Those with the same task template have the same `Fingerprint`."""
+    """The start of a version of a service, which a rollback repeats.
+
+    Versions that differ only in scale, placement or the like have the same `Fingerprint`.
+    """
 
     service_id: str = msgspec.field(name="ServiceID")
     service_name: str
     version: int
-    time: int
+    time: float
     image: str
     fingerprint: int
 
@@ -83,13 +86,15 @@ def describe_deployment(
     service_id: str, version: int, spec: ServiceSpec, time: float
 ) -> Deployment:
     """Describe a version of a service that began at a time."""
+    task = spec.task
+    template = (task.container, task.resources, task.networks, task.log_driver, task.force_update)
     return Deployment(
         service_id=service_id,
         service_name=spec.name,
         version=version,
-        time=int(time),
-        image=spec.task.container.image.partition("@")[0],
-        fingerprint=zlib.crc32(msgspec.msgpack.encode(spec.task, order="sorted")),
+        time=time,
+        image=task.container.image.partition("@")[0],
+        fingerprint=zlib.crc32(msgspec.msgpack.encode(template, order="sorted")),
     )
 
 

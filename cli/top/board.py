@@ -15,6 +15,7 @@ from cli.format_node import node_rows
 from cli.format_service import ID_WIDTH, natural_key, service_rows
 from cli.format_task import task_name, task_rows
 from cli.routes import has_routes, traffic_texts
+from cli.stats.rows import format_node
 from proto.text import printable
 
 PERIOD_SECONDS = 1.0
@@ -95,6 +96,7 @@ class Board:
         # The names of the services by ID, sorted: sorting thousands of them takes a while.
         self._names: dict[str, str] = {}
         self._nodes: dict[str, Object] = {}
+        self._stats: dict[str, Object] = {}
         self._tasks: Sequence[Object] = ()
         self._routes: Sequence[Object] = ()
         self._shown: tuple[str, ...] = ()
@@ -169,6 +171,10 @@ class Board:
             self._last_seconds = answers.seconds
             self.due = now + max(PERIOD_SECONDS, IDLE_SHARE * usual_seconds)
 
+    def note_stats(self, stats: Iterable[Object]) -> None:
+        """Take over what the nodes use now."""
+        self._stats = {row["ID"]: format_node(row) for row in stats}
+
     def fail(self, now: float) -> None:
         """Begin anew after a request that was not answered."""
         self.restart(now + PERIOD_SECONDS)
@@ -214,9 +220,10 @@ class Board:
 
     def node_table(self) -> Rows:
         """Return the rows of the nodes, sorted by name."""
-        fields = ("Hostname", "Status", "Availability", "ManagerStatus")
+        unknown = dict.fromkeys(("CPU", "MemoryPercent", "DiskPercent"), "-")
+        fields = ("Hostname", "Status", "Availability", "ManagerStatus", *unknown)
         return [
-            _row(str(row["ID"]), row, fields)
+            _row(str(row["ID"]), {**self._stats.get(str(row["ID"]), unknown), **row}, fields)
             for row in node_rows(self._nodes.values(), {})[:ROWS_MAX]
         ]
 

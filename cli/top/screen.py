@@ -26,8 +26,17 @@ from textual.widgets import DataTable, Footer, Input, Label, Log, Static
 from cli.colours import colour_of
 from cli.commands.service import return_to_previous, scale_one
 from cli.jsonstream import MessageReader
-from cli.top.board import Board, Rows, Selection
+from cli.top.board import IDLE_SHARE, Board, Rows, Selection
 from cli.top.feed import LINES_MAX, QuietConsole, TaskLine, ask, open_log, read_log
+from cli.top.history import (
+    HISTORY_PERIOD_SECONDS,
+    SETTLE_SECONDS,
+    SPANS,
+    STATS_PERIOD_SECONDS,
+    Charts,
+    ask_charts,
+    ask_stats,
+)
 from cli.transport import filters
 from proto.errors import SwarmError
 from proto.marks import override
@@ -89,6 +98,21 @@ class Table(DataTable[Text]):
             self.move_cursor(row=keys.index(chosen))
 
 
+class HistoryPanel(Static):
+    """The charts of the selected service or node, as wide as the panel is."""
+
+    charts = Charts()
+
+    def show(self, charts: Charts) -> None:
+        """Show other charts."""
+        self.charts = charts
+        self.update(Text(charts.draw(self.size.width)))
+
+    def on_resize(self) -> None:
+        """Draw the charts for the new width."""
+        self.show(self.charts)
+
+
 class Question(ModalScreen[str | None]):
     """Asks the user for one line of text; the answer is None if there is none."""
 
@@ -112,7 +136,7 @@ class Question(ModalScreen[str | None]):
 
 
 class TopScreen(App[None]):
-    """Shows services, nodes, tasks and logs, and changes services."""
+    """Shows services, nodes, tasks, their history and logs, and changes services."""
 
     TITLE: str | None = "swarm top"
     ENABLE_COMMAND_PALETTE = False
@@ -121,6 +145,7 @@ class TopScreen(App[None]):
     #left, #right { width: 1fr; }
     #services { height: 2fr; } #nodes { height: 1fr; } #routes { height: 1fr; display: none; }
     #tasks { height: 1fr; } #logs { height: 1fr; border-top: solid $primary; }
+    #history { height: 11; max-height: 50%; border-top: solid $primary; }
     DataTable:focus { background-tint: $foreground 8%; }
     Question { align: center middle; }
     Question Vertical { width: 60; height: auto; border: round $primary; padding: 0 1; }
@@ -130,6 +155,7 @@ class TopScreen(App[None]):
         Binding("s", "scale", "Scale"),
         Binding("r", "roll_back", "Roll back"),
         Binding("l", "logs", "Logs"),
+        Binding("h", "span", "History"),
         Binding("e", "execute", "Shell"),
         Binding("q", "quit", "Quit"),
     ]
@@ -156,6 +182,8 @@ class TopScreen(App[None]):
         self._threads = ThreadPoolExecutor(THREADS_MAX, "top")
         self._lines: deque[TaskLine] = deque(maxlen=LINES_MAX)
         self._followed = Selection()
+        self._span = next(iter(SPANS))
+        self._are_charts_outdated = asyncio.Event()
 
     @override
     def compose(self) -> ComposeResult:
@@ -164,9 +192,12 @@ class TopScreen(App[None]):
             with Vertical(id="left"):
                 yield Table("services", ("SERVICE", "REPLICAS", "IMAGE", "PORTS"))
                 yield Table("routes", ("ROUTE", "SERVICE", "REQ/S", "ERRORS", "LATENCY"))
-                yield Table("nodes", ("NODE", "STATUS", "AVAILABILITY", "MANAGER"))
+                yield Table(
+                    "nodes", ("NODE", "STATUS", "AVAILABILITY", "MANAGER", "CPU", "MEM", "DISK")
+                )
             with Vertical(id="right"):
                 yield Table("tasks", ("TASK", "NODE", "STATE", "ERROR"))
+                yield HistoryPanel(id="history", markup=False)
                 yield Log(id="logs", max_lines=LINES_MAX)
         yield Footer()
 
@@ -175,6 +206,8 @@ class TopScreen(App[None]):
         self._table("services").focus()
         self._ask()
         self._listen()
+        self._ask_stats()
+        self._ask_charts()
         self.set_interval(LOG_PERIOD_SECONDS, self._write_log)
         self.set_interval(RETRY_SECONDS, self._write_status)
 
@@ -213,6 +246,47 @@ class TopScreen(App[None]):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(max(0.0, board.due - clock.monotonic)):
                     await self._wake.wait()
+
+    @work
+    async def _ask_stats(self) -> None:
+        """Ask what the nodes use. One that hangs delays this, but not the tables."""
+        while True:
+            begin = self._clock.monotonic
+            self._board.note_stats(await self._in_thread(ask_stats, self._connect()))
+            if not self._is_ending:
+                self._table("nodes").show(self._board.node_table())
+            seconds = self._clock.monotonic - begin
+            await asyncio.sleep(max(STATS_PERIOD_SECONDS, IDLE_SHARE * seconds))
+
+    @work
+    async def _ask_charts(self) -> None:
+        """Ask for the history of what is selected, with one request at a time."""
+        outdated = self._are_charts_outdated
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(HISTORY_PERIOD_SECONDS):
+                    await outdated.wait()
+            outdated.clear()
+            await asyncio.sleep(SETTLE_SECONDS)
+            selection = self._board.selection
+            if selection.id and not outdated.is_set():
+                name = self._board.name_of(selection)
+                console = self._connect()
+                charts = await self._in_thread(ask_charts, console, selection, name, self._span)
+                if not outdated.is_set():
+                    self._show_charts(charts)
+
+    def _show_charts(self, charts: Charts) -> None:
+        if self._is_ending:
+            return
+        panel = self.screen_stack[0].query_one(HistoryPanel)
+        name = self._board.name_of(self._board.selection)
+        panel.border_title = Text(printable(name and f"{name}, last {self._span}"))
+        panel.show(charts)
+
+    def _renew_charts(self) -> None:
+        self._show_charts(Charts())
+        self._are_charts_outdated.set()
 
     @work
     async def _listen(self) -> None:
@@ -282,6 +356,7 @@ class TopScreen(App[None]):
         self._board.look(services.on_screen, selection, self._clock.monotonic)
         if selection != before:
             self._table("tasks").show([])
+            self._renew_charts()
             self._wake.set()
 
     def _target(self) -> Selection:
@@ -329,6 +404,12 @@ class TopScreen(App[None]):
             self.notify(printable(done), markup=False)
         finally:
             console.engine.close()
+
+    def action_span(self) -> None:
+        """Let the charts reach further back, and after the longest time begin again."""
+        spans = list(SPANS)
+        self._span = spans[(spans.index(self._span) + 1) % len(spans)]
+        self._renew_charts()
 
     def action_logs(self) -> None:
         """Follow the log of the service or task; the same key ends that."""

@@ -13,14 +13,14 @@ from aiohttp import web
 from engine.gate.nodes import node_ref, node_resource
 from engine.gate.rights import rights_of
 from engine.gate.visibility import visibility_of
-from engine.history.merging import ServiceRecords
+from engine.history.merging import ServiceRecords, list_stored_deployments
 from engine.reach.sending import NODE_SECONDS_MAX, fetched, gathered
 from engine.requests import CLOCK, backend_of, flag, health_backend_of, json_response
-from gotext.timestamps import NANOSECONDS, parse_moment
+from gotext.timestamps import parse_moment
 from manager.access.places import collection_of_service
 from manager.access.rights import ADMINISTRATOR
 from proto.errors import InvalidError, PreconditionError, SwarmError, UnavailableError
-from proto.history import TIERS, History, NodeStats, choose_tier, describe_deployment
+from proto.history import TIERS, History, NodeStats, choose_tier
 from proto.historypaths import (
     LOCAL_PATH,
     LOCAL_STATS_PATH,
@@ -67,7 +67,7 @@ def _read_clock(request: web.Request) -> int:
 
 async def read_local(request: web.Request) -> web.StreamResponse:
     """Return this node's records of the machine or of one service."""
-    until = parse_moment(request.query.get("until", ""), "until") // NANOSECONDS
+    until = parse_moment(request.query.get("until", ""), "until") // 10**9
     if until > _UNTIL_MAX:
         raise InvalidError("invalid value for until: use seconds since the epoch")
     history = await _find_recorder(request).read(
@@ -130,7 +130,7 @@ async def _ask_nodes(
     nodes: list[Node], ask: Callable[[Node], Awaitable[T]]
 ) -> tuple[dict[str, T], dict[str, str]]:
     """Ask many nodes; return their results, and the reasons of those without one, by ID."""
-    reasons = {}
+    reasons: dict[str, str] = {}
 
     async def ask_one(node: Node) -> T:
         reasons[node.id] = _describe_silence(node, NODE_SECONDS_MAX)
@@ -219,10 +219,8 @@ async def read_service(request: web.Request) -> web.StreamResponse:
             warnings.append(f"the use on node {node.id} is missing or incomplete")
     if (more := len(warnings) - WARNINGS_MAX) > 0:
         warnings[WARNINGS_MAX:] = [f"the use on {more} more nodes is missing or incomplete"]
-    stored = (
-        describe_deployment(service.id, row.spec_version, row.spec, row.created_at)
-        for row in control.view().spec_versions.find("service_id", service.id)
-    )
+    versions = control.view().spec_versions.find("service_id", service.id)
+    stored = list_stored_deployments(service, versions)
     return json_response(
         History(
             since=until - seconds,

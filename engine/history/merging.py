@@ -4,9 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from proto.history import Deployment, History, Point
+from proto.history import Deployment, History, Point, describe_deployment
+from proto.objects import Service, ServiceSpecVersion, UpdateState
 
 _MEANS = ("cpus", "memory_bytes", "read_rate", "write_rate", "receive_rate", "send_rate")
+_ROLLBACKS = frozenset(
+    {UpdateState.ROLLBACK_STARTED, UpdateState.ROLLBACK_PAUSED, UpdateState.ROLLBACK_COMPLETED}
+)
+
+
+def list_stored_deployments(
+    service: Service, versions: Iterable[ServiceSpecVersion]
+) -> list[Deployment]:
+    """Return those that the cluster's state knows: the kept versions, and the last rollback."""
+    starts = [(row.spec_version, row.spec, row.created_at) for row in versions]
+    status = service.update_status
+    if status is not None and status.state in _ROLLBACKS and status.started_at:
+        starts.append((service.spec_version, service.spec, status.started_at))
+    return [describe_deployment(service.id, *start) for start in starts]
 
 
 class ServiceRecords:
@@ -17,7 +32,7 @@ class ServiceRecords:
         self._totals: dict[int, list[float]] = {}
         self._seconds: dict[int, float] = {}
         self._peaks: dict[int, int] = {}
-        self._deployments: dict[int, Deployment] = {}
+        self._deployments: list[Deployment] = []
 
     def add(self, history: History) -> None:
         """Add the records of one node."""
@@ -27,9 +42,7 @@ class ServiceRecords:
                 totals[i] += getattr(point, field) * point.seconds
             self._seconds[point.time] = max(self._seconds.get(point.time, 0.0), point.seconds)
             self._peaks[point.time] = self._peaks.get(point.time, 0) + point.peak_memory_bytes
-        for row in history.deployments:
-            if row.time <= self._deployments.get(row.version, row).time:
-                self._deployments[row.version] = row
+        self._deployments += history.deployments
 
     def list_points(self) -> list[Point]:
         """Return the sums of all nodes.
@@ -55,12 +68,11 @@ class ServiceRecords:
     def list_deployments(self, stored: Iterable[Deployment], since: int) -> list[Deployment]:
         """Return the changes of the task template since a time.
 
-        The cluster's state knows when the `stored` versions began, also those that never got a
-        task. Older ones are dated by their first task on any node.
+        The cluster's state knows when the `stored` ones began, also those that never got a task.
+        Older ones are dated by their first task on any node.
         """
-        versions = self._deployments | {row.version: row for row in stored}
         changes, fingerprint = [], None
-        for _, row in sorted(versions.items()):
+        for row in sorted((*stored, *self._deployments), key=lambda row: row.time):
             if row.fingerprint != fingerprint and row.time >= since:
                 changes.append(row)
             fingerprint = row.fingerprint

@@ -26,7 +26,9 @@ ROUTES = (
     Route(
         *("GET", NODES_PATH, call_late(engine.history.handlers.list_nodes)),
         *("node.list", listed("node")),
-        doc=Doc("Return what each node uses now, or why that is unknown.", response=list[NodeStats]),
+        doc=Doc(
+            "Return what each node uses now, or why that is unknown.", response=list[NodeStats]
+        ),
     ),
     Route(
         *("GET", NODES_PATH + "/{id}", call_late(engine.history.handlers.read_node)),

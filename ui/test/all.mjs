@@ -2,6 +2,7 @@
 
 import "./access.mjs";
 import "./forms.mjs";
+import "./history.mjs";
 import "./images.mjs";
 import "./lib.mjs";
 import "./live.mjs";

@@ -12,13 +12,11 @@ import msgspec
 
 from proto.history import TIERS, Deployment, History, Point, ServiceUsage, choose_tier
 from worker.history.samples import Totals, average
-from worker.history.schema import NODE_SERIES
+from worker.history.schema import ADD_TOTALS, NODE_SERIES
 
-_COLUMNS = ", ".join(f"max(ifnull(CAST({field} AS INTEGER), 0), 0)" for field in Totals._fields)
-_SUMS = ", ".join(
-    f"max(ifnull(CAST({'max' if field == 'peak_memory_kib' else 'total'}({field}) AS INTEGER), 0), 0)"
-    for field in Totals._fields
-)
+_NUMBER = "max(ifnull(CAST({} AS INTEGER), 0), 0)"
+_TEXT = "ifnull(CAST({} AS TEXT), '')"
+_COLUMNS = ", ".join(map(_NUMBER.format, Totals._fields))
 # The order of a cross join is fixed: steps first, and then the rows of each by their key.
 _ROWS = "steps CROSS JOIN totals USING (tier, number)"
 _IN_RANGE = "tier = :tier AND time BETWEEN :first AND :until"
@@ -70,27 +68,35 @@ def _read_services(db: sqlite3.Connection, bounds: dict[str, int]) -> list[Servi
     (seconds,) = db.execute(
         f"SELECT total(service_seconds) FROM steps WHERE {condition}", bounds
     ).fetchone()
-    found = []
-    # One service at a time: grouping would sort all rows in a temporary file.
-    for series, service_id, name in db.execute(
-        "SELECT id, ifnull(CAST(service_id AS TEXT), ''), ifnull(CAST(name AS TEXT), '') FROM series"
-    ).fetchall():
-        count, *totals = db.execute(
-            f"SELECT count(*), {_SUMS} FROM {_ROWS} WHERE {condition} AND series = :series",
-            {**bounds, "series": series},
-        ).fetchone()
-        if count and seconds:
-            usage = msgspec.structs.asdict(average(Totals(*totals), seconds))
-            found.append(ServiceUsage(id=service_id, name=name, **usage))
+    if not seconds:
+        return []
+    # GROUP BY would sort all rows in a temporary file, but this keeps only one for each service.
+    db.executescript(
+        "PRAGMA temp_store = MEMORY; "
+        f"CREATE TEMP TABLE sums (series UNIQUE, {', '.join(Totals._fields)})"
+    )
+    db.execute(
+        f"INSERT INTO sums SELECT series, {', '.join(Totals._fields)} FROM {_ROWS} "
+        f"WHERE {condition} ON CONFLICT (series) DO UPDATE SET {ADD_TOTALS}",
+        bounds,
+    )
+    rows = db.execute(
+        f"SELECT {_TEXT.format('service_id')}, {_TEXT.format('name')}, {_COLUMNS} "
+        "FROM sums JOIN series ON series.id = sums.series"
+    )
+    found = (
+        ServiceUsage(id=key, name=name, **msgspec.structs.asdict(average(Totals(*sums), seconds)))
+        for key, name, *sums in rows
+    )
     return sorted(found, key=lambda row: (-row.memory_bytes, row.name))
 
 
 def _read_deployments(db: sqlite3.Connection, service_id: str) -> list[Deployment]:
-    texts = (f"ifnull(CAST({name} AS TEXT), '')" for name in ("service_id", "name", "image"))
-    numbers = (f"ifnull(CAST({name} AS INTEGER), 0)" for name in ("version", "time", "fingerprint"))
+    texts = map(_TEXT.format, ("service_id", "name", "image"))
+    numbers = map(_NUMBER.format, ("version", "fingerprint"))
     rows = db.execute(
-        f"SELECT {', '.join((*texts, *numbers))} FROM deployments "
-        "WHERE ?1 IN ('', service_id) ORDER BY time, version",
+        f"SELECT {', '.join((*texts, *numbers))}, time FROM deployments "
+        "WHERE ?1 IN ('', service_id) AND time BETWEEN 0 AND 1e11 ORDER BY time",
         (service_id,),
     )
     return [
@@ -102,5 +108,5 @@ def _read_deployments(db: sqlite3.Connection, service_id: str) -> list[Deploymen
             time=time,
             fingerprint=fingerprint,
         )
-        for key, name, image, version, time, fingerprint in rows
+        for key, name, image, version, fingerprint, time in rows
     ]

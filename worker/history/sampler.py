@@ -34,7 +34,7 @@ class _Reading(NamedTuple):
 
 
 class Sampler:
-    """Takes samples. Their lengths come from the monotonic clock, and their ends from the wall's."""
+    """Takes samples. The monotonic clock gives their lengths, and the wall clock their ends."""
 
     def __init__(
         self, kernel: Kernel, cgroup_of: Callable[[ContainerID], str], clock: Clock

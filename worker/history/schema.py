@@ -16,6 +16,13 @@ from worker.history.samples import Totals
 PAGE_BYTES = 4096
 NODE_SERIES = 0
 """The series of the machine itself; those of services count from 1."""
+ADD_TOTALS = ", ".join(
+    f"{field} = max({field}, excluded.{field})"
+    if field == "peak_memory_kib"
+    else f"{field} = {field} + excluded.{field}"
+    for field in Totals._fields
+)
+"""The assignments of an upsert that adds new totals to a row."""
 
 _CACHE_KIB = 128
 _JOURNAL_BYTES_MAX = 2 << 20
@@ -40,8 +47,8 @@ CREATE TABLE IF NOT EXISTS totals (
     PRIMARY KEY (tier, number, series)
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS deployments (
-    id INTEGER PRIMARY KEY, service_id TEXT, name TEXT, version INTEGER, time INTEGER, image TEXT,
-    fingerprint INTEGER, UNIQUE (service_id, version)
+    id INTEGER PRIMARY KEY, service_id TEXT, name TEXT, version INTEGER, time REAL, image TEXT,
+    fingerprint INTEGER, UNIQUE (service_id, time)
 );
 """
 
@@ -57,7 +64,7 @@ def connect(path: Path, bytes_max: int) -> sqlite3.Connection:
     db = sqlite3.connect(path, isolation_level=None)
     try:
         db.text_factory = lambda data: data.decode(errors="replace")
-        # A journal that keeps its blocks lets a file that no longer grows be written on a full disk.
+        # The journal keeps its blocks, so a file that no longer grows is writable on a full disk.
         db.executescript(
             f"""
             PRAGMA page_size = {PAGE_BYTES};

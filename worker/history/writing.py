@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from proto.history import TIERS, Deployment
 from worker.history.samples import Sample, Totals
-from worker.history.schema import NODE_SERIES, PAGE_BYTES
+from worker.history.schema import ADD_TOTALS, NODE_SERIES, PAGE_BYTES
 
 DEPLOYMENTS_MAX = 5_000
 """How many deployments a node remembers."""
@@ -16,12 +16,7 @@ _USED_PERCENT_MAX = 90
 
 _COARSEST = len(TIERS) - 1
 _VALUES = ", ".join("?" * len(Totals._fields))
-_MERGE = "ON CONFLICT (tier, number, series) DO UPDATE SET " + ", ".join(
-    f"{field} = max({field}, excluded.{field})"
-    if field == "peak_memory_kib"
-    else f"{field} = {field} + excluded.{field}"
-    for field in Totals._fields
-)
+_MERGE = f"ON CONFLICT (tier, number, series) DO UPDATE SET {ADD_TOTALS}"
 _ADD_NODE = f"INSERT INTO totals VALUES (?, ?, {NODE_SERIES}, {_VALUES}) {_MERGE}"  # noqa: S608 -- constants
 _ADD_SERVICE = (
     f"INSERT INTO totals SELECT ?, ?, id, {_VALUES} FROM series WHERE service_id = ? {_MERGE}"  # noqa: S608 -- constants
@@ -89,13 +84,13 @@ def _find_or_add_step(db: sqlite3.Connection, tier: int, sample: Sample) -> int:
 
 
 def _add_deployments(db: sqlite3.Connection, deployments: Iterable[Deployment]) -> None:
-    """Add the versions whose template differs from the one before, unlike those of scaling."""
+    """Add those that differ from the service's one before, unlike the tasks of scaling."""
     db.executemany(
-        "INSERT OR IGNORE INTO deployments (service_id, version, fingerprint, name, time, image) "
+        "INSERT OR IGNORE INTO deployments (service_id, time, fingerprint, name, version, image) "
         "SELECT ?1, ?2, ?3, ?4, ?5, ?6 WHERE ?3 IS NOT (SELECT fingerprint FROM deployments "
-        "WHERE service_id = ?1 AND version < ?2 ORDER BY version DESC LIMIT 1)",
+        "WHERE service_id = ?1 AND time < ?2 ORDER BY time DESC LIMIT 1)",
         sorted(
-            (row.service_id, row.version, row.fingerprint, row.service_name, row.time, row.image)
+            (row.service_id, row.time, row.fingerprint, row.service_name, row.version, row.image)
             for row in deployments
         ),
     )

@@ -14,7 +14,7 @@ from textual.pilot import Pilot
 from textual.widgets import Log, Static
 
 from cli.top.feed import QuietConsole
-from cli.top.screen import Table, TopScreen
+from cli.top.screen import HistoryPanel, Table, TopScreen
 from lab.host import Host
 from tests.integration.cli.conftest import Client
 from tests.integration.cli.terminals import Terminal
@@ -81,6 +81,21 @@ async def test_services_are_watched_and_changed(swarm: Client, service: Callable
     assert not app.screen_stack
     app.on_data_table_row_highlighted()
     app._show()
+
+
+async def test_charts_follow_the_selection(swarm: Client, service: Callable[..., str]) -> None:
+    """A service has its deployment marked, a node also has its disk, and `h` goes further back."""
+    service("shop", command=("sleep", "1000"))
+    async with opened(swarm) as (app, pilot):
+        panel = app.query_one(HistoryPanel)
+        await until(app, lambda: "deployed shop" in str(panel.content))
+        assert (panel.border_title, "Disk" in str(panel.content)) == ("shop, last 1h", False)
+        await pilot.press("h", "h")
+        await until(app, lambda: (panel.charts.history or {}).get("StepSeconds") == 600)
+        assert panel.border_title == "shop, last 24h"
+        app.query_one("#nodes").focus()
+        await until(app, lambda: "Disk" in str(panel.content))
+        await until(app, lambda: all(cell.endswith("%") for cell in texts(app, "nodes")[0][-3:]))
 
 
 async def test_mistakes_are_told(swarm: Client, service: Callable[..., str]) -> None:

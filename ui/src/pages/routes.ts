@@ -27,6 +27,10 @@ const withTabs = (path: string, page: Route["page"]): Route[] => [
 
 export const routes: readonly Route[] = [
   { path: "/", page: Overview },
+  ...withTabs(
+    "/alerts",
+    lazy(async () => (await import("./alerts/AlertsPage")).AlertsPage),
+  ),
   { path: "/stacks", page: Stacks },
   // No stack has this name, since names begin with a letter or digit.
   { path: "/stacks/-/new", page: Deploy },

@@ -1,6 +1,7 @@
 // The entries of the sidebar and of the search dialog.
 
 import {
+  Bell,
   Box,
   Boxes,
   Database,
@@ -27,7 +28,13 @@ export interface Entry {
 }
 
 const GROUPS: [title: string, entries: readonly Entry[]][] = [
-  ["", [{ label: "Overview", path: "/", icon: LayoutDashboard }]],
+  [
+    "",
+    [
+      { label: "Overview", path: "/", icon: LayoutDashboard },
+      { label: "Alerts", path: "/alerts", icon: Bell, hidden: () => denied("alert.list") },
+    ],
+  ],
   [
     "Workloads",
     [

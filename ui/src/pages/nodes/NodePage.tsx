@@ -12,6 +12,7 @@ import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { adminOnly, denied } from "@/session/rights";
 import { Inspect, Missing, RemoveButton } from "../common";
+import { History } from "../history/History";
 import { TaskTable } from "../tasks/TaskTable";
 import { Usage } from "../usage/Usage";
 import { activate, demote, drain, editLabels, pauseNode, promote, remove } from "./actions";
@@ -36,8 +37,9 @@ export function NodePage({ params: { id = "", tab } }: PageProps) {
         ["Inspect", `${base}/inspect`],
       ]}
     >
-      {!tab && <Usage scope={{ node: id }} denied={denied("container.stats")} />}
+      {!tab && <History kind="node" id={id} name={nodeName(id)} />}
       {!tab && <Details node={node} />}
+      {tab === "tasks" && <Usage scope={{ node: id }} denied={denied("container.stats")} />}
       {tab === "tasks" && <TaskTable hideNode tasks={tasksByNode.value.get(id) ?? []} />}
       {tab === "inspect" && <Inspect path={path`/nodes/${id}`} version={node.Version.Index} />}
     </Page>

@@ -1,5 +1,6 @@
 import { Plus, Server } from "lucide-preact";
-import type { ClusterNode } from "@/api/types";
+import { useResource } from "@/api/resource";
+import type { ClusterNode, Resources } from "@/api/types";
 import { Meter, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { openDialog } from "@/components/Dialog";
@@ -7,7 +8,7 @@ import { Empty } from "@/components/Empty";
 import { Segments } from "@/components/Filters";
 import { Loading } from "@/components/Notice";
 import { Page } from "@/components/Page";
-import { Table } from "@/components/Table";
+import { type Column, Table } from "@/components/Table";
 import { bytes, cpus } from "@/lib/format";
 import { pairLines } from "@/lib/pairs";
 import { isRunning, nodeStatus } from "@/live/status";
@@ -15,6 +16,7 @@ import { leaderId, nodeName, nodes, nodesById, tasksByNode } from "@/live/store"
 import { queryParam } from "@/router/location";
 import { adminOnly } from "@/session/rights";
 import { NodeLink } from "../common";
+import { type Capacity, NODES, type NodeStats } from "../history/types";
 import { AddNode } from "./AddNode";
 
 export function roleOf(node: ClusterNode): string {
@@ -22,22 +24,53 @@ export function roleOf(node: ClusterNode): string {
   return node.Spec.Role === "manager" ? "Manager" : "Worker";
 }
 
-/** A node's CPUs or memory, and the share of them that tasks have reserved. */
-function Capacity({ node, of }: { node: ClusterNode; of: "NanoCPUs" | "MemoryBytes" }) {
-  const format = of === "NanoCPUs" ? cpus : bytes;
-  const total = node.Description?.Resources?.[of] ?? 0;
-  const reserved = node.Reserved?.[of] ?? 0;
-  if (!reserved) return <>{format(total)}</>;
-  return (
-    <span class="metered" title={`${format(reserved)} reserved`}>
-      {format(total)}
-      <Meter value={reserved} of={total} />
-    </span>
-  );
+const STATS_MS = 10_000;
+const HIGH_SHARE = 0.9;
+
+/** A column with the share of a resource that each machine uses now, and what it has. */
+function usageColumn(
+  title: string,
+  field: keyof Capacity,
+  stats: ReadonlyMap<string, NodeStats>,
+): Column<ClusterNode> {
+  const format = field === "CPUs" ? (count: number) => cpus(count * 1e9) : bytes;
+  const amount = (resources: Resources | undefined) =>
+    ({
+      CPUs: (resources?.NanoCPUs ?? 0) / 1e9,
+      MemoryBytes: resources?.MemoryBytes,
+      DiskBytes: 0,
+    })[field];
+  const shareOf = ({ ID }: ClusterNode) => {
+    const { Usage, Capacity } = stats.get(ID) ?? {};
+    return Usage && Capacity?.[field] ? Usage[field] / Capacity[field] : -1;
+  };
+  return {
+    title,
+    optional: true,
+    width: "148px",
+    value: (node) => Math.round(100 * shareOf(node)),
+    cell: (node) => {
+      const [share, known] = [shareOf(node), stats.get(node.ID)];
+      const total = known?.Capacity?.[field] ?? amount(node.Description?.Resources);
+      const reserved = amount(node.Reserved);
+      const notes = [known?.Error, reserved && `${format(reserved)} reserved`].filter(Boolean);
+      return (
+        <span class="used" title={notes.join("; ") || undefined}>
+          <span>
+            {share >= 0 && `${Math.round(100 * share)}% `}
+            <span class="muted">{total ? `${share >= 0 ? "of " : ""}${format(total)}` : "–"}</span>
+          </span>
+          {share >= 0 && <Meter value={share} of={1} tone={share < HIGH_SHARE ? "busy" : "bad"} />}
+        </span>
+      );
+    },
+  };
 }
 
 export function Nodes() {
   const role = queryParam("role");
+  const { data } = useResource<NodeStats[]>(NODES, { everyMs: STATS_MS });
+  const stats = new Map(data?.map((row) => [row.ID, row]));
   if (!nodesById.value) return <Loading />;
   return (
     <Page
@@ -95,18 +128,9 @@ export function Nodes() {
             optional: true,
             value: (node) => tasksByNode.value.get(node.ID)?.filter(isRunning).length ?? 0,
           },
-          {
-            title: "CPU",
-            optional: true,
-            value: (node) => node.Description?.Resources?.NanoCPUs ?? 0,
-            cell: (node) => <Capacity node={node} of="NanoCPUs" />,
-          },
-          {
-            title: "Memory",
-            optional: true,
-            value: (node) => node.Description?.Resources?.MemoryBytes ?? 0,
-            cell: (node) => <Capacity node={node} of="MemoryBytes" />,
-          },
+          usageColumn("CPU", "CPUs", stats),
+          usageColumn("Memory", "MemoryBytes", stats),
+          usageColumn("Disk", "DiskBytes", stats),
           {
             title: "Labels",
             optional: true,

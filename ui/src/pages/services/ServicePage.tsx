@@ -14,6 +14,7 @@ import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
 import { Missing, RemoveButton } from "../common";
+import { History } from "../history/History";
 import { Logs } from "../logs/Logs";
 import { RouteTable } from "../proxy/RouteTable";
 import { TaskTable } from "../tasks/TaskTable";
@@ -52,6 +53,7 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
       actions={<Actions row={row} service={details.data} />}
       tabs={[
         ["Tasks", base],
+        !denied("container.stats", row) && ["History", `${base}/history`],
         ["Logs", `${base}/logs`],
         ["Terminal", `${base}/terminal`],
         ["Revisions", `${base}/revisions`],
@@ -70,6 +72,7 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
           <TaskTable tasks={tasks} />
         </>
       )}
+      {tab === "history" && <History kind="service" id={row.ID} name={row.Name} />}
       {tab === "logs" && (
         <Logs
           path={path`/services/${row.ID}/logs`}

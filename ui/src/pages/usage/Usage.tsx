@@ -16,7 +16,7 @@ interface Props {
   denied?: string;
 }
 
-/** CPU and memory of tasks. The cluster keeps no history, so the charts begin when they open. */
+/** CPU and memory of tasks, every few seconds from when the charts open. `History` has the past. */
 export function Usage({ scope, task, denied }: Props) {
   const { data, error } = useResource<{ Tasks: Sample[]; UnreachableNodes?: string[] }>(
     denied ? undefined : "/usage/v1",

@@ -1,0 +1,1 @@
+"""Shows the history of nodes and services in a terminal."""

@@ -1,0 +1,49 @@
+"""Asks the daemon for the history of a node or service, and for its alerts. It blocks."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Any
+
+from cli.errors import CommandError, DaemonError
+from cli.transport import Engine, quoted
+from proto.alertwire import ALERTS_PATH
+from proto.historypaths import NODES_PATH, SERVICES_PATH
+
+_NO_ROUTE = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
+_TOO_OLD = "this manager keeps no history: upgrade swarmd on it, or use another manager"
+
+
+def _get(engine: Engine, path: str, query: dict[str, str | None]) -> Any:
+    try:
+        return engine.get(path, query)
+    except DaemonError as error:
+        if error.status in _NO_ROUTE and error.reason == "page not found":
+            raise CommandError(_TOO_OLD) from None
+        raise
+
+
+def fetch_nodes(engine: Engine) -> Any:
+    """Return what each node uses now."""
+    return _get(engine, NODES_PATH, {})
+
+
+def fetch_history(
+    engine: Engine, kind: str, reference: str, seconds: int, *, with_services: bool = False
+) -> Any:
+    """Return the history of a `node` or a `service`."""
+    path = NODES_PATH if kind == "node" else SERVICES_PATH
+    query = {"seconds": str(seconds), "services": "1" if with_services else None}
+    return _get(engine, f"{path}/{quoted(reference)}", query)
+
+
+def fetch_alerts(engine: Engine, kind: str, name: str) -> tuple[list[Any], list[str]]:
+    """Return the present and past alerts of an object, and a warning if they are unknown.
+
+    Charts are of use without them, as on a manager without a quorum.
+    """
+    try:
+        alerts = engine.get(ALERTS_PATH, {"all": "1"})
+    except DaemonError as error:
+        return [], [f"alerts are not marked: {error.reason}"]
+    return [alert for alert in alerts if alert["Object"] == f"{kind}/{name}"], []

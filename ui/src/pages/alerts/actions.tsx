@@ -1,0 +1,172 @@
+import { del, post } from "@/api/client";
+import { openAction } from "@/components/action";
+import { Code } from "@/components/Code";
+import type { FieldSpec } from "@/components/Field";
+import { Notice } from "@/components/Notice";
+import { cli, flag } from "@/lib/command";
+import { parseDuration } from "@/lib/units";
+import { path } from "@/router/match";
+import { CHANNELS, type Channel, SETTINGS, SILENCES } from "./types";
+
+const SECRET_URL = { label: "URL", kind: "password", autocomplete: "new-password" } as const;
+
+export function silence(object: string, suggestions: readonly string[] = []): void {
+  openAction({
+    title: object ? `Silence ${object}` : "Silence an object",
+    verb: "Silence",
+    description: "Its alerts are still listed here, but no channel gets them.",
+    fields: {
+      object: {
+        label: "Object",
+        required: true,
+        initial: object,
+        suggestions,
+        hint: "Such as node/w1 or service/web.",
+      },
+      duration: { label: "For", required: true, initial: "2h", hint: "Such as 30m, 2h or 7d." },
+    },
+    command: ({ object, duration }) =>
+      cli("alert silence", object || "OBJECT", flag("for", duration)),
+    run: async ({ object, duration }) => {
+      await post(SILENCES, { Object: object, Seconds: parseDuration(duration) });
+      return `Silenced ${object} for ${duration}.`;
+    },
+  });
+}
+
+export function endSilence(object: string): void {
+  openAction({
+    title: `End the silence of ${object}`,
+    verb: "End silence",
+    description: "Channels get its alerts again.",
+    command: () => cli("alert unsilence", object),
+    run: async () => {
+      await del(SILENCES, { query: { object } });
+      return `Ended the silence of ${object}.`;
+    },
+  });
+}
+
+export function addChannel(collection: FieldSpec): void {
+  openAction({
+    title: "Add a channel",
+    verb: "Add",
+    description: "A channel gets the alerts of its collection, and of those below it.",
+    fields: {
+      name: { label: "Name", required: true },
+      url: {
+        ...SECRET_URL,
+        required: true,
+        hint: "An http(s) URL is a JSON webhook. Others are Apprise's, such as slack://, ntfy:// or mailtos://. It is not shown again.",
+      },
+      collection,
+    },
+    command: ({ name, collection }) =>
+      `${cli("alert channel add", flag("collection", collection), name || "NAME", "--url-stdin")} < FILE`,
+    run: async ({ name, url, collection }) => {
+      const spec = { Name: name, URL: url.trim() };
+      const { SigningKey } = await post<{ SigningKey?: string }>(CHANNELS, spec, {
+        query: { collection },
+      });
+      if (!SigningKey) return `Added ${name}.`;
+      return (
+        <>
+          <Notice tone="warn">
+            Copy the key with which requests are signed now. It is not shown again.
+          </Notice>
+          <Code text={SigningKey} />
+        </>
+      );
+    },
+  });
+}
+
+export function testChannel({ ID, Name }: Channel): void {
+  openAction({
+    title: `Test ${Name}`,
+    verb: "Send",
+    description: "This sends a test message, and waits until it is accepted.",
+    command: () => cli("alert channel test", Name),
+    run: async () => {
+      await post(CHANNELS + path`/${ID}/test`);
+      return `Sent a test message to ${Name}.`;
+    },
+  });
+}
+
+export function removeChannel({ ID, Name }: Channel): void {
+  openAction({
+    title: `Remove ${Name}`,
+    verb: "Remove",
+    danger: true,
+    affects: [`The channel ${Name}, with its pending messages`],
+    command: () => cli("alert channel rm", Name),
+    run: async () => {
+      await del(CHANNELS + path`/${ID}`);
+      return `Removed ${Name}.`;
+    },
+  });
+}
+
+export function setHeartbeat(): void {
+  openAction({
+    title: "Set the heartbeat",
+    verb: "Save",
+    description:
+      "The leader calls this URL every minute. Let your monitor alert you when that stops.",
+    fields: { url: { ...SECRET_URL, required: true } },
+    command: () => `${cli("alert heartbeat", "--url-stdin")} < FILE`,
+    run: async ({ url }) => {
+      await post(SETTINGS, { HeartbeatURL: url.trim() });
+      return "Set the heartbeat.";
+    },
+  });
+}
+
+export function stopHeartbeat(): void {
+  openAction({
+    title: "Turn the heartbeat off",
+    verb: "Turn off",
+    danger: true,
+    affects: ["Your monitor, which gets no more calls"],
+    command: () => cli("alert heartbeat", "--disable"),
+    run: async () => {
+      await post(SETTINGS, { HeartbeatURL: "" });
+      return "Turned the heartbeat off.";
+    },
+  });
+}
+
+export function allowTarget(): void {
+  openAction({
+    title: "Allow a target for teams",
+    verb: "Allow",
+    description: "Users can then have the leader send messages there, from inside your network.",
+    fields: {
+      target: {
+        label: "Target",
+        required: true,
+        hint: "The start of the URLs of webhooks, or a scheme with or without a host, such as slack:// or mailtos://mail.example.com.",
+      },
+    },
+    command: ({ target }) => cli("alert allow", target || "TARGET"),
+    run: async ({ target }) => {
+      await post(SETTINGS, { Allow: [target] });
+      return `Allowed ${target}.`;
+    },
+  });
+}
+
+export function disallowTarget(target: string): void {
+  openAction({
+    title: "Disallow a target",
+    verb: "Disallow",
+    danger: true,
+    affects: [`The channels of teams to ${target}, unless another target covers them`],
+    command: () => cli("alert disallow", target),
+    run: async () => {
+      await post(SETTINGS, { Disallow: [target] });
+      return `Disallowed ${target}.`;
+    },
+  });
+}
