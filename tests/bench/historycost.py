@@ -3,7 +3,7 @@
 All services have a task on this one node, which is the worst case for that many.
 """
 
-# ruff: noqa: PLC0415 -- The child process measures what its imports take.
+
 import asyncio
 import gc
 import json

@@ -30,6 +30,7 @@ def write_past(site, service_id):
 
 
 def test_charts_show_the_past_with_gaps_and_deployments(site, admin):
+    """From the list of nodes to a node's charts, and on to the service that uses it."""
     site.swarm(
         *("service", "create", "--quiet", "--name", "web", "--update-monitor", "100ms"),
         *("--constraint", "node.role==worker", "web:1"),

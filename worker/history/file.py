@@ -14,7 +14,7 @@ from typing import TypeVar
 
 import structlog
 
-from proto.errors import UnavailableError
+from proto.errors import UnavailableError, reason_of
 from proto.history import Deployment, History
 from worker.history.samples import Sample
 from worker.history.schema import connect, is_damage
@@ -93,7 +93,7 @@ class HistoryFile:
                 from worker.history.salvage import salvage  # noqa: PLC0415 -- only then
 
                 rows = salvage(self._path, self._bytes_max)
-                log.warning("history_repaired", reason=str(error), rows_saved=rows)
+                log.warning("history_repaired", reason=reason_of(error), rows_saved=rows)
             with contextlib.closing(connect(self._path, self._bytes_max)) as db:
                 return act(db)
         except (sqlite3.Error, OSError) as error:

@@ -17,6 +17,7 @@ BUSY = (
 
 
 def create(cluster, name, collection, *arguments):
+    """Create a service whose updates take little time."""
     options = ("--name", name, "--collection", collection, "--stop-grace-period", "0s")
     options += ("--update-monitor", "100ms", "--rollback-monitor", "100ms")
     cluster.swarm("m1", "service", "create", "--quiet", *options, *arguments)
@@ -24,6 +25,7 @@ def create(cluster, name, collection, *arguments):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
+    """A manager and a worker with a busy service on both, and an idle one on the worker."""
     with cluster_with_teams("hi", 1, 1, tmp_path_factory.mktemp("image")) as made:
         options = ("--mode", "global", "--limit-cpu", "0.2", "--cap-add", "NET_RAW")
         create(made, "shop", SHOP, *options, IMAGE, "sh", "-c", BUSY)
@@ -32,15 +34,18 @@ def cluster(tmp_path_factory):
 
 
 def read_services(ask, node="w1"):
+    """Return the rows of the services on a node, by name."""
     return {row["Name"]: row for row in ask(f"{NODES}/{node}?services=1")["Services"]}
 
 
 def as_admin(cluster, host="m1"):
+    """Return a function that reads from a node's own socket."""
     return lambda path: cluster.api(host, "GET", path)
 
 
 @pytest.mark.capability("history")
 def test_a_manager_shows_what_nodes_and_services_use(cluster):
+    """A service's use is the sum of both nodes, and the command draws the worker's."""
     ask = as_admin(cluster)
     rows = cluster.swarm("m1", "node", "stats", "--format", "json").stdout.splitlines()
     rows = [json.loads(row) for row in rows]
@@ -67,6 +72,7 @@ def test_a_manager_shows_what_nodes_and_services_use(cluster):
 
 
 def test_updates_and_rollbacks_are_marked_but_scaling_is_not(cluster):
+    """The third mark is the return to the first template."""
     cluster.swarm("m1", "service", "scale", "--detach", "bank=2")
     cluster.swarm("m1", "service", "update", "--quiet", "--env-add", "A=1", "bank")
     cluster.swarm("m1", "service", "rollback", "--quiet", "bank")
@@ -75,6 +81,7 @@ def test_updates_and_rollbacks_are_marked_but_scaling_is_not(cluster):
 
 
 def test_a_user_sees_only_their_services_and_nodes(cluster):
+    """The service on a hidden node counts, but that node's own history stays hidden."""
     eventually(lambda: len(read_services(as_admin(cluster))) == 2, within=90)
     alice = user(cluster, "alice", "restricted-control", SHOP)
 
@@ -95,6 +102,7 @@ def test_a_user_sees_only_their_services_and_nodes(cluster):
 
 
 def test_bad_input_is_rejected(cluster):
+    """The API and the command name the cause."""
     for seconds in ("0", "-1", "1h", "2592001", "9" * 5000):
         assert "30 days" in cluster.refused("m1", "GET", f"{NODES}/w1?seconds={seconds}")
     for until in ("soon", "9" * 18):
@@ -110,6 +118,7 @@ def test_bad_input_is_rejected(cluster):
 
 
 def test_a_dead_node_is_named_and_keeps_its_history(cluster):
+    """Its power is cut."""
     ask, host = as_admin(cluster), cluster.host("w1")
     before = eventually(lambda: as_admin(cluster, "w1")("/history/v1/local")["Points"])
     cluster.swarm("m1", "update", "--dispatcher-heartbeat", "1s")

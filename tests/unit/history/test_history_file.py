@@ -28,6 +28,7 @@ def use(seconds, cpus=1.0, mib=100):
 
 
 def sample(end, seconds=60, services=("web",), **load):
+    """Return a sample in which the node and each service have the same load."""
     used = {name: (name, use(seconds, **load)) for name in services}
     return Sample(end, seconds, use(seconds, **load), used)
 
@@ -39,15 +40,18 @@ def write_all(path, samples):
 
 
 def minutes(count, **more):
+    """Return a sample for each minute from `START`."""
     return [sample(START + 60 * i, **more) for i in range(1, count + 1)]
 
 
 @pytest.fixture
 def path(tmp_path):
+    """A file that does not exist yet."""
     return tmp_path / "history.db"
 
 
 def test_each_resolution_has_the_mean_and_the_peak(path):
+    """One busy minute is diluted in the longer steps, except for its peak."""
     write_all(path, [*minutes(59), sample(START + HOUR, cpus=61, mib=700)])
     found = {}
     for step, span in TIERS:
@@ -61,6 +65,7 @@ def test_each_resolution_has_the_mean_and_the_peak(path):
 
 
 def test_a_service_counts_only_for_the_time_that_it_ran(path):
+    """Means are over the node's whole time, so that those of services add up."""
     write_all(path, [sample(START + 60, services=("web", "job")), sample(START + 120)])
     rows = HistoryFile(path).read(START + 120, HOUR, with_services=True).services
     assert [(row.name, row.cpus, row.memory_bytes // MIB) for row in rows] == [
@@ -71,6 +76,7 @@ def test_a_service_counts_only_for_the_time_that_it_ran(path):
 
 
 def test_the_file_stops_growing_after_30_days_of_changing_services(path):
+    """Each day has a new service, whose name expires with its last row."""
     sizes = []
     for month in range(3):
         hours = range(month * 744 + 1, (month + 1) * 744 + 1)
@@ -84,6 +90,7 @@ def test_the_file_stops_growing_after_30_days_of_changing_services(path):
 
 
 def test_at_the_size_limit_services_lose_their_oldest_steps_and_the_node_none(path):
+    """The means of services cover only the steps that are left."""
     file, names = HistoryFile(path, MIB // 2), [f"s{i}" for i in range(100)]
     for row in minutes(150, services=names):
         file.write(row)
@@ -98,6 +105,7 @@ def test_at_the_size_limit_services_lose_their_oldest_steps_and_the_node_none(pa
 
 @pytest.mark.parametrize("jump", [400 * DAY, -400 * DAY, -1800])
 def test_a_clock_that_jumps_erases_nothing_and_causes_no_spike(path, jump):
+    """The clock is wrong for five samples, and is then corrected."""
     write_all(path, minutes(60))
     write_all(path, [sample(START + HOUR + jump + 60 * i) for i in range(5)])
     write_all(path, [sample(START + HOUR + 60)])
@@ -108,6 +116,8 @@ def test_a_clock_that_jumps_erases_nothing_and_causes_no_spike(path, jump):
 
 
 def test_scaling_is_no_deployment_but_a_rollback_is(path, monkeypatch):
+    """A rollback reuses a version's number, and a restarted daemon reports old tasks again."""
+
     def deployed(version, image, time):
         spec = ServiceSpec(name="web", task=TaskSpec(ContainerSpec(image=f"{image}@sha256:00")))
         return describe_deployment("id", version, spec, START + time)
@@ -142,6 +152,7 @@ HistoryFile(pathlib.Path(sys.argv[1])).write(Sample(float(sys.argv[2]), 60, Tota
 
 
 def test_a_crash_during_a_write_loses_only_that_sample(path):
+    """The process is killed after SQLite has written part of the transaction to the file."""
     write_all(path, minutes(30))
     before, size = HistoryFile(path).read(START + HOUR, HOUR, "web"), path.stat().st_size
     done = subprocess.run([sys.executable, "-c", _CRASH, path, str(START + 31 * 60)], check=False)
@@ -151,6 +162,7 @@ def test_a_crash_during_a_write_loses_only_that_sample(path):
 
 
 def test_a_damaged_page_loses_only_its_rows(path):
+    """The first round of queries finds the damage; the three resolutions had 335 points."""
     write_all(path, minutes(300, services=[f"s{i}" for i in range(20)]))
     with path.open("r+b") as file:
         file.seek(path.stat().st_size // PAGE_BYTES // 2 * PAGE_BYTES)
@@ -165,6 +177,7 @@ def test_a_damaged_page_loses_only_its_rows(path):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_recording_goes_on_after_any_damage(path, seed):
+    """Random bytes change in the header, the schema or anywhere, and the file may be cut off."""
     write_all(path, minutes(40, services=[f"s{i}" for i in range(10)]))
     intact, rng = path.read_bytes(), random.Random(seed)
     for _ in range(15):
@@ -194,6 +207,7 @@ def files_limited(size):
 
 
 def test_the_machines_samples_wait_for_a_disk_that_takes_none(path, monkeypatch):
+    """The history stays readable meanwhile, and the log has one warning."""
     warnings = []
     monkeypatch.setattr("worker.history.file.log.warning", lambda *a, **_: warnings.append(a))
     file, (first, *refused, last) = HistoryFile(path), minutes(UNSAVED_MAX + 10)

@@ -20,6 +20,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def interfaces(**counts):
+    """Return /proc/net/dev for interfaces that have sent twice what they received."""
     rows = (f"{name:>6}:{n} 1 0 0 0 0 0 0 {2 * n} 1 0 0 0 0 0 0\n" for name, n in counts.items())
     return "Inter-|\n face |\n" + "".join(rows)
 
@@ -38,12 +39,15 @@ class Machine:
         self.advance(0)
 
     def wall(self):
+        """Return the time of day."""
         return 1_800_000_000 + self.seconds + self.jump
 
     def monotonic(self):
+        """Return the time since the start."""
         return self.seconds
 
     def write(self, name, text):
+        """Write one of the kernel's files."""
         (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
         (self.folder / name).write_text(text)
 
@@ -80,16 +84,19 @@ class Machine:
         return Assignment(Task(id=task, service_id="s"), spec), PID
 
     def sample(self, *tasks):
+        """Take a sample a minute later."""
         self.advance(60)
         return self.sampler.take_sample(tasks)[0]
 
 
 @pytest.fixture(params=[1, 2])
 def machine(request, tmp_path):
+    """A machine with each version of cgroups."""
     return Machine(tmp_path, request.param)
 
 
 def test_a_sample_has_the_differences_of_real_devices_and_of_tasks(machine):
+    """Partitions, bridges and the file cache do not count, nor does a jump of the clock."""
     assert machine.sample(machine.run("a", 5), machine.run("b", 5)) is None
     machine.jump = -86_400
     sample = machine.sample(machine.run("a", 15), machine.run("b", 15))
@@ -101,6 +108,7 @@ def test_a_sample_has_the_differences_of_real_devices_and_of_tasks(machine):
 
 
 def test_a_new_task_counts_from_its_start_and_an_adopted_one_from_now(machine):
+    """Otherwise a restart of the daemon would show a task's whole life as one spike."""
     machine.sample()
     machine.write("proc/uptime", "999999999.00 0.00\n")  # For the next sample, PID is old.
     assert machine.sample(machine.run("new", 7)).services["s"][1].cpu_microseconds == 7 * 10**6
@@ -108,12 +116,14 @@ def test_a_new_task_counts_from_its_start_and_an_adopted_one_from_now(machine):
 
 
 def test_the_hosts_traffic_is_not_that_of_a_task_on_its_network(machine):
+    """Its /proc/PID/net/dev has the counters of the machine."""
     machine.sample(machine.run("a", 1, "host"))
     _, totals = machine.sample(machine.run("a", 9, "host")).services["s"]
     assert (totals.read_bytes, totals.received_bytes) == (8, 0)
 
 
 def test_a_task_that_has_ended_is_left_out_but_its_version_is_noted_once(machine):
+    """So a deployment whose tasks crash is marked, too."""
     task = machine.run("a", 1)
     shutil.rmtree(machine.folder / "cgroup")
     assert [row.service_name for row in machine.sampler.take_sample([task])[1]] == ["web"]
@@ -123,6 +133,7 @@ def test_a_task_that_has_ended_is_left_out_but_its_version_is_noted_once(machine
 
 
 def test_without_a_network_card_the_default_route_counts_from_when_it_appears(machine):
+    """A counter that is new or was reset adds nothing."""
     shutil.rmtree(machine.folder / "sys/class")
     routes = "gwbr 0A 0 1 0 0 0 00FFFFFF 0 0 0\nveth 00000000 1 3 0 0 0 00000000 0 0 0\n"
     machine.write("proc/net/route", routes)
@@ -135,6 +146,7 @@ def test_without_a_network_card_the_default_route_counts_from_when_it_appears(ma
 
 
 async def test_a_request_reaches_the_present_and_reports_a_failing_file(machine):
+    """A second request soon afterwards takes no further sample."""
     path = machine.folder / "state" / "history.db"
     recorder = Recorder(HistoryFile(path), machine.sampler, tuple, machine)
     await recorder.record()

@@ -13,6 +13,7 @@ START = 1_800_000_000
 
 
 def history(points=(), deployments=(), **more):
+    """Return a history of 20 minutes."""
     return History(
         since=START,
         until=START + 1200,
@@ -24,11 +25,13 @@ def history(points=(), deployments=(), **more):
 
 
 def deployed(version, time, fingerprint):
+    """Return a deployment of web."""
     names = {"service_id": "s", "service_name": "web", "image": "web:1"}
     return Deployment(version=version, time=time, fingerprint=fingerprint, **names)
 
 
 def test_replicas_add_up_and_a_task_that_left_a_dead_node_counts_once():
+    """In the second hour, one node dies after ten minutes, and the other takes over."""
     records = ServiceRecords()
     whole = Point(time=0, seconds=3600, cpus=1, memory_bytes=600)
     records.add(history([whole, Point(time=3600, seconds=600, cpus=1, memory_bytes=600)]))
@@ -40,6 +43,7 @@ def test_replicas_add_up_and_a_task_that_left_a_dead_node_counts_once():
 
 
 def test_a_deployment_is_marked_once_and_not_when_its_task_moves_or_is_scaled():
+    """The cluster's own time of a version comes before those of its tasks."""
     records = ServiceRecords()
     records.add(history(deployments=[deployed(1, 250, 11), deployed(3, 310, 33)]))
     records.add(history(deployments=[deployed(1, 10, 11), deployed(2, 200, 11)]))
@@ -49,10 +53,12 @@ def test_a_deployment_is_marked_once_and_not_when_its_task_moves_or_is_scaled():
 
 
 def alert(summary, since, end=0):
+    """Return an alert as the API has it."""
     return {"Summary": summary, "Since": rfc3339(since), "ResolvedAt": rfc3339(end) if end else ""}
 
 
 def test_charts_have_gaps_a_nodes_scale_and_marks():
+    """A full bar is the node's capacity, or the highest rate; an alert's text stays text."""
     points = [
         Point(time=START + 60 * i, seconds=60, cpus=cpus, send_rate=int(cpus * 1000))
         for i, cpus in ((0, 0), (1, 1), (2, 2), (19, 0.1))
@@ -78,12 +84,14 @@ def test_charts_have_gaps_a_nodes_scale_and_marks():
 
 @pytest.mark.parametrize("width", [41, 80, 300])
 def test_an_empty_history_fits_its_width(width):
+    """A node that has just started has no points."""
     lines = draw_charts(msgspec.to_builtins(history()), [], width)
     assert lines[1].split() == ["CPU", "-", "-"]
     assert max(map(len, lines)) <= width
 
 
 def test_a_nodes_row_has_shares_or_the_reason():
+    """A rate that rounds up gets the next unit."""
     usage = Usage(cpus=1, memory_bytes=1 << 29, disk_bytes=19 << 30)
     capacity = Capacity(cpus=4, memory_bytes=1 << 30, disk_bytes=20 << 30)
     row = format_node(msgspec.to_builtins(NodeStats(usage=usage, capacity=capacity)))
