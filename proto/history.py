@@ -30,7 +30,7 @@ class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     pass
 
 
-class Usage(_Wire, frozen=True, kw_only=True):
+class MeanUsage(_Wire, frozen=True, kw_only=True):
     """The mean use over some time. `CPUs` is in cores, and rates are in bytes per second.
 
     `DiskBytes` is the used space of the file system with the state directory; 0 for a service.
@@ -46,14 +46,14 @@ class Usage(_Wire, frozen=True, kw_only=True):
     send_rate: int = 0
 
 
-class Point(Usage, frozen=True, kw_only=True):
+class Point(MeanUsage, frozen=True, kw_only=True):
     """The use in the step that begins at `Time`, of which `Seconds` were measured."""
 
     time: int
     seconds: float
 
 
-class ServiceUsage(Usage, frozen=True, kw_only=True):
+class ServiceUsage(MeanUsage, frozen=True, kw_only=True):
     """The use of a service's tasks on one node, over the whole time that was asked for."""
 
     id: str = msgspec.field(name="ID")
@@ -68,7 +68,7 @@ class Capacity(_Wire, frozen=True, kw_only=True):
     disk_bytes: int
 
 
-class Deployment(_Wire, frozen=True, kw_only=True):
+class DeploymentMark(_Wire, frozen=True, kw_only=True):
     """The start of a version of a service, which a rollback repeats.
 
     Versions that differ only in scale, placement or the like have the same `Fingerprint`.
@@ -84,11 +84,11 @@ class Deployment(_Wire, frozen=True, kw_only=True):
 
 def describe_deployment(
     service_id: str, version: int, spec: ServiceSpec, time: float
-) -> Deployment:
+) -> DeploymentMark:
     """Describe a version of a service that began at a time."""
     task = spec.task
     template = (task.container, task.resources, task.networks, task.log_driver, task.force_update)
-    return Deployment(
+    return DeploymentMark(
         service_id=service_id,
         service_name=spec.name,
         version=version,
@@ -103,7 +103,7 @@ class NodeStats(_Wire, frozen=True, kw_only=True):
 
     id: str = msgspec.field(default="", name="ID")
     name: str = ""
-    usage: Usage | None = None
+    usage: MeanUsage | None = None
     capacity: Capacity | None = None
     error: str = ""
     warning: str = ""
@@ -119,7 +119,7 @@ class History(_Wire, frozen=True, kw_only=True):
     until: int
     step_seconds: int
     points: list[Point] = []
-    deployments: list[Deployment] = []
+    deployments: list[DeploymentMark] = []
     capacity: Capacity | None = None
     services: list[ServiceUsage] = []
     warnings: list[str] = []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from proto.history import Deployment, History, Point, describe_deployment
+from proto.history import DeploymentMark, History, Point, describe_deployment
 from proto.objects import Service, ServiceSpecVersion, UpdateState
 
 _MEANS = ("cpus", "memory_bytes", "read_rate", "write_rate", "receive_rate", "send_rate")
@@ -15,7 +15,7 @@ _ROLLBACKS = frozenset(
 
 def list_stored_deployments(
     service: Service, versions: Iterable[ServiceSpecVersion]
-) -> list[Deployment]:
+) -> list[DeploymentMark]:
     """Return those that the cluster's state knows: the kept versions, and the last rollback."""
     starts = [(row.spec_version, row.spec, row.created_at) for row in versions]
     status = service.update_status
@@ -32,7 +32,7 @@ class ServiceRecords:
         self._totals: dict[int, list[float]] = {}
         self._seconds: dict[int, float] = {}
         self._peaks: dict[int, int] = {}
-        self._deployments: list[Deployment] = []
+        self._deployments: list[DeploymentMark] = []
 
     def add(self, history: History) -> None:
         """Add the records of one node."""
@@ -65,7 +65,9 @@ class ServiceRecords:
                 )
         return points
 
-    def list_deployments(self, stored: Iterable[Deployment], since: int) -> list[Deployment]:
+    def list_deployments(
+        self, stored: Iterable[DeploymentMark], since: int
+    ) -> list[DeploymentMark]:
         """Return the changes of the task template since a time.
 
         The cluster's state knows when the `stored` ones began, also those that never got a task.

@@ -3,7 +3,6 @@
 All services have a task on this one node, which is the worst case for that many.
 """
 
-
 import asyncio
 import gc
 import json

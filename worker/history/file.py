@@ -15,7 +15,7 @@ from typing import TypeVar
 import structlog
 
 from proto.errors import UnavailableError, reason_of
-from proto.history import Deployment, History
+from proto.history import DeploymentMark, History
 from worker.history.samples import Sample
 from worker.history.schema import connect, is_damage
 from worker.history.writing import write_samples
@@ -43,9 +43,9 @@ class HistoryFile:
         self._path = path
         self._bytes_max = bytes_max
         self._samples: deque[Sample] = deque(maxlen=UNSAVED_MAX)
-        self._deployments: deque[Deployment] = deque(maxlen=UNSAVED_MAX)
+        self._deployments: deque[DeploymentMark] = deque(maxlen=UNSAVED_MAX)
 
-    def write(self, sample: Sample | None, deployments: Iterable[Deployment] = ()) -> None:
+    def write(self, sample: Sample | None, deployments: Iterable[DeploymentMark] = ()) -> None:
         """Store a sample. If that fails, its part about the machine waits for the next call."""
         samples = [*self._samples, sample] if sample else [*self._samples]
         versions = [*self._deployments, *deployments]

@@ -10,7 +10,7 @@ import sqlite3
 
 import msgspec
 
-from proto.history import TIERS, Deployment, History, Point, ServiceUsage, choose_tier
+from proto.history import TIERS, DeploymentMark, History, Point, ServiceUsage, choose_tier
 from worker.history.samples import Totals, average
 from worker.history.schema import ADD_TOTALS, NODE_SERIES
 
@@ -91,7 +91,7 @@ def _read_services(db: sqlite3.Connection, bounds: dict[str, int]) -> list[Servi
     return sorted(found, key=lambda row: (-row.memory_bytes, row.name))
 
 
-def _read_deployments(db: sqlite3.Connection, service_id: str) -> list[Deployment]:
+def _read_deployments(db: sqlite3.Connection, service_id: str) -> list[DeploymentMark]:
     texts = map(_TEXT.format, ("service_id", "name", "image"))
     numbers = map(_NUMBER.format, ("version", "fingerprint"))
     rows = db.execute(
@@ -100,7 +100,7 @@ def _read_deployments(db: sqlite3.Connection, service_id: str) -> list[Deploymen
         (service_id,),
     )
     return [
-        Deployment(
+        DeploymentMark(
             service_id=key,
             service_name=name,
             image=image,

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from proto.assignments import Assignment
 from proto.clock import Clock
-from proto.history import Deployment, NodeStats, describe_deployment
+from proto.history import DeploymentMark, NodeStats, describe_deployment
 from proto.ids import ContainerID, TaskID, container_id_of
 from worker.history.counters import Kernel
 from worker.history.samples import (
@@ -71,7 +71,7 @@ class Sampler:
         totals = subtract_machine(before.machine, now.machine, seconds)
         return NodeStats(usage=average(totals, seconds), capacity=now.machine.capacity)
 
-    def take_sample(self, tasks: Tasks) -> tuple[Sample | None, list[Deployment]]:
+    def take_sample(self, tasks: Tasks) -> tuple[Sample | None, list[DeploymentMark]]:
         """Return the use since the last call, if there was one, and the versions of new tasks.
 
         Raises:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from proto.history import Capacity, Usage
+from proto.history import Capacity, MeanUsage
 
 _KIB = 1024
 
@@ -100,10 +100,10 @@ def add_task(totals: Totals, before: Counters, now: Counters, seconds: float) ->
     )
 
 
-def average(totals: Totals, seconds: float) -> Usage:
+def average(totals: Totals, seconds: float) -> MeanUsage:
     """Return the mean use over the time in which the totals were measured."""
     assert seconds > 0
-    return Usage(
+    return MeanUsage(
         cpus=round(totals.cpu_microseconds / 1e6 / seconds, 5),
         memory_bytes=round(totals.memory_kib_seconds / seconds) * _KIB,
         peak_memory_bytes=totals.peak_memory_kib * _KIB,

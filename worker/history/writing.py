@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable
 
-from proto.history import TIERS, Deployment
+from proto.history import TIERS, DeploymentMark
 from worker.history.samples import Sample, Totals
 from worker.history.schema import ADD_TOTALS, NODE_SERIES, PAGE_BYTES
 
@@ -26,7 +26,7 @@ _ADD_SERVICE = (
 def write_samples(
     db: sqlite3.Connection,
     samples: Iterable[Sample],
-    deployments: Iterable[Deployment],
+    deployments: Iterable[DeploymentMark],
     bytes_max: int,
 ) -> None:
     """Store all of it, or nothing."""
@@ -83,7 +83,7 @@ def _find_or_add_step(db: sqlite3.Connection, tier: int, sample: Sample) -> int:
     return number
 
 
-def _add_deployments(db: sqlite3.Connection, deployments: Iterable[Deployment]) -> None:
+def _add_deployments(db: sqlite3.Connection, deployments: Iterable[DeploymentMark]) -> None:
     """Add those that differ from the service's one before, unlike the tasks of scaling."""
     db.executemany(
         "INSERT OR IGNORE INTO deployments (service_id, time, fingerprint, name, version, image) "

@@ -7,7 +7,7 @@ from cli.stats.charts import draw_charts, list_events
 from cli.stats.rows import format_node, format_rate
 from engine.history.merging import ServiceRecords
 from gotext.timestamps import rfc3339
-from proto.history import Capacity, Deployment, History, NodeStats, Point, Usage
+from proto.history import Capacity, DeploymentMark, History, MeanUsage, NodeStats, Point
 
 START = 1_800_000_000
 
@@ -27,7 +27,7 @@ def history(points=(), deployments=(), **more):
 def deployed(version, time, fingerprint):
     """Return a deployment of web."""
     names = {"service_id": "s", "service_name": "web", "image": "web:1"}
-    return Deployment(version=version, time=time, fingerprint=fingerprint, **names)
+    return DeploymentMark(version=version, time=time, fingerprint=fingerprint, **names)
 
 
 def test_replicas_add_up_and_a_task_that_left_a_dead_node_counts_once():
@@ -92,7 +92,7 @@ def test_an_empty_history_fits_its_width(width):
 
 def test_a_nodes_row_has_shares_or_the_reason():
     """A rate that rounds up gets the next unit."""
-    usage = Usage(cpus=1, memory_bytes=1 << 29, disk_bytes=19 << 30)
+    usage = MeanUsage(cpus=1, memory_bytes=1 << 29, disk_bytes=19 << 30)
     capacity = Capacity(cpus=4, memory_bytes=1 << 30, disk_bytes=20 << 30)
     row = format_node(msgspec.to_builtins(NodeStats(usage=usage, capacity=capacity)))
     assert (row["CPU"], row["Memory"], row["Disk"]) == ("25%", "50% of 1GiB", "95% of 20GiB")

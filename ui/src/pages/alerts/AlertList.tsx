@@ -27,7 +27,7 @@ function Details({ alert }: { alert: Alert }) {
   return (
     <div class="alert-text">
       <strong>{capitalize(alert.Summary)}</strong>
-      {!alert.ResolvedAt && alert.Affects && <p>Affects: {alert.Affects}</p>}
+      {!alert.ResolvedAt && alert.Affects && <p>{capitalize(alert.Affects)}</p>}
       {!alert.ResolvedAt && <p class="muted">{capitalize(alert.Advice)}</p>}
       {alert.ResolvedAt ? (
         <p class="muted">
@@ -45,7 +45,7 @@ function Details({ alert }: { alert: Alert }) {
 export function AlertList() {
   const all = Boolean(queryParam("all"));
   const alerts = useResource<Alert[]>(ALERTS, { ...POLL, query: { all } });
-  const channels = useResource<Channel[]>(adminOnly() ? undefined : CHANNELS);
+  const channels = useResource<Channel[]>(adminOnly() ? undefined : CHANNELS, { on: ["alert"] });
   return (
     <>
       {channels.data?.length === 0 && (

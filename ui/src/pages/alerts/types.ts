@@ -5,8 +5,8 @@ export const CHANNELS = "/alerts/v1/channels";
 export const SILENCES = "/alerts/v1/silences";
 export const SETTINGS = "/alerts/v1/settings";
 
-/** The stream of changes does not report alerts. */
-export const POLL = { everyMs: 5000 };
+/** Silences end, and a manager without a quorum raises alerts, without a change in the stream. */
+export const POLL = { on: ["alert"], everyMs: 10_000 };
 
 export interface Alert {
   ID: string;

@@ -82,7 +82,11 @@ export function History(props: { kind: "node" | "service"; id: string; name: str
     query: { seconds, services: kind === "node" },
     everyMs: REFRESH_MS,
   });
-  const alerts = useResource<Alert[]>(ALERTS, { query: { all: true }, everyMs: REFRESH_MS });
+  const alerts = useResource<Alert[]>(ALERTS, {
+    query: { all: true },
+    on: ["alert"],
+    everyMs: REFRESH_MS,
+  });
   const [pointer, setPointer] = useState<number | undefined>(undefined);
   return (
     <>
