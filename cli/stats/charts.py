@@ -16,7 +16,7 @@ Object = Mapping[str, Any]
 _BARS = "▁▂▃▄▅▆▇█"
 _LABEL_WIDTH = 9
 _VALUE_WIDTH = 9
-_COLUMNS_MIN, _COLUMNS_MAX = 12, 120
+_COLUMNS_MIN, _COLUMNS_MAX = 11, 120
 
 
 class _Chart(NamedTuple):

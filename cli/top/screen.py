@@ -145,7 +145,7 @@ class TopScreen(App[None]):
     #left, #right { width: 1fr; }
     #services { height: 2fr; } #nodes { height: 1fr; } #routes { height: 1fr; display: none; }
     #tasks { height: 1fr; } #logs { height: 1fr; border-top: solid $primary; }
-    #history { height: 11; max-height: 50%; border-top: solid $primary; }
+    #history { height: 11; max-height: 50%; border-top: solid $primary; text-wrap: nowrap; }
     DataTable:focus { background-tint: $foreground 8%; }
     Question { align: center middle; }
     Question Vertical { width: 60; height: auto; border: round $primary; padding: 0 1; }

@@ -82,7 +82,7 @@ def test_charts_have_gaps_a_nodes_scale_and_marks():
     assert lines["Events"] == "    !D!           !!"
 
 
-@pytest.mark.parametrize("width", [41, 80, 300])
+@pytest.mark.parametrize("width", [40, 80, 300])
 def test_an_empty_history_fits_its_width(width):
     """A node that has just started has no points."""
     lines = draw_charts(msgspec.to_builtins(history()), [], width)
