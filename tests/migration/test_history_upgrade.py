@@ -8,6 +8,7 @@ from tests.packages import PACKAGES, ROOT
 
 
 def test_older_nodes_are_named_until_they_are_upgraded(make_cluster, eventually, tmp_path):
+    """First the manager is too old, and then only the worker."""
     archive = subprocess.check_output(["git", "archive", RELEASE, *PACKAGES], cwd=ROOT)
     subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
     with using(tmp_path):
