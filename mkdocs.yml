@@ -42,6 +42,7 @@ nav:
       - alerts.md
       - monitoring.md
       - disk-space.md
+      - history.md
       - audit.md
       - troubleshooting.md
       - failures.md

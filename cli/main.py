@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     import cli.commands.moving
     import cli.commands.network
     import cli.commands.node
+    import cli.commands.node_stats
     import cli.commands.runs
     import cli.commands.service
     import cli.commands.service_create
@@ -183,6 +184,9 @@ TABLES: dict[str, dict[str, Entry]] = {
         "rm": declare_command(cli.commands.node.REMOVE, "Remove one or more nodes from the swarm"),
         "remove": declare_command(
             cli.commands.node.REMOVE, "Remove one or more nodes from the swarm", hidden=True
+        ),
+        "stats": declare_command(
+            cli.commands.node_stats.STATS, "Show what nodes use, or the history of one node"
         ),
         "update": declare_command(cli.commands.node.UPDATE, "Update a node"),
     },

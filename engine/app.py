@@ -16,6 +16,7 @@ from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
 from engine.freshness import Freshness, Patience
 from engine.gate.entrances import SocketPeers
 from engine.gate.policy import Policy
+from engine.history import table as history
 from engine.journal import JOURNAL, Journal, keep_journal
 from engine.lists import WRITTEN, WrittenServices
 from engine.metrics import PAGE, MetricsPage
@@ -130,6 +131,7 @@ _TABLES = (
     storage.ROUTES,
     space.ROUTES,
     ui.ROUTES,
+    history.ROUTES,
     openapi.ROUTES,
     METRICS_ROUTES,
 )

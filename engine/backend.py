@@ -63,6 +63,7 @@ if TYPE_CHECKING:
     from engine.scanner import Scanner
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
+    from worker.history.recorder import Recorder
 
 NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")
 """The kinds of networks that every node has. Others depend on its kernel."""
@@ -530,6 +531,10 @@ class MembershipBackend(CoreBackend, Protocol):
 
 class HealthBackend(CoreBackend, Protocol):
     """Metrics, and the doctor's checks."""
+
+    @property
+    def history(self) -> Recorder | None:
+        """What this node and its services have used; the simulator has none."""
 
     async def metrics(self) -> Sequence[Family]:
         """Return the figures of this node for a monitoring system, and on a manager the cluster's.

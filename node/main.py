@@ -33,6 +33,7 @@ from node.auditing import audit_trail
 from node.config import DaemonConfig
 from node.configtext import default_text
 from node.formernames import claim_former_names
+from node.history import make_recorder, record_history
 from node.install.report import fail
 from node.install.requirements import find_problems, link_problems
 from node.limits import raise_limits
@@ -201,7 +202,8 @@ async def _serve_node(
         log.info("daemon_started", socket=str(config.socket), version=node.version)
         notify("READY=1")
         trimming = asyncio.create_task(give_back_for_ever())
-        await until_first(ended.wait(), shutdown.wait())
+        async with record_history(node.history):
+            await until_first(ended.wait(), shutdown.wait())
         trimming.cancel()
         notify("STOPPING=1")
         if shutdown.is_set():
@@ -335,7 +337,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
     own_networks = standalone_networks(config, clock, subnets)
     node_made = NodeMadeNetworks(config.worker_dir / "places.json", own_networks.all)
     own_networks.users_in_swarm = node_made.users_of
-    return SwarmNode(
+    node = SwarmNode(
         config,
         msgspec.structs.replace(
             read_machine(),
@@ -380,6 +382,8 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             log_driver=config.defaults.log,
         ),
     )
+    node.history = make_recorder(config, lambda: node.agent, runtime.cgroup_of, clock)
+    return node
 
 
 def configure_registries(config: DaemonConfig) -> None:

@@ -103,6 +103,7 @@ if TYPE_CHECKING:
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from node.manager import Manager
+    from worker.history.recorder import Recorder
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -160,6 +161,7 @@ class SwarmNode:
         self._runtime = runtime
         self._clock = clock
         self.images = images
+        self.history: Recorder | None = None
         self._parts = Parts(
             config,
             machine,

@@ -96,6 +96,9 @@ ALERTS_LEVEL = 11
 DISK_LEVEL = 11
 """From this level on nodes report their disks, and the names of the image store can expire."""
 
+HISTORY_LEVEL = 11
+"""From this level on a node keeps a history of what it and its services use."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),

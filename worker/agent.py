@@ -478,6 +478,11 @@ class Agent:
     def _running_tasks(self) -> list[TaskID]:
         return [one.task_id for one in self._table.machines.values() if one.has_process]
 
+    def list_processes(self) -> list[tuple[Assignment, int]]:
+        """Return each task with the PID of its container, or 0 if that does not run."""
+        machines = self._table.machines.values()
+        return [(m.assignment, m.pid if m.has_process else 0) for m in machines]
+
     def held_tcp_ports(self) -> dict[int, str]:
         """Return the TCP ports that tasks publish in host mode, with their containers' IDs."""
         return {

@@ -58,6 +58,7 @@ ADMIN_ONLY = _actions(
     audit="read",
     doctor="check",
     disk="inspect",
+    history="read",
     access="inspect update",
     user="create update remove",
     account="create update remove",

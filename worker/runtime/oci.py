@@ -275,6 +275,10 @@ class OciRuntime:
     def _directory(self, container_id: ContainerID) -> ContainerDirectory:
         return ContainerDirectory(self._root / container_id, self._state / container_id)
 
+    def cgroup_of(self, container_id: ContainerID) -> str:
+        """Return the path of a container's cgroup within each hierarchy."""
+        return self._cgroup(container_id)
+
     def _cgroup(self, container_id: ContainerID) -> str:
         parent = self._parents.get(container_id, self._cgroup_parent)
         return f"{parent}/{container_id}"

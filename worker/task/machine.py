@@ -183,6 +183,11 @@ class TaskMachine:
         return self.phase in PHASES_WITH_PROCESS
 
     @property
+    def pid(self) -> int:
+        """The PID of the container's process; the status has it only once the task is healthy."""
+        return self._pid
+
+    @property
     def listening(self) -> Listening | None:
         """Return what is known of the routed ports; None unless the task is to serve them."""
         is_open = self.phase in {Phase.PROBING, Phase.PUBLISHING, Phase.RUNNING}
