@@ -31,6 +31,7 @@ VOLUMES = "volumes"
 
 ACCESS_LISTS = {
     "ACCOUNT": ("/access/v1/service-accounts", "Name"),
+    "CHANNEL": ("/alerts/v1/channels", "Name"),
     "COLLECTION": ("/access/v1/collections", "Path"),
     "GRANT": ("/access/v1/grants", "ID"),
     "DISMISSAL": ("/scans/v1/dismissals", "ID"),
@@ -42,7 +43,7 @@ ACCESS_LISTS = {
     "TOKEN": ("/tokens/v1", "Name"),
     "USER": ("/access/v1/users", "Name"),
 }
-"""Kinds of access control and the registry, with the route of the list and a name's member."""
+"""Kinds of access control, alerts and the registry, with the route of the list and a name's member."""
 
 OPERANDS = {
     **{kind: kind for kind in ACCESS_LISTS},
