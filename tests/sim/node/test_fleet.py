@@ -28,7 +28,7 @@ from .fleet import Fleet, run_fleet
 from .machine import GOOD_IMAGES
 
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "5"))
+SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "10"))
 # Dead after three heartbeats of a second, then a task takes a moment to begin.
 FAIL_OVER_SECONDS_MAX = 5.0
 _DIGEST = (

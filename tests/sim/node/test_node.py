@@ -15,7 +15,7 @@ from .simulation import Simulation, simulate
 from .trace import SimulationError
 
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "5"))
+SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "10"))
 # Prints a digest of a seed's whole trace.
 _DIGEST = "from tests.sim.node.test_node import digest; import sys; print(digest({seed}, {root!r}))"
 
