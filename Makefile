@@ -63,7 +63,12 @@ ui-test: browser
 
 # Seeded runs of a whole node with pretended containers, crashes and restarts; of several managers.
 sim: setup
-	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim
+	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/raft_node/test_chaos.py
+
+# The property tests; the costly ones try FACTOR times as many examples as in `make test`.
+.PHONY: properties
+properties: setup
+	SWARM_EXAMPLES_FACTOR=$(or $(FACTOR),10) $(PY) -m pytest tests/property
 
 # Small mistakes in raft/core that no test notices; MUTANTS=100 tries a sample. It goes on where it was.
 mutants: setup
@@ -122,7 +127,7 @@ traffic: setup
 application: setup
 	$(PY) -m pytest -rs tests/application/test_$(SIZE).py
 
-# That many containers are made and removed, after which nothing has grown. `make test-all` runs 300.
+# That many containers are made and removed, after which nothing has grown. `make test-all` runs 120.
 cycles: setup
 	SWARM_CYCLES=$(CYCLES) $(PY) -m pytest -rs tests/integration/node/test_cycles.py
 
