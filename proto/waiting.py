@@ -35,7 +35,7 @@ async def until_first(*works: Coroutine[Any, Any, Any]) -> None:
             if task.done():
                 task.result()
     finally:
-        await _ended(tasks)
+        await cancel_tasks(tasks)
 
 
 @asynccontextmanager
@@ -152,7 +152,7 @@ class _Merge(Generic[T]):
                     raise got.error
 
     async def close(self) -> None:
-        await _ended(self._tasks)
+        await cancel_tasks(self._tasks)
 
 
 async def merge_batches(
@@ -204,8 +204,12 @@ async def closing(iterator: AsyncIterator[T]) -> AsyncGenerator[AsyncIterator[T]
             await iterator.aclose()
 
 
-async def _ended(tasks: Iterable[asyncio.Task[Any]]) -> None:
-    """Cancel tasks, and wait until they have ended."""
+async def cancel_tasks(tasks: Iterable[asyncio.Task[Any]]) -> None:
+    """Cancel tasks, and wait until they have ended, also if the caller is cancelled meanwhile.
+
+    `asyncio.wait` would return at once then. If the caller goes on to close a socket that one of
+    them still reads, the event loop never watches the next socket with that descriptor.
+    """
     tasks = list(tasks)
     for task in tasks:
         task.cancel()

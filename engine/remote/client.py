@@ -19,6 +19,7 @@ from engine.remote.messages import (
 )
 from nodeport.relay.api import NodeConnection
 from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.waiting import cancel_tasks
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -145,9 +146,7 @@ async def send_upload(
                 sending.result()  # This raises if the client's upload has failed.
             yield await receiving
         finally:
-            sending.cancel()
-            receiving.cancel()
-            await asyncio.gather(sending, receiving, return_exceptions=True)
+            await cancel_tasks([sending, receiving])
 
 
 async def _send_body(
@@ -198,7 +197,6 @@ async def _relay_socket(connection: NodeConnection, relayed: socket.socket, firs
 
 
 async def _stop_task(task: asyncio.Task[None]) -> None:
-    task.cancel()
-    await asyncio.wait([task])
+    await cancel_tasks([task])
     if not task.cancelled():
         task.result()

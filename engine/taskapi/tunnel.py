@@ -18,6 +18,7 @@ import msgspec
 
 from proto.errors import DeniedError, SwarmError, UnavailableError
 from proto.ids import TaskID
+from proto.waiting import cancel_tasks
 
 SILENT_SECONDS_MAX = 15
 """After this time without an acknowledgement from a manager's machine, the tunnel is closed."""
@@ -87,9 +88,7 @@ class Tunnel:
                 # Closing a socket with unread input would give the client an error.
                 await asyncio.wait([sending], timeout=_PARTING_SECONDS_MAX)
         finally:
-            sending.cancel()
-            receiving.cancel()
-            await asyncio.wait([sending, receiving])
+            await cancel_tasks([sending, receiving])
 
     async def _send_input(self, client: socket.socket) -> None:
         """Return when the client has gone, and not only ended its input."""

@@ -86,3 +86,29 @@ async def test_response_may_come_before_the_end_of_an_upload():
 
     async with client.send_upload(Node(), "/", {}, body()) as response:
         assert (response.status, await response.read()) == (507, b"full")
+
+
+async def test_socket_outlives_its_relay_although_the_handler_is_cancelled():
+    """A reader that stays on a closed descriptor would deafen the next socket with that number."""
+    started, ending, descriptors = asyncio.Event(), asyncio.Event(), []
+
+    class Connection:
+        async def relay(self, relayed, _first):
+            started.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                ending.set()
+                await asyncio.gather(asyncio.sleep(60), return_exceptions=True)
+                descriptors.append(relayed.fileno())
+
+    async def handle():
+        async with client.open_socket(Connection(), b""):
+            await started.wait()
+
+    handler = asyncio.create_task(handle())
+    await ending.wait()
+    handler.cancel()  # As aiohttp does when the client disconnects.
+    await asyncio.wait([handler])
+    assert handler.cancelled()
+    assert [descriptor >= 0 for descriptor in descriptors] == [True]
