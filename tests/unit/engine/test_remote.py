@@ -1,6 +1,7 @@
 """The HTTP client between nodes: what it sends, and what it accepts."""
 
 import asyncio
+import contextlib
 
 import pytest
 
@@ -99,7 +100,8 @@ async def test_socket_outlives_its_relay_although_the_handler_is_cancelled():
                 await asyncio.Event().wait()
             finally:
                 ending.set()
-                await asyncio.gather(asyncio.sleep(60), return_exceptions=True)
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.sleep(0.1)  # Its own tasks take some turns of the loop to end.
                 descriptors.append(relayed.fileno())
 
     async def handle():
