@@ -33,6 +33,8 @@ AFTERMATH_SECONDS = 120.0
 """For how long an event, such as a rollback, explains what else is wrong with its service."""
 PENDING_SECONDS = 45.0
 
+# These must not depend on whether a task happens to run, since a rise is another message.
+_SEVERITIES = {"crash-loop": CRITICAL, "out-of-memory": CRITICAL, "update-rolled-back": WARNING}
 _REPORT_SECONDS = 5.0
 _NO_NODE = "no suitable node"
 _PAUSED_BY_FAILURE = (*UPDATE_FAILED, UPDATE_HELD_TOO_LONG)
@@ -87,9 +89,7 @@ def _build_conditions(
     service: Service, health: Health | None, problems: list[_Problem], now: float
 ) -> Iterator[Condition]:
     is_covered = False
-    is_down = health is not None and bool(
-        health.dark_routes or 0 < len(health.lacking) == len(health.slots)
-    )
+    severity = CRITICAL if health is not None and _is_down(health, now) else WARNING
     for problem in problems:
         cover = Cover.NODE if any(map(is_away, problem.causes)) else Cover.NONE
         is_planned = bool(problem.causes) and all(map(is_in_maintenance, problem.causes))
@@ -98,7 +98,7 @@ def _build_conditions(
             identity=service.id,
             subject=f"service/{service.spec.name}",
             collection=collection_of_service(service),
-            severity=CRITICAL if is_down and problem.rule != "update-rolled-back" else WARNING,
+            severity=_SEVERITIES.get(problem.rule, severity),
             summary=problem.summary,
             affects=_describe_effects(health),
             advice=problem.advice,
@@ -109,9 +109,31 @@ def _build_conditions(
         is_covered |= not problem.happened_at or now - problem.happened_at < AFTERMATH_SECONDS
 
 
+def _is_down(health: Health, now: float) -> bool:
+    """Tell whether no task serves, apart from the moments between crashes."""
+    return bool(health.dark_routes) or (
+        bool(health.slots)
+        and all(
+            slot in health.lacking
+            or (_count_failures(tasks[-1]) and not _is_stable(tasks[-1], now))
+            for slot, tasks in health.slots.items()
+        )
+    )
+
+
+def _count_failures(newest: Task) -> int:
+    """Return how many tasks of a slot have failed in a row, soon after their start."""
+    earlier = newest.attempts.failures if newest.attempts else 0
+    return earlier + (newest.status.state in FAILED_STATES)
+
+
+def _is_stable(task: Task, now: float) -> bool:
+    return task.status.state is TaskState.RUNNING and now - task.status.running_at >= STABLE_SECONDS
+
+
 def _describe_effects(health: Health | None) -> str:
     if health is None or not health.lacking:
-        return "All its tasks run now."
+        return "Its tasks run at the moment."
     text = f"{len(health.lacking)} of its tasks do not serve."
     if health.dark_routes:
         text += f" Requests to {some_of(health.dark_routes)} fail."
@@ -170,13 +192,8 @@ def _find_crash_loop(health: Health, causes: Sequence[Node], now: float) -> _Pro
 
 def _is_looping(tasks: Sequence[Task], now: float) -> bool:
     newest = tasks[-1]
-    status = newest.status
-    if status.state is TaskState.COMPLETE:
+    if newest.status.state is TaskState.COMPLETE:
         return False
-    in_a_row = (newest.attempts.failures if newest.attempts else 0) + (
-        status.state in FAILED_STATES
-    )
-    is_stable = status.state is TaskState.RUNNING and now - status.running_at >= STABLE_SECONDS
     slow = sum(
         task.spec_version == newest.spec_version
         and task.status.state is TaskState.FAILED
@@ -184,7 +201,8 @@ def _is_looping(tasks: Sequence[Task], now: float) -> bool:
         and now - task.status.timestamp < RECENT_SECONDS
         for task in tasks
     )
-    return (in_a_row >= QUICK_FAILURES_MIN and not is_stable) or slow >= SLOW_FAILURES_MIN
+    is_quick = _count_failures(newest) >= QUICK_FAILURES_MIN and not _is_stable(newest, now)
+    return is_quick or slow >= SLOW_FAILURES_MIN
 
 
 def _find_pending_task(health: Health) -> _Problem | None:

@@ -142,6 +142,16 @@ def test_crash_loop_is_one_alert_until_a_task_is_stable(story):
     assert (story.wait(55), story.wait(30)) == ([], ["resolved crash-loop service/web"])
 
 
+@pytest.mark.parametrize("state", [None, UpdateState.PAUSED])
+def test_loop_that_is_first_seen_between_two_crashes_is_told_once(story, state):
+    """Its severity does not rise at the next crash."""
+    story.deploy("web")
+    status = state and UpdateStatus(state=state, message="update paused due to failure")
+    story.change(Service, "web", update_status=status)
+    story.follow("web", TaskState.RUNNING, "w1", failures=4)
+    assert (len(story.wait(5)), crash(story, "web", 10)) == (1, [])
+
+
 def test_crashes_every_few_minutes_are_a_loop(story):
     """Their count of failures in a row stays 0."""
     story.deploy("web")
