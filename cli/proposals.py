@@ -43,7 +43,7 @@ ACCESS_LISTS = {
     "TOKEN": ("/tokens/v1", "Name"),
     "USER": ("/access/v1/users", "Name"),
 }
-"""Kinds of access control, alerts and the registry, with the route of the list and a name's member."""
+"""Kinds of access control, alerts and the registry, with their list's route and name's member."""
 
 OPERANDS = {
     **{kind: kind for kind in ACCESS_LISTS},

@@ -8,6 +8,7 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from manager.alerts.metrics import build_alert_family
 from manager.certificates.reports import certificate_families
 from manager.store import View
 from tests.packages import ROOT
@@ -114,7 +115,8 @@ def test_what_other_programs_change_is_counted(watched_node, eventually):
 def test_the_dashboard_and_the_alerts_use_figures_that_exist(watched_node):
     """A name that was changed here is changed there, too."""
     with_proxy = {family.name for family in certificate_families(View.empty(), 0)}
-    known = scrape(watched_node).keys() | with_proxy
+    with_alerts = {build_alert_family(View.empty(), (), 0).name}
+    known = scrape(watched_node).keys() | with_proxy | with_alerts
     dashboard = json.loads((ROOT / "packaging/grafana-dashboard.json").read_text())
     rules = yaml.safe_load((ROOT / "packaging/prometheus-alerts.yml").read_text())
     queries = [t["expr"] for panel in dashboard["panels"] for t in panel.get("targets", ())]

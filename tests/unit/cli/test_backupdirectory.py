@@ -27,6 +27,10 @@ class Daemon:
         """List the images."""
         return self.images
 
+    def post(self, path, query):
+        """Record that a backup was stored."""
+        assert (path, query) == ("/backup/v1/confirm", {"scheduled": "1"})
+
     def stream(self, _method, _path, query, headers):
         """Yield a body."""
         assert headers

@@ -533,7 +533,7 @@ def test_every_read_is_known_as_the_clusters_or_the_nodes_own() -> None:
     own = {
         *("_ping", "containers", "distribution", "events", "exec", "images", "info", "join"),
         *("audit", "checks", "metrics", "openapi", "plugins", "system", "version", "volumes"),
-        *("build", "disk", "signin", "usage", "watch"),
+        *("build", "disk", "history", "signin", "usage", "watch"),
     }
     routes = make_app(FakeBackend()).router.routes()
     paths = [
