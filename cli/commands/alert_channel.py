@@ -22,7 +22,14 @@ _CHANNELS = Listing(
 _URL_STDIN = Flag("url-stdin", "", "Read the URL from STDIN")
 
 
+def _refuse_urls(names: list[str]) -> None:
+    """Keep a URL that was typed in place of a name out of errors and the audit log."""
+    if any("://" in name for name in names):
+        raise CommandError("a channel is named by a word such as ops, not by its URL")
+
+
 def _add(console: Console, flags: Flags, arguments: list[str]) -> None:
+    _refuse_urls(arguments)
     is_from_stdin = flags.is_on("url-stdin")
     url = (
         secrets_from_stdin("URL")[0] if is_from_stdin else ask("URL", "--url-stdin", is_secret=True)
@@ -46,6 +53,7 @@ def _remove(console: Console, _flags: Flags, arguments: list[str]) -> None:
         console.engine.delete(f"{CHANNELS_PATH}/{quoted(name)}")
         console.line(name)
 
+    _refuse_urls(arguments)
     common.each(arguments, remove)
 
 
@@ -54,6 +62,7 @@ def _test(console: Console, _flags: Flags, arguments: list[str]) -> None:
         console.engine.post(f"{CHANNELS_PATH}/{quoted(name)}/test")
         console.line(f"A test message was sent to {name}.")
 
+    _refuse_urls(arguments)
     common.each(arguments, test)
 
 

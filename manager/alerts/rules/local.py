@@ -38,7 +38,7 @@ def find_local_problems(view: View, facts: Facts, standing: Standing) -> Iterato
             subject="quorum",
             severity=CRITICAL,
             summary=f"Manager {node.name} has no quorum: it cannot reach "
-            f"{some_of(names_of(others))}",
+            f"{some_of(names_of(others)) or 'the other managers'}",
             affects=f"Unless the other managers have a quorum: {frozen[0].lower()}{frozen[1:]}",
             advice=f"Run swarm unlock on {some_of(locked)}."
             if locked

@@ -37,6 +37,8 @@ def test_crash_loop_is_sent_by_mail_and_signed_webhook(site):
     cluster, receiver = site
     key = add_channel(cluster, "hook", f"\ufeff{URL}/hook?token=sesame\r\n")
     add_channel(cluster, "mail", MAIL_URL)
+    misplaced = ("alert", "channel", "add", f"{URL}/sesame", "--url-stdin")
+    assert "not by its URL" in cluster.swarm("m1", *misplaced, data=URL, check=False).stderr
     create(cluster, "broken", *CRASH)
     (request,) = eventually(lambda: receiver.read("/hook"))
     (mail,) = eventually(lambda: receiver.read("mail"))
