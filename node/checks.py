@@ -190,7 +190,7 @@ def _disks(node: NodeReadings) -> Iterator[Check]:
             f"{text[0].upper()}{text[1:]}.",
             "Run swarm system df to see what takes the space. Remove that, or enlarge the disk.",
         )
-    if unlimited := sorted(one.name for one in node.running if is_unlimited(one.log)):
+    if unlimited := sorted(config.name for config in node.running if is_unlimited(config.log)):
         yield Check(
             "disk",
             "advice",
