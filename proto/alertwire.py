@@ -60,6 +60,7 @@ class WireChannel(_Wire, frozen=True, kw_only=True):
     pending: int
     last_sent_at: str
     last_error: str
+    author: str
 
 
 class SilenceSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

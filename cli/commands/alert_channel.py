@@ -15,7 +15,7 @@ from cli.transport import quoted
 from cli.views import Listing, Row
 from proto.alertwire import CHANNELS_PATH, SETTINGS_PATH
 
-_COLUMNS = ("Name", "Kind", "Collection", "Pending", "LastSent", "LastError")
+_COLUMNS = ("Name", "Kind", "Collection", "Author", "Pending", "LastSent", "LastError")
 _CHANNELS = Listing(
     {name: name.upper().replace("LAST", "LAST ") for name in ("ID", *_COLUMNS)}, _COLUMNS
 )

@@ -36,6 +36,7 @@ async def list_channels(request: web.Request) -> web.StreamResponse:
             pending=len(find_notices(row, alerts, silences, now)),
             last_sent_at=format_time(row.last_sent_at),
             last_error=row.error,
+            author=row.author,
         )
         for row in view.table(AlertChannel)
         if rights.allows("channel.list", row.collection)
@@ -53,6 +54,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         url=spec.url,
         signing_key=rng.randbytes(_KEY_BYTES).hex() if classify_url(spec.url) == WEBHOOK else "",
         is_restricted=not rights_of(request).is_admin,
+        author=rights_of(request).name,
     )
     # First, since Apprise reads the files that a URL names.
     channels.check_target(backend_of(request).control().view(), channel)

@@ -58,6 +58,7 @@ class AlertChannel(Stored, frozen=True):
         is_restricted: whether its URL must be an allowed target, since no administrator added it.
         error: why the last attempt has failed; "" if it has not.
         failing_since: when the first of the failed attempts in a row was made.
+        author: the name of the account that added it.
     """
 
     id: str
@@ -72,6 +73,7 @@ class AlertChannel(Stored, frozen=True):
     last_sent_at: float = 0.0
     error: str = ""
     failing_since: float = 0.0
+    author: str = ""
 
     @override
     def __repr__(self) -> str:

@@ -51,6 +51,7 @@ export function Channels() {
               { title: "Name", value: (row) => row.Name },
               { title: "Kind", value: (row) => row.Kind },
               { title: "Collection", optional: true, value: (row) => row.Collection },
+              { title: "Author", optional: true, value: (row) => row.Author },
               { title: "Pending", optional: true, value: (row) => row.Pending },
               {
                 title: "Last sent",

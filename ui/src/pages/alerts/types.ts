@@ -31,6 +31,7 @@ export interface Channel {
   Pending: number;
   LastSentAt: string;
   LastError: string;
+  Author: string;
 }
 
 export interface Silence {
