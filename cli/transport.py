@@ -16,6 +16,7 @@ from typing import IO, Any, Self, TypeAlias
 from cli.endpoint import DaemonAddress, connection_with, endpoint_of
 from cli.errors import CommandError, DaemonError
 from cli.http import ClosedError, Connection, HttpError, Response
+from proto.staleness import STALE_DISK
 
 API_VERSION = "1.56"
 CHUNK_BYTES = 1 << 16
@@ -27,6 +28,9 @@ STALE_CODE = "110 "
 STALE_WARNING = (
     "warning: this manager has no quorum: the response may be stale, and changes are not possible "
     "until the quorum is restored"
+)
+_DISK_WARNING = (
+    "warning: this manager's disk is full or failing: what it shows of the cluster may be stale"
 )
 
 Query: TypeAlias = Mapping[str, str | None]
@@ -258,9 +262,9 @@ class Engine:
     def _note_staleness(self, response: Response) -> None:
         """Warn if the answer may be out of date, but only once for each command."""
         warn = self._warn
-        if warn is not None and response.header("warning").startswith(STALE_CODE):
+        if warn is not None and (header := response.header("warning")).startswith(STALE_CODE):
             self._warn = None
-            warn(STALE_WARNING)
+            warn(_DISK_WARNING if header == STALE_DISK else STALE_WARNING)
 
     def _send(
         self, method: str, path: str, query: Query, body: bytes | None, headers: dict[str, str]

@@ -10,7 +10,7 @@ import asyncio
 import math
 
 from engine.backend import CoreBackend
-from proto.errors import LockedError, NotLeaderError, UnavailableError
+from proto.errors import LockedError, NotLeaderError, ResourceExhaustedError, UnavailableError
 
 WAIT_SECONDS_MAX = 2.0
 RETRY_SECONDS = 0.02
@@ -62,7 +62,7 @@ class Freshness:
                 await _passed(backend)
         except LockedError:
             raise
-        except (TimeoutError, UnavailableError):
+        except (TimeoutError, UnavailableError, ResourceExhaustedError):  # Also its disk is full.
             self._patience.failed(loop.time())
             return False
         self._patience.succeeded()

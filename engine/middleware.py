@@ -18,6 +18,7 @@ from engine.requests import (
     FRESHNESS,
     HEADERS,
     NO_NULL,
+    PEERS,
     STALE,
     api_version_of,
     backend_of,
@@ -32,6 +33,7 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
+from proto.staleness import STALE_DISK
 from proto.text import printable_lines
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -165,11 +167,16 @@ async def access_logged(request: web.Request, handler: Handler) -> web.StreamRes
     return response
 
 
+def _has_disk_fault(request: web.Request) -> bool:
+    peers = request.app[PEERS]
+    return peers is not None and backend_of(request).is_manager and bool(peers.quorum().disk_fault)
+
+
 async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
     """Add the headers with the API's version and the server's features to every response."""
     response.headers.update(request.app[HEADERS])
     if request.get(STALE):
-        response.headers["Warning"] = STALE_WARNING
+        response.headers["Warning"] = STALE_DISK if _has_disk_fault(request) else STALE_WARNING
     if "Upgrade" in request.headers and response.status != HTTPStatus.SWITCHING_PROTOCOLS:
         # What the client has sent since may be input and no request; see `earlyinput`.
         response.force_close()

@@ -80,6 +80,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         running: the containers that run.
         images_omitted: why this manager's last scheduled backup has no images.
         state_disk: what is wrong with the disk of `state_dir`.
+        log_fault: why this manager cannot write its Raft log.
     """
 
     is_locked: bool = False
@@ -118,12 +119,14 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     images_omitted: str = ""
     state_dir: str = ""
     state_disk: DiskStatus | None = None
+    log_fault: str = ""
 
 
 def checks_of(node: NodeReadings) -> list[Check]:
     """Return at least one check for each topic that could be read from the node."""
     return [
         *or_else_ok("node", _state(node), "swarmd reports no problems."),
+        *_check_log(node),
         *or_else_ok("clock", _clock(node), "A time service synchronizes the clock."),
         *or_else_ok("disk", _disks(node), "There is enough disk space for state, images and logs."),
         *or_else_ok("cgroups", _cgroups(node), "CPU, memory and PID limits are supported."),
@@ -173,6 +176,12 @@ def _state(node: NodeReadings) -> Iterator[Check]:
     for trouble in node.troubles:
         remedy = "For details, see journalctl -u swarmd, or /var/log/swarmd.log without systemd."
         yield Check("node", "failure", f"swarmd reports: {trouble.rstrip('.')}.", remedy)
+
+
+def _check_log(node: NodeReadings) -> Iterator[Check]:
+    if node.log_fault:
+        what = f"This manager does not count for the quorum: {node.log_fault.rstrip('.')}."
+        yield Check("quorum", "failure", what, "Run swarm system df on it, or repair its disk.")
 
 
 def _clock(node: NodeReadings) -> Iterator[Check]:

@@ -59,6 +59,7 @@ async def check_node(
     now: float,
     web_port: int = 0,
     disk: DiskStatus | None = None,
+    log_fault: str = "",
 ) -> list[Check]:
     """Check this node; it takes some seconds if a manager does not answer.
 
@@ -71,6 +72,7 @@ async def check_node(
         now: seconds since the epoch.
         web_port: this manager's open HTTPS port; 0 if there is none.
         disk: what is wrong with the disk of the state directory.
+        log_fault: why this manager cannot write its Raft log.
     """
     # Other managers forward requests to the API port, so a manager needs both ports.
     others = (peer.address for peer in info.swarm.remote_managers if peer.node_id != info.node_id)
@@ -95,6 +97,7 @@ async def check_node(
             strays=strays,
             state_dir=str(config.state_dir),
             state_disk=disk,
+            log_fault=log_fault,
             images_omitted=read.images_omitted if info.swarm.control_available else "",
         )
     )

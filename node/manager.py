@@ -532,6 +532,11 @@ class Manager:
             examine=self.dispatcher.examine,
             has_session=self.dispatcher.has_session,
             quorum=self.quorum()[:2],
+            reachable_voters={
+                NodeID(row.node_id)
+                for row in self.raft.status()
+                if row.is_voter and row.is_reachable
+            },
             clock=self._clock,
         )
 

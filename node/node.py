@@ -400,6 +400,7 @@ class SwarmNode:
             now=self._clock.wall(),
             web_port=self._parts.managing.web_port,
             disk=self._parts.disk.judge(),
+            log_fault="" if self._manager is None else self._manager.raft.disk_fault,
         )
 
     async def measure_disk(self) -> DiskUsage:

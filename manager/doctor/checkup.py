@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 import msgspec
 
@@ -42,6 +42,7 @@ async def check_cluster(
     has_session: Callable[[NodeID], bool],
     quorum: tuple[int, int],
     clock: Clock,
+    reachable_voters: Collection[NodeID] = (),
 ) -> list[Check]:
     """Check a cluster and its nodes; what several nodes have in common is returned once.
 
@@ -52,6 +53,7 @@ async def check_cluster(
         has_session: tells whether a node is connected.
         quorum: how many managers with a vote are reachable, and how many there are.
         clock: the leader's, to which the nodes' clocks are compared.
+        reachable_voters: the managers that `quorum` counts as reachable.
 
     Raises:
         NotLeaderError: another manager leads.
@@ -82,8 +84,13 @@ async def check_cluster(
         for one in diagnosis.findings
         if one.kind != "clock" and not (one.kind == "node" and away.issuperset(one.nodes))
     )
+    # A node has a check of the quorum only if it cannot write its log.
+    unwritable = sum(
+        node.id in reachable_voters and any(check.topic == "quorum" for check in checks)
+        for node, checks in zip(nodes, answers, strict=True)
+    )
     return [
-        *cluster.quorum_checks(*quorum),
+        *cluster.quorum_checks(*quorum, unwritable),
         *cluster.version_checks(view, has_session),
         *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),

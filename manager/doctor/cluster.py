@@ -30,12 +30,16 @@ def names_of(nodes: Iterable[Node]) -> tuple[str, ...]:
     return tuple(sorted(node.name or node.id for node in nodes))
 
 
-def quorum_checks(reachable: int, total: int) -> Iterator[Check]:
-    """Say how many more of the managers with a vote may fail."""
-    margin = reachable - (total // 2 + 1)
+def quorum_checks(reachable: int, total: int, unwritable: int = 0) -> Iterator[Check]:
+    """Say how many more voters may fail; `unwritable` of the reachable ones store no changes."""
+    margin = reachable - unwritable - (total // 2 + 1)
     what = f"{reachable} of {total} managers are reachable"
     left = f"{margin} more may fail" if margin > 0 else "the next failure loses the quorum"
-    if reachable < total:
+    if unwritable:
+        what = f"{what}, but {unwritable} cannot store changes; {left}."
+        remedy = "Free or repair their disks, or demote them and promote other nodes."
+        yield Check("quorum", "warning" if margin > 0 else "failure", what, remedy)
+    elif reachable < total:
         remedy = (
             "Restore the unreachable managers, or demote them and promote other nodes (swarm node "
             "ls)."

@@ -111,8 +111,9 @@ async def measure_rules(folder):
     from manager.controllers.table import ALERTS, LOCAL_ALERTS
 
     # The store cannot be written, so an alert would end the benchmark.
-    store = SimpleNamespace(view=lambda: view, refusal=lambda: None)
-    host = SimpleNamespace(store=store, raft=SimpleNamespace(status=list), node_id="m1")
+    store = SimpleNamespace(view=lambda: view)
+    raft = SimpleNamespace(status=list, applied_index=1, last_index=1, disk_fault="")
+    host = SimpleNamespace(store=store, raft=raft, node_id="m1", leader_node_id=lambda: "m1")
     host.is_majority_lost, host.local_alerts = False, {}
     services = SimpleNamespace(config=SimpleNamespace(state_dir=folder))
     context = Context(host, services, SystemClock())

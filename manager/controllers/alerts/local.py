@@ -17,11 +17,11 @@ import msgspec
 import structlog
 
 from disk.replace import replace_file
-from manager.alerts.rules.local import Standing, find_local_problems
+from manager.alerts.rules.local import Progress, Standing, find_local_problems
 from manager.alerts.tracker import Moment, Tracker, find_forgotten
 from manager.controllers.alerts.observer import Observer
 from manager.controllers.context import Context
-from proto.errors import ResourceExhaustedError, reason_of
+from proto.errors import reason_of
 from proto.objects import Alert, AlertChannel, AlertSilence
 
 if TYPE_CHECKING:
@@ -74,6 +74,7 @@ class _LocalAlerter:
         self._saving = asyncio.Lock()
         self._lost_at = self._full_at = -math.inf
         self._disk_error = ""
+        self._progress = Progress(context.clock.monotonic())
 
     async def run(self) -> None:
         saved = await asyncio.to_thread(_read_alerts, self._path, self._node_id)
@@ -86,20 +87,26 @@ class _LocalAlerter:
                 self._get_deliverer().start_due(view, list(self._alerts.values()))
 
     def _observe_standing(self) -> Standing:
-        now = self._clock.monotonic()
-        if self._manager.is_majority_lost:
+        now, raft = self._clock.monotonic(), self._manager.raft
+        leader = self._manager.leader_node_id()
+        is_leader = leader == self._node_id
+        is_stalled = self._progress.observe(
+            now,
+            has_leader=bool(leader),
+            applied=raft.applied_index,
+            proposed=raft.last_index if is_leader else 0,
+        )
+        if is_stalled or self._manager.is_majority_lost:
             self._lost_at = now
-        if isinstance(error := self._manager.store.refusal(), ResourceExhaustedError):
-            self._full_at, self._disk_error = now, error.message
+        if raft.disk_fault:
+            self._full_at, self._disk_error = now, raft.disk_fault
         # While no leader is known, as after a restart, a lost quorum has not come back.
         is_raised = any(
             row.subject == "quorum" and not row.resolved_at for row in self._alerts.values()
         )
-        is_lost = now - self._lost_at < LAPSE_SECONDS or (
-            is_raised and not self._manager.leader_node_id()
-        )
+        is_lost = now - self._lost_at < LAPSE_SECONDS or (is_raised and not leader)
         is_full = now - self._full_at < LAPSE_SECONDS
-        return Standing(self._node_id, is_lost, self._disk_error if is_full else "")
+        return Standing(self._node_id, is_lost, self._disk_error if is_full else "", is_leader)
 
     async def _judge(self) -> None:
         view, standing = self._manager.store.view(), self._observe_standing()

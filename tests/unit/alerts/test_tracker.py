@@ -7,7 +7,7 @@ import pytest
 from manager.alerts import tracker
 from manager.alerts.conditions import Condition
 from manager.alerts.metrics import build_alert_family
-from manager.alerts.rules.local import Standing, find_local_problems
+from manager.alerts.rules.local import Progress, Standing, find_local_problems
 from manager.alerts.silences import add_silence, remove_silence
 from manager.store import Transaction
 from proto.errors import InvalidError, NotFoundError
@@ -132,3 +132,36 @@ def test_one_of_the_remaining_managers_reports_a_lost_quorum(story):
     assert unknown.hold_seconds == 30
     story.change(Node, "m3", absence=Absence(departure=Departure.SHUTDOWN))
     assert judge("m1") == (False, 600)
+
+
+def test_managers_that_respond_but_cannot_write_are_no_quorum(story):
+    """A leader that commits nothing sends it, since its followers notice nothing."""
+    facts = story.facts._replace(unreachable=frozenset({"m2"}))
+    (lost,) = find_local_problems(story.view, facts, Standing("m3", True, is_leader=True))
+    assert not lost.is_muted
+    assert "cannot reach m2, and too few of the managers that respond can store" in lost.summary
+    (full,) = find_local_problems(story.view, story.facts, Standing("m3", disk_error="full"))
+    assert (full.rule, "does not count for the quorum" in full.affects) == (
+        "state-not-stored",
+        True,
+    )
+    alone = story.facts._replace(voters=frozenset({"m1"}))
+    (full,) = find_local_problems(story.view, alone, Standing("m1", True, "full"))
+    assert "nothing can be changed" in full.affects
+
+
+@pytest.mark.parametrize(
+    ("has_leader", "step", "backlog", "is_stalled"),
+    [(False, 0, 0, True), (True, 0, 1, True), (True, 0, 0, False), (True, 1, 5, False)],
+)
+def test_log_is_stalled_without_a_leader_or_a_commit(has_leader, step, backlog, is_stalled):
+    """One that is idle or busy is not."""
+    progress, found = Progress(0), []
+    for now in range(0, 10, 2):
+        applied = 7 + now * step
+        found.append(
+            progress.observe(
+                now, has_leader=has_leader, applied=applied, proposed=applied + backlog
+            )
+        )
+    assert found == [False, False] + [is_stalled] * 3

@@ -546,9 +546,10 @@ def test_every_read_is_known_as_the_clusters_or_the_nodes_own() -> None:
     assert served - own == middleware.CLUSTER_READS
 
 
-async def test_without_a_quorum_a_read_says_that_it_may_be_stale(served: Served) -> None:
-    """A header warns; `consistency=stale`, which asks for it, is not warned."""
-    served.backend.barrier_error = UnavailableError("no quorum of managers is responding")
+@pytest.mark.parametrize("error", [UnavailableError, ResourceExhaustedError])
+async def test_without_a_quorum_a_read_says_that_it_may_be_stale(served: Served, error) -> None:
+    """A header warns, also with a full disk; `consistency=stale` is not warned."""
+    served.backend.barrier_error = error("reads cannot be served")
 
     warned = await served.ask("GET", "/services")
     stale = await served.ask("GET", "/services?consistency=stale")
