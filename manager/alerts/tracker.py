@@ -22,9 +22,10 @@ from proto.objects.alerts import CRITICAL
 from proto.text import printable
 
 CLEAR_SECONDS = 15.0
-"""How long a condition must be gone before its alert is resolved."""
+"""How long a condition must be gone before its alert is resolved, or milder before it follows."""
 FLAPPING_CLEAR_SECONDS = 600.0
-"""The same for an alert that was resolved `FLAPS_MIN` times in the `FLAP_SECONDS` before it."""
+"""The same for an alert that was resolved `FLAPS_MIN` times in the `FLAP_SECONDS` before it, and
+for the severity of one that has got worse that often."""
 FLAPS_MIN = 2
 FLAP_SECONDS = 900.0
 ACTIVE_MAX = 2_000
@@ -57,6 +58,7 @@ class Tracker:
         self._rng = rng
         self._waits: dict[tuple[str, Cover], _Wait] = {}
         self._gone_since: dict[str, Moment] = {}
+        self._milder_since: dict[str, Moment] = {}
 
     def decide(
         self,
@@ -69,6 +71,7 @@ class Tracker:
         active = {row.key: row for row in alerts if not row.resolved_at}
         holding = {condition.key: condition for condition in conditions}
         waits, self._waits = self._waits, {}
+        milder, self._milder_since = self._milder_since, {}
         changed, room = [], ACTIVE_MAX - len(active)
         for key, condition in sorted(holding.items()):
             wait = waits.get((key, condition.cover), _Wait(now, 0.0))
@@ -76,7 +79,12 @@ class Tracker:
             self._waits[key, condition.cover] = wait
             is_due = _is_due(condition, wait, now)
             if (alert := active.get(key)) is not None:
-                if (updated := _update_alert(alert, condition, is_due=is_due)) != alert:
+                updated = _update_alert(alert, condition, is_due=is_due)
+                if updated.severity == CRITICAL and condition.severity != CRITICAL:
+                    since = self._milder_since[key] = milder.get(key, now)
+                    if _has_cleared(since, now, flaps=alert.revision - 1):
+                        updated = replace(updated, severity=condition.severity)
+                if updated != alert:
                     changed.append(updated)
             elif is_due and room > 0:
                 room -= 1
@@ -86,8 +94,7 @@ class Tracker:
         flaps = _count_flaps(alerts, gone)
         for row in gone:
             since = self._gone_since[row.key]
-            seconds = FLAPPING_CLEAR_SECONDS if flaps[row.key] >= FLAPS_MIN else CLEAR_SECONDS
-            if now.monotonic - since.monotonic >= seconds:
+            if _has_cleared(since, now, flaps=flaps[row.key]):
                 is_muted = row.is_muted or bool(find_silence_end(silences, row, since.wall))
                 changed.append(replace(row, resolved_at=since.wall, is_muted=is_muted))
         return changed
@@ -112,6 +119,11 @@ def _is_due(condition: Condition, wait: _Wait, now: Moment) -> bool:
     return now.wall >= condition.due_at and now.monotonic - wait.start.monotonic >= wait.seconds
 
 
+def _has_cleared(since: Moment, now: Moment, *, flaps: int) -> bool:
+    seconds = FLAPPING_CLEAR_SECONDS if flaps >= FLAPS_MIN else CLEAR_SECONDS
+    return now.monotonic - since.monotonic >= seconds
+
+
 def _copy_texts(alert: Alert, condition: Condition) -> Alert:
     return replace(
         alert,
@@ -125,7 +137,7 @@ def _copy_texts(alert: Alert, condition: Condition) -> Alert:
 
 
 def _update_alert(alert: Alert, condition: Condition, *, is_due: bool) -> Alert:
-    """Follow a condition. The severity never falls, so that its rise is told only once."""
+    """Follow a condition, except for a fall of its severity. Each rise is told."""
     alert = _copy_texts(alert, condition)
     if not is_due:
         return alert

@@ -214,13 +214,14 @@ def test_quorum_is_its_own_alert_only_if_no_node_is_down(story):
 
 
 def test_disk_is_told_again_only_when_it_is_full(story):
-    """It stays one alert."""
+    """It stays one alert. After the second time, it takes ten minutes to be a warning again."""
     description, got = story.view.nodes.get("w1").description, []
-    for state in (DiskState.FILLING, DiskState.LOW, DiskState.FULL, DiskState.LOW, DiskState.FULL):
+    for state in (DiskState.FILLING, *(DiskState.LOW, DiskState.FULL) * 3):
         disk = DiskStatus(state=state, seconds_until_full=7200, largest="log of web.1 (3GiB)")
         story.change(Node, "w1", description=replace(description, disk=disk))
-        got.append(len(story.wait(60)))
-    assert got == [1, 0, 1, 0, 0]
+        got.append((len(story.wait(60)), story.alerts[0].severity))
+    assert [count for count, _ in got] == [1, 0, 1, 0, 1, 0, 0]
+    assert "".join(severity[0] for _, severity in got) == "wwcwccc"
     assert [alert.affects for alert in story.alerts] == [
         "Builds and uploads fail there. Largest items: log of web.1 (3GiB)."
     ]
