@@ -85,7 +85,8 @@ def _is_suspect(task: Task, absent: Mapping[NodeID, Node]) -> bool:
     if task.node_id in absent or status.state in FAILED_STATES:
         return True
     if task.desired_state > TaskState.RUNNING:
-        return False
+        was_restarted = task.attempts is not None and task.attempts.restarts > 0
+        return was_restarted and status.state is TaskState.COMPLETE
     has_failed_before = task.attempts is not None and task.attempts.failures > 0
     return (
         status.state is not TaskState.RUNNING

@@ -9,15 +9,16 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from manager.access.places import collection_of_service
-from manager.alerts.conditions import Condition, Cover, choose_hold
+from manager.alerts.conditions import HOLD_SECONDS, Condition, Cover, choose_hold
 from manager.alerts.health import FAILED_STATES, Health, is_away, is_in_maintenance
 from manager.alerts.situation import Situation
 from manager.orchestrator.plan import is_wanted
+from manager.orchestrator.runs import windows_of
 from proto.checks import some_of
 from proto.names import NAMESPACE_LABEL
-from proto.objects import Node, Service, Task
+from proto.objects import NANOSECONDS, Node, RunOutcome, Service, Task, UpdateState, is_job
 from proto.objects.alerts import CRITICAL, WARNING
-from proto.restarts import STABLE_SECONDS
+from proto.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
 from proto.states import MEMORY_LIMIT_REACHED, TaskState
 from proto.updates import UPDATE_FAILED, UPDATE_HELD_TOO_LONG
 
@@ -28,13 +29,18 @@ SLOW_FAILURES_MIN = 3
 RECENT_SECONDS = 900.0
 """Also how long a task that was killed for memory is an alert."""
 ROLLBACK_SECONDS = 86_400.0
-"""How long a rollback is an alert, unless the service is deployed again."""
+"""How long a rollback or a failed job without a schedule is an alert, unless it is deployed."""
 AFTERMATH_SECONDS = 120.0
 """For how long an event, such as a rollback, explains what else is wrong with its service."""
 PENDING_SECONDS = 45.0
 
 # These must not depend on whether a task happens to run, since a rise is another message.
-_SEVERITIES = {"crash-loop": CRITICAL, "out-of-memory": CRITICAL, "update-rolled-back": WARNING}
+_SEVERITIES = {
+    "crash-loop": CRITICAL,
+    "out-of-memory": CRITICAL,
+    "update-rolled-back": WARNING,
+    "job-failed": WARNING,
+}
 _REPORT_SECONDS = 5.0
 _NO_NODE = "no suitable node"
 _PAUSED_BY_FAILURE = (*UPDATE_FAILED, UPDATE_HELD_TOO_LONG)
@@ -46,6 +52,7 @@ class _Problem(NamedTuple):
     Attributes:
         happened_at: when it happened, if it is an event and not a state.
         causes: the absent nodes to which it is due.
+        affects: replaces the description of the service's tasks.
     """
 
     rule: str
@@ -54,10 +61,11 @@ class _Problem(NamedTuple):
     happened_at: float = 0.0
     hold_seconds: float = 0.0
     causes: Sequence[Node] = ()
+    affects: str = ""
 
 
 def find_service_problems(situation: Situation) -> Iterator[Condition]:
-    """Yield failed updates, tasks that crash or wait, and routes without a healthy task."""
+    """Yield failed updates and jobs, tasks that crash or wait, and routes without a task."""
     unhealthy = {health.service.id: health for health in situation.unhealthy}
     stack_causes: dict[str, list[Node]] = {}
     for row in unhealthy.values():
@@ -66,10 +74,13 @@ def find_service_problems(situation: Situation) -> Iterator[Condition]:
     stack_causes.pop("", None)
     for service in situation.view.services:
         health = unhealthy.get(service.id)
-        update = _find_failed_update(service, situation.now)
-        if health is None and update is None:
+        if is_job(service.spec.mode):
+            failure = _find_failed_job(service, health, situation.now)
+        else:
+            failure = _find_failed_update(service, situation.now)
+        if health is None and failure is None:
             continue
-        found = [update]
+        found = [failure]
         if health is not None:
             found += [
                 _find_memory_kill(health, situation.now),
@@ -100,7 +111,7 @@ def _build_conditions(
             collection=collection_of_service(service),
             severity=_SEVERITIES.get(problem.rule, severity),
             summary=problem.summary,
-            affects=_describe_effects(health),
+            affects=problem.affects or _describe_effects(health),
             advice=problem.advice,
             since=problem.happened_at,
             hold_seconds=choose_hold(is_planned=is_planned, seconds=problem.hold_seconds),
@@ -149,12 +160,47 @@ def _find_failed_update(service: Service, now: float) -> _Problem | None:
     advice = f"Run swarm service ps {name} and swarm service logs {name}, and deploy a fix."
     if status.state.is_paused and status.message.startswith(_PAUSED_BY_FAILURE):
         summary = f"Service {name}: {status.message}"
-        return _Problem("update-paused", summary, f"{advice} Or run swarm service rollback {name}.")
+        if status.state is UpdateState.PAUSED:
+            advice += f" Or run swarm service rollback {name}."
+        return _Problem("update-paused", summary, advice)
     if status.rollback_cause and now - (since := status.started_at or 0.0) < ROLLBACK_SECONDS:
         return _Problem(
             "update-rolled-back", f"Service {name}: {status.rollback_cause}", advice, since
         )
     return None
+
+
+def _find_failed_job(service: Service, health: Health | None, now: float) -> _Problem | None:
+    name, failed = service.spec.name, [] if health is None else health.failed
+    if service.job_schedule is not None:
+        outcomes = (RunOutcome.COMPLETE, RunOutcome.FAILED)
+        runs = [run for run in service.job_schedule.runs if run.outcome in outcomes]
+        if not runs or runs[-1].outcome is RunOutcome.COMPLETE:
+            return None
+        reason, affects = runs[-1].reason, "Its work is not done until a run completes."
+    else:
+        policy, windows = policy_of_job(service.spec.task.restart), windows_of(service)
+        failed = [
+            task
+            for *_, task in (() if health is None else health.slots.values())
+            if task.status.state in FAILED_STATES
+            and any(window.has_task(task) for window in windows)
+            and not is_replaced(task, policy)
+            and now - task.status.timestamp < ROLLBACK_SECONDS
+        ]
+        if not failed:
+            return None
+        reason, affects = "", "Its work is not done, and it is not tried again."
+    if failed and not reason:
+        reason = max(failed, key=lambda task: task.status.timestamp).status.err
+    return _Problem(
+        "job-failed",
+        f"Job {name} has failed" + f": {reason}" * bool(reason),
+        f"Run swarm service ps {name} and swarm service logs {name}. To run it again, run swarm "
+        f"service update --force {name}.",
+        hold_seconds=HOLD_SECONDS,
+        affects=affects,
+    )
 
 
 def _find_memory_kill(health: Health, now: float) -> _Problem | None:
@@ -181,6 +227,9 @@ def _find_crash_loop(health: Health, causes: Sequence[Node], now: float) -> _Pro
         if (is_lacking or is_wanted(tasks[-1])) and _is_looping(tasks, now):
             summary = f"Service {name} keeps failing{reason}"
             return _Problem("crash-loop", summary, advice, causes=causes)
+        if _keeps_exiting(health.service, tasks, now):
+            advice += " If it is meant to end, use --restart-condition on-failure, or a job."
+            return _Problem("crash-loop", f"Service {name} keeps exiting", advice, causes=causes)
         if is_lacking and not is_wanted(tasks[-1]) and tasks[-1] in failed:
             summary = f"A task of service {name} has failed and was not replaced{reason}"
             hold = choose_hold(is_planned=health.is_updating)
@@ -203,6 +252,30 @@ def _is_looping(tasks: Sequence[Task], now: float) -> bool:
     )
     is_quick = _count_failures(newest) >= QUICK_FAILURES_MIN and not _is_stable(newest, now)
     return is_quick or slow >= SLOW_FAILURES_MIN
+
+
+def _keeps_exiting(service: Service, tasks: Sequence[Task], now: float) -> bool:
+    """Tell whether a slot's tasks end soon after their start, some with the exit code 0.
+
+    With a long restart delay, that is how users run a command periodically.
+    """
+    newest, delay_seconds = tasks[-1], service.spec.task.restart.delay_ns / NANOSECONDS
+    if is_job(service.spec.mode) or delay_seconds >= STABLE_SECONDS or not is_wanted(newest):
+        return False
+    earlier = tasks[:-1][-QUICK_FAILURES_MIN:]
+    return (
+        newest.attempts is not None
+        and newest.attempts.restarts >= QUICK_FAILURES_MIN
+        and not _is_stable(newest, now)
+        and all(map(_has_ended_early, earlier))
+        and any(task.status.state is TaskState.COMPLETE for task in earlier)
+    )
+
+
+def _has_ended_early(task: Task) -> bool:
+    status = task.status
+    seconds = status.timestamp - (status.running_at or status.timestamp)
+    return is_ended_by_itself(task) and seconds < STABLE_SECONDS
 
 
 def _find_pending_task(health: Health) -> _Problem | None:

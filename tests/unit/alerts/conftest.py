@@ -106,7 +106,7 @@ class Story:
                 slot=slot,
                 node_id=node,
                 home=home,
-                attempts=Attempts(number=number, failures=failures),
+                attempts=Attempts(number=number, restarts=number, failures=failures),
                 status=TaskStatus(state=state, timestamp=self.now, running_at=running_at, **status),
             )
         )

@@ -12,12 +12,18 @@ from proto.objects import (
     Departure,
     DiskState,
     DiskStatus,
+    JobRun,
+    JobSchedule,
     ManagedCertificate,
     Node,
     NodeAvailability,
     NodeSpec,
     NodeState,
     PrivateCA,
+    ReplicatedJobMode,
+    RestartCondition,
+    RestartPolicy,
+    RunOutcome,
     Service,
     UpdateState,
     UpdateStatus,
@@ -169,6 +175,67 @@ def test_failed_task_that_is_not_replaced_is_told_and_a_completed_one_is_not(sto
         story.report(name, state=state)
         story.put(replace(story.newest(name), desired_state=TaskState.SHUTDOWN))
     assert story.wait(900) == ["firing crash-loop service/worker"]
+
+
+def respecify(story, name, restart, **fields):
+    """Change a service's restart policy, and other fields of its spec."""
+    spec = story.view.services.get(name).spec
+    spec = replace(spec, labels={}, task=replace(spec.task, restart=restart), **fields)
+    story.change(Service, name, spec=spec)
+
+
+@pytest.mark.parametrize(
+    ("delay", "life", "is_told"), [(5, 5, True), (60, 5, False), (5, 90, False)]
+)
+def test_service_that_keeps_exiting_with_0(story, delay, life, is_told):
+    """One that works for a while, or pauses for long, is meant to."""
+    story.deploy("web")
+    respecify(story, "web", RestartPolicy(delay_ns=delay * 10**9))
+    for _ in range(10):
+        story.wait(life)
+        story.report("web", state=TaskState.COMPLETE)
+        story.follow("web", TaskState.RUNNING, "w1")
+    story.wait(120)
+    expected = [f"{s} crash-loop service/web" for s in ("firing", "resolved") if is_told]
+    assert story.got["ops"] == expected
+
+
+@pytest.mark.parametrize("condition", RestartCondition)
+def test_job_that_fails_for_good_is_told_until_it_runs_again(story, condition):
+    """One that is tried again has not failed yet."""
+    story.deploy("migrate")
+    mode = ReplicatedJobMode(max_concurrent=1, total_completions=1)
+    respecify(story, "migrate", RestartPolicy(condition=condition), mode=mode)
+    story.report("migrate", state=TaskState.FAILED, err="task: non-zero exit (3)")
+    story.wait(900)
+    story.change(Service, "migrate", spec_version=2)
+    story.wait(30)
+    expected = [f"{status} job-failed service/migrate" for status in ("firing", "resolved")]
+    assert story.got["ops"] == (expected if condition is RestartCondition.NONE else [])
+    assert {alert.summary for alert in story.alerts} <= {
+        "Job migrate has failed: task: non-zero exit (3)"
+    }
+
+
+def test_scheduled_job_is_one_alert_until_a_run_completes(story):
+    """Runs that fail again, are left out or go on change nothing."""
+    story.deploy("report", replicas=0)
+    respecify(story, "report", RestartPolicy(), mode=ReplicatedJobMode())
+    runs, got = (), []
+    for outcome in ("complete", "failed", "left out", "failed", "running", "complete"):
+        runs += (JobRun(outcome=RunOutcome(outcome)),)
+        story.change(Service, "report", job_schedule=JobSchedule(runs=runs))
+        got.append([text.split()[0] for text in story.wait(60)])
+    assert got == [[], ["firing"], [], [], [], ["resolved"]]
+
+
+def test_paused_rollback_advises_no_rollback(story):
+    """That would deploy the version that has failed first."""
+    story.deploy("web")
+    status = UpdateStatus(state=UpdateState.ROLLBACK_PAUSED, message="rollback paused due to x")
+    story.change(Service, "web", update_status=status)
+    assert story.wait(5) == ["firing update-paused service/web"]
+    assert "rollback" not in story.alerts[0].advice
 
 
 def test_memory_kill_covers_the_loop_that_it_causes(story):
