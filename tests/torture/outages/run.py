@@ -13,14 +13,18 @@ import random
 import sys
 import time
 from collections import Counter
+from functools import partial
 
 from lab.image import WEB_IMAGE
 from tests.alertreceiver import MAIL_URL, URL
 from tests.integration.alerts.conftest import add_channel, run_cluster
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.integration.cluster.test_full_disk import FILL
+from tests.smalldisks import shrink_disk
 
 OUTAGE_SECONDS = 70
 MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1", "w2")
+FULL = "m3"
 
 
 class Site:
@@ -128,6 +132,38 @@ def run_faults(site):
     return results
 
 
+def run_full_follower(site):
+    """Fill a follower's disk, and then cut the power of the other follower, or of the leader."""
+    cluster, results = site.cluster, {}
+
+    def act(*, kills_leader):
+        while (leader := eventually(site.find_leader)) == FULL:
+            site.lab.kill_daemon(FULL, "TERM")
+            site.start(FULL)
+        host, seen = cluster.host(FULL), len(site.receiver.events())
+        host.exec("sh", "-c", FILL, "sh", str(host.state))
+        for i in range(20):  # More than the log's last block takes.
+            site.swarm(f"node update --label-add padding={i}{'x' * 500} w2")
+        eventually(lambda: len(site.receiver.events()) >= seen + 2, within=120)
+        assert "1 cannot store changes" in cluster.swarm(leader, "doctor", check=False).stdout
+        assert "disk is full or failing" in cluster.swarm(FULL, "service", "ls").stderr
+        killed = leader if kills_leader else next(n for n in MANAGERS if n not in {leader, FULL})
+        site.lab.kill(killed)
+        time.sleep(OUTAGE_SECONDS)
+        site.start(killed)
+        host.exec("sh", "-c", 'rm "$1"/filler*', "sh", str(host.state))
+
+    shrink_disk(cluster, FULL, 256 << 20)
+    site.unlock(FULL)
+    site.settle()
+    due = ("disk", f"node/{FULL}"), ("state-not-stored", f"node/{FULL}"), ("quorum-lost", "quorum")
+    for role in ("follower", "leader"):
+        name = f"full follower and power of the {role}"
+        results[name] = site.check(partial(act, kills_leader=role == "leader"), *due)
+        print(name, results[name], file=sys.stderr)
+    return results
+
+
 def run_planned_work(site, rng, minutes):
     """Do planned work, with absences that are longer than the outages; return the steps' counts."""
     lab, steps = site.lab, Counter()
@@ -175,6 +211,7 @@ def main():
         wrong["planned work"] = site.check(
             lambda: steps.update(run_planned_work(site, rng, options.planned_minutes))
         )
+        wrong |= run_full_follower(site)  # Last, since the small disk would not survive a reboot.
     print(json.dumps({"wrong": wrong, "planned_steps": steps}))
     sys.exit(any(wrong.values()))
 

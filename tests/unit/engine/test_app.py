@@ -18,6 +18,7 @@ from proto.errors import (
     InvalidError,
     LockedError,
     NameConflictError,
+    ResourceExhaustedError,
     SequenceConflictError,
     UnavailableError,
 )

@@ -60,7 +60,7 @@ def test_one_fault_gives_one_finding(readings, topic, grade):
 
 
 def test_the_margin_of_the_quorum():
-    """It is a failure when a manager is missing and the next one would end the quorum."""
+    """It is a failure when a manager is missing or cannot write, and the next ends the quorum."""
     expected = {
         (1, 1): "advice",
         (2, 2): "warning",
@@ -68,6 +68,8 @@ def test_the_margin_of_the_quorum():
         (2, 3): "failure",
         (4, 4): "advice",
         (4, 5): "warning",
+        (3, 3, 1): "failure",
+        (5, 5, 1): "warning",
     }
     assert {counts: next(quorum_checks(*counts)).grade for counts in expected} == expected
 
