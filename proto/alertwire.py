@@ -5,10 +5,22 @@ from __future__ import annotations
 import msgspec
 from typing_extensions import override
 
+from proto.errors import InvalidError
+from proto.names import NAME_LENGTH_MAX, is_name
+
 ALERTS_PATH = "/alerts/v1/alerts"
 CHANNELS_PATH = "/alerts/v1/channels"
 SILENCES_PATH = "/alerts/v1/silences"
 SETTINGS_PATH = "/alerts/v1/settings"
+
+
+def check_channel_name(name: str) -> None:
+    """Reject an invalid name without quoting it, since it may be the channel's secret URL."""
+    if not is_name(name):
+        raise InvalidError(
+            "invalid channel name: a channel is named by a word such as ops, not by its URL; use "
+            f"up to {NAME_LENGTH_MAX} letters, digits, - and _, with a letter or digit at both ends"
+        )
 
 
 class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -39,8 +51,8 @@ class ChannelSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     @override
     def __repr__(self) -> str:
-        """Hide the URL."""
-        return f"ChannelSpec(name={self.name!r})"
+        """Hide the URL, also if it was given as the name."""
+        return "ChannelSpec()"
 
 
 class CreatedChannel(_Wire, frozen=True, kw_only=True):

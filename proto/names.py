@@ -30,6 +30,11 @@ SECRETS_DIRECTORY = "/run/secrets"
 _VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 
 
+def is_name(text: str) -> bool:
+    """Tell whether `check_name` accepts a text."""
+    return len(text) <= NAME_LENGTH_MAX and _NAME.fullmatch(text) is not None
+
+
 def check_name(noun: str, name: str) -> None:
     """Refuse an object's name that cannot be a part of a DNS name.
 

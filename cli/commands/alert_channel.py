@@ -13,7 +13,7 @@ from cli.program import Console, Spec
 from cli.signin.prompts import ask, secrets_from_stdin
 from cli.transport import quoted
 from cli.views import Listing, Row
-from proto.alertwire import CHANNELS_PATH, SETTINGS_PATH
+from proto.alertwire import CHANNELS_PATH, SETTINGS_PATH, check_channel_name
 
 _COLUMNS = ("Name", "Kind", "Collection", "Author", "Pending", "LastSent", "LastError")
 _CHANNELS = Listing(
@@ -23,9 +23,9 @@ _URL_STDIN = Flag("url-stdin", "", "Read the URL from STDIN")
 
 
 def _refuse_urls(names: list[str]) -> None:
-    """Keep a URL that was typed in place of a name out of errors and the audit log."""
-    if any("://" in name for name in names):
-        raise CommandError("a channel is named by a word such as ops, not by its URL")
+    """Keep a URL that was typed in place of a name out of requests and errors."""
+    for name in names:
+        check_channel_name(name)
 
 
 def _add(console: Console, flags: Flags, arguments: list[str]) -> None:

@@ -15,7 +15,14 @@ from manager.control.registry.targets import parse_url
 from manager.controllers.alerts.sending import check_url, send_notices
 from manager.controllers.webhook import call_url
 from manager.store import Transaction
-from proto.alertwire import ChannelSpec, CreatedChannel, SettingsChange, WireChannel, WireSettings
+from proto.alertwire import (
+    ChannelSpec,
+    CreatedChannel,
+    SettingsChange,
+    WireChannel,
+    WireSettings,
+    check_channel_name,
+)
 from proto.errors import NotFoundError, ProviderError, UnavailableError
 from proto.ids import new_id
 from proto.objects import Alert, AlertChannel, AlertSilence
@@ -47,6 +54,7 @@ async def list_channels(request: web.Request) -> web.StreamResponse:
 async def create(request: web.Request) -> web.StreamResponse:
     """Add a channel; a webhook gets a key for its signatures."""
     spec, rng = await body_decoder(ChannelSpec)(request), request.app[RNG]
+    check_channel_name(spec.name)
     channel = AlertChannel(
         id=attempt_of(request).object_id or new_id(rng),
         name=spec.name,

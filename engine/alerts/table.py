@@ -26,6 +26,7 @@ from proto.alertwire import (
     WireSilence,
 )
 from proto.late import LateName, call_late
+from proto.names import is_name
 
 if TYPE_CHECKING:
     import engine.alerts.alerts
@@ -41,8 +42,17 @@ def _describe_silence(_request: web.Request, spec: SilenceSpec) -> Mapping[str, 
     return {"object": spec.object, "seconds": f"{spec.seconds:g}"}
 
 
+def _hide_invalid(name: str) -> str:
+    """Keep a URL that was given as a name out of the audit log."""
+    return name if is_name(name) else ""
+
+
+def _name_new_channel(_request: web.Request, spec: ChannelSpec | None) -> str:
+    return "" if spec is None else _hide_invalid(spec.name)
+
+
 def _describe_channel(request: web.Request, _body: object) -> Mapping[str, str]:
-    return {"channel": request.match_info["name"]}
+    return {"channel": _hide_invalid(request.match_info["name"])}
 
 
 ROUTES = (
@@ -87,7 +97,7 @@ ROUTES = (
     ),
     Route(
         *("POST", CHANNELS_PATH, call_late(engine.alerts.channels.create)),
-        *("channel.create", created("channel")),
+        *("channel.create", created("channel", _name_new_channel)),
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(body_decoder(ChannelSpec), _BODY_BYTES_MAX),

@@ -77,7 +77,8 @@ class Trail:
         if route.audited_query or route.audit_details:
             query = request.query
             details = {name: query[name] for name in route.audited_query if flag_in(query, name)}
-            if route.audit_details is not None and body is not None:
+            is_valid = body is not None or route.body.decode is None
+            if route.audit_details is not None and is_valid:
                 # A node without the state to compare with records less; the handler has the error.
                 with contextlib.suppress(SwarmError):
                     details.update(route.audit_details(request, body))

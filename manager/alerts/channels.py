@@ -10,9 +10,8 @@ from manager.control.access.lookup import refuse_full
 from manager.control.admission import note_use
 from manager.control.registry.targets import TARGETS_MAX, parse_url
 from manager.store import Transaction, View
-from proto.alertwire import SettingsChange
+from proto.alertwire import SettingsChange, check_channel_name
 from proto.errors import InvalidError, NotFoundError
-from proto.names import check_name
 from proto.objects import AlertChannel, AlertSettings
 from proto.objects.alerts import ALERT_SETTINGS_ID
 from proto.text import quoted
@@ -36,7 +35,7 @@ def check_target(view: View, channel: AlertChannel) -> None:
 
 def check_channel(view: View, channel: AlertChannel) -> None:
     """Reject a channel that cannot be added."""
-    check_name("channel", channel.name)
+    check_channel_name(channel.name)
     classify_url(channel.url)
     check_target(view, channel)
     table = view.table(AlertChannel)
@@ -57,6 +56,7 @@ def add_channel(tx: Transaction, channel: AlertChannel) -> AlertChannel:
 
 def find_channel(view: View, reference: str, action: str) -> AlertChannel:
     """Return the channel with a name or ID, if the caller has an action on it."""
+    check_channel_name(reference)
     table, rights = view.table(AlertChannel), rights_in(view)
     row = table.get(reference) or next(iter(table.find("name", reference)), None)
     if row is None or not rights.knows("channel", row.collection):

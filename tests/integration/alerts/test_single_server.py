@@ -4,6 +4,7 @@ import hmac
 import io
 import json
 import tarfile
+from urllib.parse import quote
 
 import pytest
 
@@ -116,6 +117,13 @@ def test_team_gets_only_its_alerts_at_an_allowed_target(site):
     assert [row["Object"] for row in json.loads(ask("GET", "alerts?all=1")[1])] == ["service/cart"]
     assert [row["Name"] for row in json.loads(ask("GET", "channels")[1])] == ["shop"]
     assert ask("DELETE", "channels/ops")[0] == 404
+    for status, answer in (
+        ask("POST", "channels?collection=/Shared/shop", channel | {"Name": f"{URL}/sesame"}),
+        ask("DELETE", f"channels/{quote(f'{URL}/sesame', safe='')}"),
+    ):
+        assert (status, "sesame" in str(answer)) == (400, False)
+    audit = cluster.swarm("m1", "audit", "--format", "json").stdout
+    assert ("sesame" in audit, '"channel":"ops"' in audit) == (False, True)
     assert ask("POST", "silences", {"Object": "service/foreign", "Seconds": 60})[0] == 404
     assert ask("POST", "silences", {"Object": "quorum", "Seconds": 60})[0] == 403
     assert ask("POST", "silences", {"Object": "service/cart", "Seconds": 60})[0] == 200
