@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from typing import Any
 
+from cli.commands import common
 from cli.commands.access.common import DESCRIPTION, Objects, given, yes_no
+from cli.errors import DaemonError
 from cli.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.prompts import secrets_from_stdin
 from cli.views import Row
+from proto.alertwire import CHANNELS_PATH
 
 _ACCOUNT_MEMBERS = {
     "admin": "IsAdmin",
@@ -105,12 +109,44 @@ def _membership(objects: Objects, member: str) -> Spec:
     return Spec(run, (), f"{objects.operand} USER [USER...]", least=2, most=None)
 
 
+def _declare_removal(objects: Objects) -> Spec:
+    """Declare `rm` for accounts. Their channels stay, and may still lead to the person."""
+
+    def run(console: Console, _flags: Flags, arguments: list[str]) -> None:
+        channels = _list_channels(console)
+
+        def remove(reference: str) -> None:
+            address = objects.address(reference)
+            name = console.engine.get(address)["Name"] if channels else ""
+            console.engine.delete(address)
+            console.line(reference)
+            if left := " ".join(row["Name"] for row in channels if row["Author"] == name):
+                console.warn(
+                    f"warning: the channels that {name} has added still get alerts; to remove "
+                    f"them, run swarm alert channel rm {left}"
+                )
+
+        common.each(arguments, remove)
+
+    return objects.removal()._replace(run=run)
+
+
+def _list_channels(console: Console) -> list[Any]:
+    try:
+        return list(console.engine.get(CHANNELS_PATH))
+    except DaemonError as error:
+        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN}:
+            raise
+        return []  # An earlier version has none, and a narrowed token may not see them.
+
+
 USER_CREATE, USER_UPDATE = _writers(_USERS, _USER_FLAGS)
-USER_LIST, USER_INSPECT, USER_REMOVE = _USERS.listing(), _USERS.inspection(), _USERS.removal()
+USER_LIST, USER_INSPECT = _USERS.listing(), _USERS.inspection()
+USER_REMOVE = _declare_removal(_USERS)
 
 ACCOUNT_CREATE, ACCOUNT_UPDATE = _writers(_ACCOUNTS, _ACCOUNT_FLAGS)
 ACCOUNT_LIST, ACCOUNT_INSPECT = _ACCOUNTS.listing(), _ACCOUNTS.inspection()
-ACCOUNT_REMOVE = _ACCOUNTS.removal()
+ACCOUNT_REMOVE = _declare_removal(_ACCOUNTS)
 
 ORG_CREATE, ORG_UPDATE = _writers(_ORGS, (DESCRIPTION, _GROUP_ADD), _GROUP_RM)
 ORG_LIST, ORG_INSPECT, ORG_REMOVE = _ORGS.listing(), _ORGS.inspection(), _ORGS.removal()

@@ -1,4 +1,4 @@
-import { del, post } from "@/api/client";
+import { del, get, post } from "@/api/client";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
@@ -7,6 +7,7 @@ import { cli, flag } from "@/lib/command";
 import { changedValues, checked, ifGiven, setting, toggle } from "@/lib/edits";
 import { path } from "@/router/match";
 import { account as me } from "@/session/session";
+import { CHANNELS, type Channel } from "../../alerts/types";
 import { leaveTo } from "../../common";
 import { ACCESS, type AccountRow, readGrants } from "../data";
 import { DESCRIPTION_FIELD } from "../parts";
@@ -165,11 +166,14 @@ export function toggleDisabled(account: AccountRow): void {
 export const remove = reportFailure(async (account: AccountRow) => {
   const { Name, Groups } = account;
   const grants = (await readGrants()).filter(({ Subject }) => Subject === Name);
+  const channels = (await get<Channel[]>(CHANNELS)).filter(({ Author }) => Author === Name);
+  const names = channels.map((channel) => channel.Name).join(", ");
+  const left = names && ` The channels that it has added still get alerts: ${names}.`;
   openAction({
     title: `Remove ${Name}`,
     verb: "Remove",
     danger: true,
-    description: "The workloads of a removed account keep running.",
+    description: `The workloads of a removed account keep running.${left}`,
     affects: [
       ...ownAccess(account),
       `The account ${Name}, with its sessions, tokens and certificates`,
