@@ -24,6 +24,7 @@ _UNITS = {
 SECOND = _UNITS["s"]
 DURATION_MAX = 2**63 - 1
 _PART = re.compile(r"([0-9]*)(?:\.([0-9]*))?([^0-9.]*)")
+_DAYS = re.compile(r"(?<![0-9.])([0-9]{1,6}(?:\.[0-9]{1,9})?)([dw])")
 _DIGITS_MAX = 19
 """More digits than `DURATION_MAX` has are too many before the point, and no use behind it."""
 
@@ -59,6 +60,11 @@ def parse_duration(text: str) -> int:
     if total > DURATION_MAX:
         raise invalid
     return sign * total
+
+
+def expand_days(text: str) -> str:
+    """Write the days and weeks of a duration, which Go's form lacks, as hours."""
+    return _DAYS.sub(lambda part: f"{float(part[1]) * (24 if part[2] == 'd' else 168):f}h", text)
 
 
 def parse_positive_duration(text: str) -> int:

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from gotext.durations import format_duration, parse_duration
+from gotext.durations import expand_days, format_duration, parse_duration
 from gotext.units import parse_bytes
 from gotext.words import command_words
 from proto.address import PORT_MAX
@@ -30,7 +30,6 @@ Reader = Callable[[Any, "Spot"], Any]
 _TRUE = frozenset({"1", "true", "y", "yes", "on"})
 _FALSE = frozenset({"0", "false", "n", "no", "off"})
 _WHOLE = re.compile(r"[-+]?[0-9]{1,18}")
-_DAYS = re.compile(r"([0-9]{1,6}(?:\.[0-9]{1,9})?)([dw])")
 _OCTAL = re.compile(r"(?:0o)?([0-7]{1,11})")
 _MODES_WITHOUT_ZERO = frozenset({400, 440, 444, 500, 550, 555, 600, 640, 644, 660, 700, 750, 755})
 _MAP_NAME = re.compile(r"[a-zA-Z0-9._-]+")
@@ -201,9 +200,7 @@ def duration(value: Any, spot: Spot) -> str:
     """Read a duration in Go's notation, or with days and weeks; a duration of 0 is omitted."""
     if type(value) in {int, float}:
         raise spot.wrong(f"must be a duration with a unit, such as {value}s")
-    written = _DAYS.sub(
-        lambda part: f"{float(part[1]) * (24 if part[2] == 'd' else 168):f}h", text(value, spot)
-    )
+    written = expand_days(text(value, spot))
     try:
         nanoseconds = parse_duration(written)
     except InvalidError as error:
