@@ -32,17 +32,21 @@ def find_silence_end(silences: Iterable[AlertSilence], alert: Alert, now: float)
     return max((end for end in ends if end > now), default=0.0)
 
 
-def _find_subject(view: View, text: str) -> tuple[str, str]:
-    """Return the subject that a user means, as alerts spell it, and its collection."""
-    kind, _, name = text.partition("/")
+def _find_rows(view: View, kind: str, name: str) -> list[Node | Service]:
     rows: list[Node | Service | None] = []
     if kind == "node":
         rows = [*view.nodes.find("name", name), *view.nodes.find("hostname", name)]
         rows.append(view.nodes.get(name))
     elif kind == "service":
         rows = [*view.services.find("name", name), view.services.get(name)]
-    for row in rows:
-        if row is not None and view.shows(row) and (place := place_of(view, row)):
+    return [row for row in rows if row is not None]
+
+
+def _find_subject(view: View, text: str) -> tuple[str, str]:
+    """Return the subject that a user means, as alerts spell it, and its collection."""
+    kind, _, name = text.partition("/")
+    for row in _find_rows(view, kind, name):
+        if view.shows(row) and (place := place_of(view, row)):
             is_node = isinstance(row, Node)
             found = row.name if isinstance(row, Node) else row.spec.name
             return f"{kind}/{found}", ROOT if is_node else place[1]
@@ -90,3 +94,17 @@ def remove_silence(tx: Transaction, subject: str) -> None:
         raise NotFoundError("silence", subject, f"{quoted(subject)} is not silenced")
     for row in rows:
         tx.delete(AlertSilence, row.id)
+
+
+def find_orphans(view: View) -> list[AlertSilence]:
+    """Return the silences of removed nodes and services, once their alerts are resolved."""
+    orphans = [row for row in view.table(AlertSilence) if _is_removed(view, row.subject)]
+    if not orphans:
+        return []
+    active = {alert.subject for alert in view.table(Alert) if not alert.resolved_at}
+    return [row for row in orphans if row.subject not in active]
+
+
+def _is_removed(view: View, subject: str) -> bool:
+    kind, _, name = subject.partition("/")
+    return kind in {"node", "service"} and not _find_rows(view, kind, name)

@@ -18,6 +18,7 @@ import structlog
 
 from manager.alerts.conditions import Condition
 from manager.alerts.rules.table import RULES, SLOW_RULES, Rule, apply_rules
+from manager.alerts.silences import find_orphans
 from manager.alerts.situation import Facts, Situation
 from manager.alerts.tracker import Moment, Tracker, find_forgotten
 from manager.controllers.alerts.observer import Observer
@@ -126,6 +127,13 @@ class _Alerter:
                     log.info(event, rule=alert.rule, subject=alert.subject)
             forgotten = find_forgotten(self._store.view().table(Alert), now.wall)
             await self._store.batch(forgotten, lambda tx, alert: tx.delete(Alert, alert.id))
+        if find_orphans(self._store.view()):
+            await self._store.update(_remove_orphans)
+
+
+def _remove_orphans(tx: Transaction) -> None:
+    for silence in find_orphans(tx):
+        tx.delete(AlertSilence, silence.id)
 
 
 async def _apply_in_thread(rules: Sequence[Rule], situation: Situation) -> list[Condition]:

@@ -78,6 +78,8 @@ def test_channel_that_was_down_gets_both_ends_of_an_alert(site):
         cluster.swarm("m1", "service", "rm", "web", "quiet")
         eventually(lambda: not cluster.api("m1", "GET", "/alerts/v1/alerts"))
 
+    eventually(lambda: not cluster.api("m1", "GET", "/alerts/v1/silences"))
+
     def read_events():
         return [event for event in receiver.events("/late") if event[2] != "service/broken"]
 

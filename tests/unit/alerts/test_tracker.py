@@ -1,6 +1,7 @@
 """Damping, silences, changes of leader, channels that are down, and the limits."""
 
 import random
+from functools import partial
 
 import pytest
 
@@ -8,7 +9,7 @@ from manager.alerts import tracker
 from manager.alerts.conditions import Condition
 from manager.alerts.metrics import build_alert_family
 from manager.alerts.rules.local import Progress, Standing, find_local_problems
-from manager.alerts.silences import add_silence, remove_silence
+from manager.alerts.silences import add_silence, find_orphans, remove_silence
 from manager.store import Transaction
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import Absence, Alert, AlertChannel, Departure, Node, NodeState
@@ -90,6 +91,18 @@ def test_silence_that_would_do_nothing_is_rejected(story, subject, seconds, erro
     """A mistyped name would otherwise let the messages through."""
     with pytest.raises(error):
         transact(story, lambda tx: add_silence(tx, subject, seconds))
+
+
+def test_silence_of_a_removed_node_ends_after_its_alert(story):
+    """If it ended sooner, the alert would be sent."""
+    for subject in ("node/w1", "node/m1", "backup"):
+        transact(story, partial(add_silence, text=subject, seconds=600))
+    story.set_node("w1", NodeState.DOWN)
+    story.wait(60)
+    transact(story, lambda tx: tx.delete(Node, "w1"))
+    assert find_orphans(story.view) == []
+    assert story.wait(30) == []
+    assert [row.subject for row in find_orphans(story.view)] == ["node/w1"]
 
 
 def test_new_channel_gets_what_is_wrong_now_and_no_history(story):
