@@ -35,6 +35,8 @@ def _format_usage(name: str, usage: dict[str, Any], *, is_verbose: bool) -> str:
     state = f" ({usage['State']})" if usage["State"] else ""
     free = f"{binary_size(usage['Free'])} of {binary_size(usage['Total'])} free{state}"
     kinds = [*usage["Kinds"].items(), (OUTSIDE, usage["Outside"])]
+    if (withheld := usage["Total"] - usage["Free"] - sum(size for _, size in kinds)) > 0:
+        kinds.append(("reserved by the file system", withheld))
     items = [item for item in usage["Largest"] if item["Name"] != OUTSIDE]
     largest = [(i["Name"], i["Size"]) for i in items[: None if is_verbose else _LARGEST_SHOWN]]
     rows = [

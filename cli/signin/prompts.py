@@ -46,7 +46,10 @@ def secrets_from_stdin(*names: str) -> list[str]:
         lines.pop()
     if len(lines) != len(names) or not all(lines):
         wanted = " and the ".join(names)
-        raise CommandError(f"standard input must have only the {wanted}, on one line each")
+        if not any(lines):
+            raise CommandError(f"standard input is empty: it must have the {wanted}")
+        each = " each" * (len(names) > 1)
+        raise CommandError(f"standard input must have only the {wanted}, on one line{each}")
     return lines
 
 

@@ -91,7 +91,7 @@ def compose_message(notices: Sequence[Notice], cluster: Cluster) -> Message:
     if len(notices) == 1:
         title, lines = _format_headline(notices[0]), _describe_notice(notices[0])
     else:
-        title = f"{len(firing)} new alerts, {len(notices) - len(firing)} resolved"
+        title = _count_notices(len(firing), len(notices) - len(firing))
         shown = sorted(notices, key=lambda n: n.alert.severity != CRITICAL)[:DIGEST_LINES_MAX]
         lines = [printable(_format_headline(notice), _LINE_CHARACTERS_MAX) for notice in shown]
         if len(notices) > len(shown):
@@ -100,6 +100,12 @@ def compose_message(notices: Sequence[Notice], cluster: Cluster) -> Message:
     lines.append(f"Cluster: {cluster.id[:12]}")
     title = printable(title, TITLE_CHARACTERS_MAX)
     return Message(defuse_text(title), defuse_text("\n".join(lines)), level)
+
+
+def _count_notices(new: int, resolved: int) -> str:
+    if not new:
+        return f"{resolved} alerts resolved"
+    return f"{new} new alert{'s' * (new > 1)}" + f", {resolved} resolved" * bool(resolved)
 
 
 def _format_headline(notice: Notice) -> str:

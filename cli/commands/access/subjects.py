@@ -12,7 +12,6 @@ from cli.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.prompts import secrets_from_stdin
 from cli.views import Row
-from proto.alertwire import CHANNELS_PATH
 
 _ACCOUNT_MEMBERS = {
     "admin": "IsAdmin",
@@ -132,6 +131,8 @@ def _declare_removal(objects: Objects) -> Spec:
 
 
 def _list_channels(console: Console) -> list[Any]:
+    from proto.alertwire import CHANNELS_PATH  # noqa: PLC0415 -- it loads msgspec
+
     try:
         return list(console.engine.get(CHANNELS_PATH))
     except DaemonError as error:

@@ -26,6 +26,7 @@ EXPIRED_MAX = 10_000
 """For how long, and of how many expired names, nodes can learn that they may remove their tags."""
 
 _PATTERN = re.compile(r"[A-Za-z0-9_./:*?\[\]!-]{1,384}")
+_SET = re.compile(r"\[[^\]]+\]")
 
 
 def check_rules(rules: Sequence[RetentionRule]) -> None:
@@ -38,6 +39,8 @@ def check_rules(rules: Sequence[RetentionRule]) -> None:
                 f"invalid pattern {quoted(rule.pattern)}: use the characters of image names, and "
                 "* ? [ ]"
             )
+        if "[" in _SET.sub("", rule.pattern):
+            raise InvalidError(f"invalid pattern {quoted(rule.pattern)}: a [ is not closed by ]")
         if ":" not in rule.pattern and "*" not in rule.pattern:
             raise InvalidError(f"the pattern {rule.pattern} matches no name: use {rule.pattern}:*")
     check_limits(rules)

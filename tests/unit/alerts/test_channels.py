@@ -141,9 +141,19 @@ def test_flood_is_one_digest_for_people(sent):
     assert len(group_notices(AlertChannel(id="1", url=CHATS[2]), notices)) == 1
     assert len(group_notices(AlertChannel(id="1", url="http://hooks.test"), notices)) == 200
     assert send(CHATS[2], *alerts) == ""
-    assert sent[0]["content"].startswith("200 new alerts, 0 resolved")
+    assert sent[0]["content"].startswith("200 new alerts")
     assert "and 190 more" in sent[0]["content"]
     assert len(sent[0]["content"]) <= 2000
+
+
+@pytest.mark.parametrize(
+    ("new", "title"),
+    [(0, "4 alerts resolved"), (1, "1 new alert, 3 resolved"), (4, "4 new alerts")],
+)
+def test_digest_counts_only_what_it_has(new, title):
+    """Its title is the subject of a mail."""
+    notices = [Notice(Alert(id=str(i)), is_resolved=i >= new) for i in range(4)]
+    assert compose_message(notices, Cluster(id="c")).title == title
 
 
 def test_unknown_service_is_explained():

@@ -135,6 +135,7 @@ async def test_rules_count_for_each_repository(world):
         (RetentionRule("shop:*"), "give it a count or an age"),
         (RetentionRule("shop", keep_last=1), r"use shop:\*"),
         (RetentionRule("a b", keep_last=1), "invalid pattern"),
+        (RetentionRule("[", keep_last=1), "is not closed"),
         (RetentionRule(keep_last=-1), "must be from 0"),
     ],
 )
