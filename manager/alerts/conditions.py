@@ -35,6 +35,7 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
         since: when it began, if the state says so; otherwise 0.
         due_at: no alert is raised before this time, in seconds since the epoch.
         hold_seconds: nor before the leader has seen the condition for this long.
+        planned_at: when the planned work began, if the state says so; the hold counts from then.
     """
 
     rule: str
@@ -48,6 +49,7 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     since: float = 0.0
     due_at: float = 0.0
     hold_seconds: float = 0.0
+    planned_at: float = 0.0
     cover: Cover = Cover.NONE
     items: tuple[str, ...] = ()
     is_muted: bool = False

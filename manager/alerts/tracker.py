@@ -74,7 +74,7 @@ class Tracker:
         milder, self._milder_since = self._milder_since, {}
         changed, room = [], ACTIVE_MAX - len(active)
         for key, condition in sorted(holding.items()):
-            wait = waits.get((key, condition.cover), _Wait(now, 0.0))
+            wait = waits.get((key, condition.cover)) or _begin_wait(condition, now)
             wait = _Wait(wait.start, max(wait.seconds, condition.hold_seconds))
             self._waits[key, condition.cover] = wait
             is_due = _is_due(condition, wait, now)
@@ -110,6 +110,12 @@ class Tracker:
             is_for_team=condition.cover is Cover.NODE,
         )
         return _copy_texts(alert, condition)
+
+
+def _begin_wait(condition: Condition, now: Moment) -> _Wait:
+    """Count planned work from its start if the state has that, so that a new leader goes on."""
+    seconds = max(0.0, now.wall - condition.planned_at) if condition.planned_at else 0.0
+    return _Wait(Moment(now.wall - seconds, now.monotonic - seconds), 0.0)
 
 
 def _is_due(condition: Condition, wait: _Wait, now: Moment) -> bool:

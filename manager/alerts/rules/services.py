@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from manager.access.places import collection_of_service
-from manager.alerts.conditions import HOLD_SECONDS, Condition, Cover, choose_hold
+from manager.alerts.conditions import HOLD_SECONDS, PLANNED_SECONDS, Condition, Cover, choose_hold
 from manager.alerts.health import FAILED_STATES, Health, is_away, is_in_maintenance
 from manager.alerts.situation import Situation
 from manager.orchestrator.plan import is_wanted
@@ -53,6 +53,7 @@ class _Problem(NamedTuple):
         happened_at: when it happened, if it is an event and not a state.
         causes: the absent nodes to which it is due.
         affects: replaces the description of the service's tasks.
+        began_at: when it began, if it is a state and that is known.
     """
 
     rule: str
@@ -62,6 +63,7 @@ class _Problem(NamedTuple):
     hold_seconds: float = 0.0
     causes: Sequence[Node] = ()
     affects: str = ""
+    began_at: float = 0.0
 
 
 def find_service_problems(situation: Situation) -> Iterator[Condition]:
@@ -104,6 +106,7 @@ def _build_conditions(
     for problem in problems:
         cover = Cover.NODE if any(map(is_away, problem.causes)) else Cover.NONE
         is_planned = bool(problem.causes) and all(map(is_in_maintenance, problem.causes))
+        hold = choose_hold(is_planned=is_planned, seconds=problem.hold_seconds)
         yield Condition(
             rule=problem.rule,
             identity=service.id,
@@ -114,7 +117,8 @@ def _build_conditions(
             affects=problem.affects or _describe_effects(health),
             advice=problem.advice,
             since=problem.happened_at,
-            hold_seconds=choose_hold(is_planned=is_planned, seconds=problem.hold_seconds),
+            hold_seconds=hold,
+            planned_at=problem.began_at if hold == PLANNED_SECONDS else 0.0,
             cover=Cover.OTHER if is_covered else cover,
         )
         is_covered |= not problem.happened_at or now - problem.happened_at < AFTERMATH_SECONDS
@@ -287,14 +291,17 @@ def _find_pending_task(health: Health) -> _Problem | None:
     if not waiting:
         return None
     slot = min(waiting, key=lambda slot: slot in health.causes)
-    name, reason = health.service.spec.name, health.slots[slot][-1].status.err
-    is_planned = health.is_updating or not reason.startswith(_NO_NODE)
+    *earlier, task = health.slots[slot]
+    name, reason = health.service.spec.name, task.status.err
+    is_moving = any(map(is_wanted, earlier))  # As in a start-first drain.
+    is_planned = health.is_updating or is_moving or not reason.startswith(_NO_NODE)
     return _Problem(
         "task-pending",
         f"A task of service {name} cannot be scheduled: {reason}",
         f"Run swarm service explain {name}.",
         hold_seconds=choose_hold(is_planned=is_planned, seconds=PENDING_SECONDS),
         causes=health.causes.get(slot, ()),
+        began_at=task.created_at,
     )
 
 

@@ -120,11 +120,25 @@ def test_drain_and_update_are_told_only_after_ten_minutes(story):
     strand(story, "db")
     story.change(Service, "web", update_status=UpdateStatus(state=UpdateState.UPDATING))
     story.follow("web", TaskState.PREPARING, "m1")
-    assert story.wait(600) == []
-    assert sorted(story.wait(10)) == [
+    assert story.wait(595) == []
+    assert sorted(story.wait(15)) == [
         "firing route-down service/web",
         "firing task-pending service/db",
     ]
+
+
+@pytest.mark.parametrize("is_start_first", [False, True])
+def test_ten_minutes_of_a_drain_count_from_its_start(story, is_start_first):
+    """A change of leader does not prolong them."""
+    story.deploy("db")
+    old = story.newest("db")
+    story.change(Node, "w1", spec=NodeSpec(availability=NodeAvailability.DRAIN))
+    strand(story, "db")
+    if is_start_first:
+        story.put(old)
+    assert story.wait(80) == []
+    story.elect()
+    assert (story.wait(515), story.wait(5)) == ([], ["firing task-pending service/db"])
 
 
 def test_route_whose_task_stops_listening(story):
