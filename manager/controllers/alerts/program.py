@@ -24,6 +24,7 @@ _CAUSES = {
     "unreachable|No route to host": "cannot connect: the server is unreachable",
     "Name or service not known|name resolution|Failed to resolve": "its host name is unknown",
     "timed out": "the server does not respond",
+    "AUTH extension not supported": "the server takes no password, or only with mailtos://",
     "WRONG_VERSION_NUMBER|STARTTLS": "the server does not speak TLS as the URL says",
 }
 _STATUS = re.compile(r"error=([0-9]{3})\b|\(([45][0-9]{2}), b['\"]")

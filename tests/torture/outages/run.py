@@ -3,6 +3,7 @@
 `python -m tests.torture.outages.run [--planned-minutes 60] [--seed 1]`. A lab has three managers
 with autolock, two workers, a routed web service, and a routed service with a volume on w1. Each
 fault lasts 70 s. The planned work is drains, reboots, restarts of daemons and updates, at random.
+At the end a follower's disk is filled.
 
 Prints one line of JSON. The exit code is 0 if the webhook and the mailbox got exactly what is due.
 """
@@ -147,6 +148,7 @@ def run_full_follower(site):
         eventually(lambda: len(site.receiver.events()) >= seen + 2, within=120)
         assert "1 cannot store changes" in cluster.swarm(leader, "doctor", check=False).stdout
         assert "disk is full or failing" in cluster.swarm(FULL, "service", "ls").stderr
+        assert "no quorum" not in cluster.swarm(FULL, "image", "prune", "--force").stderr
         killed = leader if kills_leader else next(n for n in MANAGERS if n not in {leader, FULL})
         site.lab.kill(killed)
         time.sleep(OUTAGE_SECONDS)
