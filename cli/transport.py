@@ -16,7 +16,6 @@ from typing import IO, Any, Self, TypeAlias
 from cli.endpoint import DaemonAddress, connection_with, endpoint_of
 from cli.errors import CommandError, DaemonError
 from cli.http import ClosedError, Connection, HttpError, Response
-from proto.staleness import STALE_DISK
 
 API_VERSION = "1.56"
 CHUNK_BYTES = 1 << 16
@@ -263,6 +262,8 @@ class Engine:
         """Warn if the answer may be out of date, but only once for each command."""
         warn = self._warn
         if warn is not None and (header := response.header("warning")).startswith(STALE_CODE):
+            from proto.staleness import STALE_DISK  # noqa: PLC0415 -- rare
+
             self._warn = None
             warn(_DISK_WARNING if header == STALE_DISK else STALE_WARNING)
 
