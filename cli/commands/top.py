@@ -26,9 +26,9 @@ def _top(console: Console, _flags: Flags, _arguments: list[str]) -> None:
 
     # A wrong address or a missing permission is told here, and not on a screen that tries again.
     console.engine.get("/nodes")
-    # The same options before `top` lead to the same daemon.
-    options = sys.argv[1 : -1 - sys.argv[::-1].index("top")]
-    program = [sys.executable, "-m", "cli.main", *options]
+    # The interpreter's arguments before `top` start this program again, for the same daemon.
+    before_top = sys.orig_argv[1 : -1 - sys.orig_argv[::-1].index("top")]
+    program = [sys.executable, *before_top]
     TopScreen(QuietConsole(console.host, console.context).again, program).run()
 
 
