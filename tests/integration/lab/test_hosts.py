@@ -1,6 +1,7 @@
 """Hosts, the switch between them, and what is left of them, without a swarm."""
 
 import contextlib
+import itertools
 import os
 import pty
 import select
@@ -8,6 +9,7 @@ import signal
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -34,14 +36,31 @@ for line in sys.stdin:
     print(connection.recv(100).decode(), end="", flush=True)
 """
 ADDRESS = "/sys/class/net/eth0/address"
+PING = ("busybox", "ping", "-c", "1", "-W", "1")
+
+
+@pytest.fixture(scope="module")
+def shared_hosts(make_module_command):
+    """Two managers and a worker, in no swarm."""
+    command = make_module_command("h")
+    command("up", "--managers", "2", "--workers", "1", "--no-form")
+    return command
 
 
 @pytest.fixture
-def hosts(make_command):
-    """Two managers and a worker, in no swarm."""
-    command = make_command("h")
-    command("up", "--managers", "2", "--workers", "1", "--no-form")
-    return command
+def hosts(shared_hosts, eventually):
+    """The shared lab, in which all daemons run and all hosts reach each other."""
+    lab = shared_hosts.lab
+    lab.heal()
+    names = [host.name for host in lab.state.hosts]
+    for name in names:
+        if not lab.host(name).is_up or lab.host(name).daemon is None:
+            shared_hosts("start", name)
+    lab = shared_hosts.lab
+    for source, target in itertools.permutations(names, 2):
+        ask = partial(lab.running(source).exec, *PING, target, check=False)
+        eventually(lambda ask=ask: ask().returncode == 0, what=f"{source} reaches {target}")
+    return shared_hosts
 
 
 def python(command, host, text, *arguments):
@@ -82,8 +101,7 @@ def say(process, line):
 
 def ping(command, source, target):
     """Tell whether one host reaches another."""
-    words = ("busybox", "ping", "-c", "1", "-W", "1", target)
-    return command.run("exec", source, *words, check=False).returncode == 0
+    return command.run("exec", source, *PING, target, check=False).returncode == 0
 
 
 def test_hosts_are_machines(hosts):
@@ -196,8 +214,10 @@ def test_a_daemon_ends_alone(hosts):
 
 
 @pytest.mark.parametrize("verb", ["down", "kill"])
-def test_a_daemon_that_was_stopped_keeps_nothing_up(hosts, eventually, verb):
+def test_a_daemon_that_was_stopped_keeps_nothing_up(make_command, eventually, verb):
     """SIGSTOP also stops who entered the host for it, and SIGCONT wakes only the daemon."""
+    hosts = make_command("s")
+    hosts("up", "--managers", "1", "--workers", "0", "--no-form")
     host = hosts.lab.running("m1")
     daemon = host.daemon
     daemon.kill(signal.SIGSTOP)

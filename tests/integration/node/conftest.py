@@ -179,29 +179,41 @@ def node(idle_node):
     return idle_node
 
 
+@contextlib.contextmanager
+def running_node(rootfs, *options):
+    """Run a host whose daemon has the image."""
+    with running_host() as node:
+        node.start_daemon(*options)
+        node.docker("import", str(rootfs), "bb:1")
+        yield node
+
+
 @pytest.fixture(scope="module")
 def _module_node(rootfs):
-    with running_host() as node:
-        node.start_daemon()
-        node.docker("import", str(rootfs), "bb:1")
+    with running_node(rootfs) as node:
         yield node
 
 
 @pytest.fixture
 def shared_idle_node(_module_node):
-    """One `idle_node` for a whole module, without the containers and volumes of earlier tests."""
+    """One `idle_node` for a whole module, without the objects of earlier tests."""
     yield _module_node
     api = _module_node.api.api
     for container in api.containers(all=True):
         api.remove_container(container["Id"], v=True, force=True)
+    # A network that takes its settings from another goes first.
+    for network in sorted(api.networks(), key=lambda network: network["ConfigOnly"]):
+        if network["Name"] not in {"bridge", "host", "none"}:
+            api.remove_network(network["Id"])
     for volume in api.volumes()["Volumes"] or ():
         api.remove_volume(volume["Name"])
 
 
 @pytest.fixture(scope="module")
-def _module_manager(_module_node):
-    _module_node.init()
-    return _module_node
+def _module_manager(rootfs):
+    with running_node(rootfs) as node:
+        node.init()
+        yield node
 
 
 @pytest.fixture

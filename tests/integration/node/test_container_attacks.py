@@ -67,9 +67,9 @@ def test_a_removal_gives_up_a_start_that_hangs(
     assert str(node.host.state) not in node.host.exec("cat", "/proc/mounts").stdout
 
 
-def test_what_a_user_has_ended_stays_so(idle_node, eventually):
+def test_what_a_user_has_ended_stays_so(shared_idle_node, eventually):
     """If it waits for its restart, if it is paused, and if only the next daemon sees its end."""
-    node, policy = idle_node, ("--restart", "unless-stopped")
+    node, policy = shared_idle_node, ("--restart", "unless-stopped")
     node.docker("run", "-d", "--name", "fails", *policy, "bb:1", "false")
     eventually(lambda: status(node, "fails") == "restarting")
     node.docker("kill", "fails")
@@ -85,9 +85,9 @@ def test_what_a_user_has_ended_stays_so(idle_node, eventually):
     eventually(lambda: {status(node, "deaf"), status(node, "fails")} == {"exited"})
 
 
-def test_a_container_cannot_spoil_what_is_said_of_it(idle_node):
+def test_a_container_cannot_spoil_what_is_said_of_it(shared_idle_node):
     """Neither by names that are no UTF-8, nor by a lease on a file that the daemon reads."""
-    node = idle_node
+    node = shared_idle_node
     node.docker("run", "-d", "--name", "one", "--cap-add", "NET_ADMIN", *SLEEP)
     script = r"""odd=$(printf 'e\377\034x'); touch /$odd /etc/passwd; ln -s $odd /link
     ip link set eth0 down; ip link set eth0 name $odd"""
@@ -106,9 +106,9 @@ def test_a_container_cannot_spoil_what_is_said_of_it(idle_node):
     assert "has a lease on it" in done.stdout + done.stderr
 
 
-def test_a_copy_takes_no_mount_away(idle_node, tmp_path):
+def test_a_copy_takes_no_mount_away(shared_idle_node, tmp_path):
     """Not by its own name, and not among other files."""
-    node, new = idle_node, tmp_path / "www"
+    node, new = shared_idle_node, tmp_path / "www"
     (tmp_path / "kept").write_text("kept")
     new.mkdir()
     for name in ("index.html", "z z"):
@@ -159,9 +159,9 @@ def test_a_port_answers_at_its_addresses_alone(idle_node, eventually):
     eventually(lambda: answering(83) == addresses)
 
 
-def test_clients_find_what_they_know_of_dockerd(idle_node):
+def test_clients_find_what_they_know_of_dockerd(shared_idle_node):
     """Volumes, exposed ports, the domain, settings of a commit; and streams have an end."""
-    node = idle_node
+    node = shared_idle_node
     names = ("--name", "one", "--hostname", "a", "--domainname", "b.test")
     node.docker("create", *names, "-v", "data:/data", "--expose", "99", "-e", "A=1", *SLEEP)
     one = node.api.containers.get("one")
@@ -179,14 +179,15 @@ def test_clients_find_what_they_know_of_dockerd(idle_node):
     assert len(list(zip(stats, range(60), strict=False))) < 60
 
 
-def test_a_file_server_that_cannot_be_had_is_named(idle_node):
+def test_a_file_server_that_cannot_be_had_is_named(shared_idle_node):
     """Its password is not, and the volume can be removed afterwards."""
+    node = shared_idle_node
     for server, said in (("127.0.0.1", "mount :/export (nfs)"), ("a..b", 'server "a..b"')):
         options = {"type": "nfs", "device": ":/export", "o": f"addr={server},password=hidden"}
-        volume = idle_node.api.volumes.create("far", driver_opts=options)
-        done = idle_node.docker("run", "--rm", "-v", "far:/far", "bb:1", "true", check=False)
+        volume = node.api.volumes.create("far", driver_opts=options)
+        done = node.docker("run", "--rm", "-v", "far:/far", "bb:1", "true", check=False)
         assert said in done.stderr
-        assert "hidden" not in done.stderr + idle_node.host.log.read_text()
+        assert "hidden" not in done.stderr + node.host.log.read_text()
         volume.remove()
 
 

@@ -9,6 +9,12 @@ import pytest
 
 
 @pytest.fixture
+def idle_node(shared_idle_node):
+    """All tests of this file share one node."""
+    return shared_idle_node
+
+
+@pytest.fixture
 def one(idle_node):
     """A running container with an anonymous volume at /data."""
     idle_node.docker("run", "-d", "--name", "one", "-v", "/data", "bb:1", "sleep", "1000")

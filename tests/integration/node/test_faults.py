@@ -11,6 +11,12 @@ from pathlib import Path
 import pytest
 
 
+@pytest.fixture
+def node(shared_node):
+    """These tests share a node."""
+    return shared_node
+
+
 def request(node, method, path, body=None):
     """Send one request; returns the status and the message."""
     connection = http.client.HTTPConnection("swarm", timeout=60)
@@ -146,18 +152,18 @@ def test_a_missing_runtime_is_named(bare_node):
     assert "Traceback" not in done.stderr
 
 
-def test_a_corrupt_archive_leaves_nothing(idle_node):
+def test_a_corrupt_archive_leaves_nothing(node):
     """Loading or importing garbage is refused, and no image or file of it is kept."""
-    before = idle_node.docker("image", "ls", "-q").stdout
-    broken = idle_node.host.root / "broken.tar"
+    before = node.docker("image", "ls", "-q").stdout
+    broken = node.host.root / "broken.tar"
     broken.write_bytes(os.urandom(100_000))
     for command in (("load", "-i"), ("import",)):
-        done = idle_node.docker(*command, str(broken), check=False)
+        done = node.docker(*command, str(broken), check=False)
         assert done.returncode == 1
         assert "Traceback" not in done.stderr
         assert done.stderr.strip()
-    assert before == idle_node.docker("image", "ls", "-q").stdout
-    assert list((idle_node.host.state / "images").glob("*tmp*/*")) == []
+    assert before == node.docker("image", "ls", "-q").stdout
+    assert list((node.host.state / "images").glob("*tmp*/*")) == []
 
 
 def test_a_client_that_goes_away_mid_stream(node, eventually):

@@ -41,24 +41,23 @@ def client(node, *command):
     return done.returncode == 0
 
 
-def test_containers_have_the_mac_addresses_that_users_choose(idle_node):
+def test_containers_have_the_mac_addresses_that_users_choose(shared_idle_node):
     """On any network, also after a restart of the daemon; nobody else gets the same one."""
-    idle_node.docker("network", "create", "front")
-    idle_node.docker("run", "-d", "--name", "one", "--mac-address", MAC, *SLEEP)
+    node = shared_idle_node
+    node.docker("network", "create", "front")
+    node.docker("run", "-d", "--name", "one", "--mac-address", MAC, *SLEEP)
     front = ("--network", f"name=front,mac-address={MAC}")
-    idle_node.docker("run", "-d", "--name", "two", *front, *SLEEP)
+    node.docker("run", "-d", "--name", "two", *front, *SLEEP)
 
     def macs():
-        shown = [
-            place(idle_node, *one)["MacAddress"] for one in (("one", "bridge"), ("two", "front"))
-        ]
+        shown = [place(node, *one)["MacAddress"] for one in (("one", "bridge"), ("two", "front"))]
         read = ("cat", "/sys/class/net/eth0/address")
-        real = [idle_node.docker("exec", one, *read).stdout.strip() for one in ("one", "two")]
+        real = [node.docker("exec", one, *read).stdout.strip() for one in ("one", "two")]
         return {*shown, *real}
 
     assert macs() == {MAC}
-    idle_node.host.kill_daemon()
-    idle_node.start_daemon()
+    node.host.kill_daemon()
+    node.start_daemon()
     assert macs() == {MAC}
     for options, text in (
         (("--mac-address", MAC), f"MAC address {MAC} is in use on network bridge"),
@@ -66,14 +65,14 @@ def test_containers_have_the_mac_addresses_that_users_choose(idle_node):
         (("--mac-address", "01:42:ac:11:65:43"), "multicast"),
         (("--mac-address", MAC, "--network", "host"), "conflicting options"),
     ):
-        done = idle_node.docker("run", "--rm", *options, "bb:1", "true", check=False)
+        done = node.docker("run", "--rm", *options, "bb:1", "true", check=False)
         assert text in done.stderr, options
     with pytest.raises(docker.errors.APIError, match="not a valid mac address"):
-        idle_node.api.api.connect_container_to_network("one", "front", mac_address="02:42")
+        node.api.api.connect_container_to_network("one", "front", mac_address="02:42")
     other = "02:42:ac:11:65:44"
-    idle_node.api.api.connect_container_to_network("one", "front", mac_address=other)
-    assert place(idle_node, "one", "front")["MacAddress"] == other
-    idle_node.docker("exec", "one", *PING, "two")
+    node.api.api.connect_container_to_network("one", "front", mac_address=other)
+    assert place(node, "one", "front")["MacAddress"] == other
+    node.docker("exec", "one", *PING, "two")
 
 
 @pytest.mark.capability("macvlan networks")
@@ -144,43 +143,44 @@ def test_addresses_of_other_machines_outside_stay_theirs(idle_node):
     idle_node.docker(*run, "--ip", "10.77.0.253", "bb:1", *PING, CLIENT_ADDRESS)
 
 
-def test_a_running_container_changes_to_the_network_outside(idle_node):
+def test_a_running_container_changes_to_the_network_outside(shared_idle_node):
     """And back; its way out follows, and is the network's that its user prefers."""
-    idle_node.docker("network", "create", "-d", "macvlan", *LAN, "lan")
-    idle_node.docker("network", "create", "front")
+    node = shared_idle_node
+    node.docker("network", "create", "-d", "macvlan", *LAN, "lan")
+    node.docker("network", "create", "front")
     server = ("-p", "8080:80", "bb:1", "httpd", "-f", "-h", "/www")
-    idle_node.docker("run", "-d", "--name", "one", "--network", "front", *server)
+    node.docker("run", "-d", "--name", "one", "--network", "front", *server)
 
     def way_out():
-        routes = idle_node.docker("exec", "one", "ip", "route").stdout.splitlines()
-        idle_node.docker("exec", "one", *PING, CLIENT_ADDRESS)
+        routes = node.docker("exec", "one", "ip", "route").stdout.splitlines()
+        node.docker("exec", "one", *PING, CLIENT_ADDRESS)
         return next(line.split()[2] for line in routes if line.startswith("default"))
 
     bridged = way_out()
-    idle_node.docker("network", "connect", "--ip", "10.77.0.200", "lan", "one")
-    assert client(idle_node, *PING, "10.77.0.200")
+    node.docker("network", "connect", "--ip", "10.77.0.200", "lan", "one")
+    assert client(node, *PING, "10.77.0.200")
     assert way_out() == bridged
     published = ("timeout", "5", "busybox", "wget", "-qO-", "http://10.77.0.1:8080/")
-    assert client(idle_node, *published)
-    idle_node.docker("network", "disconnect", "lan", "one")
+    assert client(node, *published)
+    node.docker("network", "disconnect", "lan", "one")
     first = ("--ip", "10.77.0.200", "--gw-priority", "1")
-    idle_node.docker("network", "connect", *first, "lan", "one")
+    node.docker("network", "connect", *first, "lan", "one")
     assert way_out() == CLIENT_ADDRESS
-    assert place(idle_node, "one", "lan")["GwPriority"] == 1
-    assert client(idle_node, *published)
-    idle_node.docker("network", "disconnect", "lan", "one")
-    idle_node.docker("network", "connect", "--ip", "10.77.0.200", "lan", "one")
-    idle_node.docker("network", "disconnect", "front", "one")
+    assert place(node, "one", "lan")["GwPriority"] == 1
+    assert client(node, *published)
+    node.docker("network", "disconnect", "lan", "one")
+    node.docker("network", "connect", "--ip", "10.77.0.200", "lan", "one")
+    node.docker("network", "disconnect", "front", "one")
     assert way_out() == CLIENT_ADDRESS
-    idle_node.docker("network", "connect", "bridge", "one")
-    assert client(idle_node, *PING, "10.77.0.200")
+    node.docker("network", "connect", "bridge", "one")
+    assert client(node, *PING, "10.77.0.200")
     assert way_out() != CLIENT_ADDRESS
-    idle_node.docker("network", "disconnect", "lan", "one")
-    assert not client(idle_node, *PING, "10.77.0.200")
+    node.docker("network", "disconnect", "lan", "one")
+    assert not client(node, *PING, "10.77.0.200")
     way_out()
-    idle_node.docker("network", "connect", "lan", "one")
-    idle_node.docker("rm", "-f", "one")
-    idle_node.docker("network", "rm", "lan")
+    node.docker("network", "connect", "lan", "one")
+    node.docker("rm", "-f", "one")
+    node.docker("network", "rm", "lan")
 
 
 def test_networks_without_a_parent_are_alone(idle_node):
@@ -204,30 +204,30 @@ def test_networks_without_a_parent_are_alone(idle_node):
     assert after == before
 
 
-def test_nothing_is_left_of_containers_that_ended_without_a_daemon(idle_node, eventually):
+def test_nothing_is_left_of_containers_that_ended_without_a_daemon(shared_idle_node, eventually):
     """Neither links nor namespaces, also if nobody starts another container."""
-    idle_node.docker("network", "create", "-d", "macvlan", *LAN, "lan")
+    node = shared_idle_node
+    node.docker("network", "create", "-d", "macvlan", *LAN, "lan")
     for network in ("bridge", "lan"):
-        idle_node.docker("run", "-d", "--name", network, "--network", network, *SLEEP)
-    pids = [
-        str(idle_node.api.containers.get(one).attrs["State"]["Pid"]) for one in ("bridge", "lan")
-    ]
-    directories = [idle_node.host.run / name for name in ("bridge", "netns")]
+        node.docker("run", "-d", "--name", network, "--network", network, *SLEEP)
+    pids = [str(node.api.containers.get(one).attrs["State"]["Pid"]) for one in ("bridge", "lan")]
+    directories = [node.host.run / name for name in ("bridge", "netns")]
     assert all(any(one.iterdir()) for one in directories)
-    idle_node.host.kill_daemon()
-    subprocess.run(idle_node.host.enter(["kill", "-9", *pids]), check=True)
-    idle_node.start_daemon()
+    node.host.kill_daemon()
+    subprocess.run(node.host.enter(["kill", "-9", *pids]), check=True)
+    node.start_daemon()
 
     def is_clean():
-        has_links = any(name.startswith("sw") for name in links(idle_node))
+        has_links = any(name.startswith("sw") for name in links(node))
         return not has_links and not any(path for one in directories for path in one.iterdir())
 
     eventually(is_clean, what="links and namespaces are gone")
 
 
-def test_networks_outside_that_cannot_be(idle_node):
+def test_networks_outside_that_cannot_be(shared_idle_node):
     """Each is refused when it is created, with what to do."""
-    idle_node.docker("network", "create", "-d", "macvlan", *LAN, "lan")
+    node = shared_idle_node
+    node.docker("network", "create", "-d", "macvlan", *LAN, "lan")
     create = ("network", "create", "-d", "macvlan", "--subnet", "10.8.0.0/24")
     for options, text in (
         (("-o", "parent=eth7"), "parent interface eth7 was not found"),
@@ -237,12 +237,12 @@ def test_networks_outside_that_cannot_be(idle_node):
         (("-o", "parent=eth0", "-o", "macvlan_mode=passthru"), "lan is already using parent"),
         (("--scope", "swarm"), "create them on each node with --config-only"),
     ):
-        done = idle_node.docker(*create, *options, "x", check=False)
+        done = node.docker(*create, *options, "x", check=False)
         assert text in done.stderr, options
-    done = idle_node.docker("network", "create", "-d", "macvlan", *LAN, "x", check=False)
+    done = node.docker("network", "create", "-d", "macvlan", *LAN, "x", check=False)
     assert "overlaps" in done.stderr
-    drivers = idle_node.api.info()["Plugins"]["Network"]
-    done = idle_node.docker("network", "create", "-d", "ipvlan", "x", check=False)
+    drivers = node.api.info()["Plugins"]["Network"]
+    done = node.docker("network", "create", "-d", "ipvlan", "x", check=False)
     assert ("ipvlan" in drivers) == (done.returncode == 0)
     assert done.returncode == 0 or "kernel does not support ipvlan" in done.stderr
 

@@ -14,8 +14,9 @@ def test_a_node_in_no_swarm_says_so(idle_node):
     assert "Swarm: inactive" in idle_node.docker("info").stdout
 
 
-def test_a_second_init_is_refused(node):
+def test_a_second_init_is_refused(shared_node):
     """The node is in a swarm already, and stays in it."""
+    node = shared_node
     done = node.docker("swarm", "init", "--advertise-addr", "10.77.0.1", check=False)
     assert done.returncode == 1
     assert "already part of a swarm" in done.stderr
@@ -54,8 +55,9 @@ def test_leave_wants_force_and_then_removes_everything(node):
     node.wait_running("again", 1)
 
 
-def test_restart_restores_everything(node):
+def test_restart_restores_everything(shared_node):
     """Services, tasks, tokens and labels are the same after a kill -9."""
+    node = shared_node
     node.create("web", "--replicas", "2", "--label", "a=b", "--env", "X=1")
     before = node.wait_running("web", 2)
     token = node.docker("swarm", "join-token", "-q", "worker").stdout
@@ -96,8 +98,9 @@ def test_autolock_locks_after_a_restart_and_containers_go_on(idle_node):
     assert before == node.wait_running("web", 2)
 
 
-def test_autolock_is_switched_and_rotated_at_run_time(node):
+def test_autolock_is_switched_and_rotated_at_run_time(shared_node):
     """On, rotated, off: what is needed after a restart follows at once."""
+    node = shared_node
     said = node.docker("swarm", "update", "--autolock=true").stdout
     (first,) = re.findall(r"SWMKEY-1-\S+", said)
     second = node.docker("swarm", "unlock-key", "--rotate", "-q").stdout.strip()
@@ -112,8 +115,9 @@ def test_autolock_is_switched_and_rotated_at_run_time(node):
     assert "Ready" in node.docker("node", "ls").stdout
 
 
-def test_nothing_of_the_cluster_is_on_the_disk_in_the_clear(node):
+def test_nothing_of_the_cluster_is_on_the_disk_in_the_clear(shared_node):
     """No service name, environment, token or key can be read from the manager's files."""
+    node = shared_node
     node.create("very-secret-name", "--env", "PASSWORD=swordfish-71")
     node.wait_running("very-secret-name", 1)
     token = node.docker("swarm", "join-token", "-q", "manager").stdout.strip()

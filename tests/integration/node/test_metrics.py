@@ -11,6 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from manager.alerts.metrics import build_alert_family
 from manager.certificates.reports import certificate_families
 from manager.store import View
+from tests.integration.node.conftest import running_node
 from tests.packages import ROOT
 
 ADDRESS = "127.0.0.1:9323"
@@ -57,17 +58,16 @@ def test_names_are_found_in_queries(query, names):
     assert names_in(query) == names
 
 
-@pytest.fixture
-def watched_node(bare_node, rootfs):
+@pytest.fixture(scope="module")
+def watched_node(rootfs):
     """A manager that serves its figures, with a service that asks for a name again and again."""
-    bare_node.start_daemon("--metrics-addr", ADDRESS)
-    bare_node.docker("import", str(rootfs), "bb:1")
-    bare_node.init()
-    bare_node.docker("network", "create", "--driver", "overlay", "inner")
-    bare_node.create("web", "--replicas", "2", "--network", "inner", "--limit-memory", "64M",
-                     command=("sh", "-c", "nslookup web; nslookup web; sleep 1000"))  # fmt: skip
-    bare_node.wait_running("web", 2)
-    return bare_node
+    with running_node(rootfs, "--metrics-addr", ADDRESS) as node:
+        node.init()
+        node.docker("network", "create", "--driver", "overlay", "inner")
+        node.create("web", "--replicas", "2", "--network", "inner", "--limit-memory", "64M",
+                    command=("sh", "-c", "nslookup web; nslookup web; sleep 1000"))  # fmt: skip
+        node.wait_running("web", 2)
+        yield node
 
 
 @pytest.mark.capability("metrics")

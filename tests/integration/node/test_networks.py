@@ -24,15 +24,17 @@ def test_a_swarm_has_its_networks(idle_node, eventually):
     assert ingress["IPAM"]["Config"] == [{"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1"}]
 
 
-def test_a_network_made_fifty_times(node):
+def test_a_network_made_fifty_times(shared_node):
     """Removed and made again under the same name at once, it never fails."""
+    node = shared_node
     for _ in range(50):
         node.api.networks.create("app", driver="overlay").remove()
     assert "app" not in names(node)
 
 
-def test_what_cannot_be_is_refused_with_the_remedy(node):
+def test_what_cannot_be_is_refused_with_the_remedy(shared_node):
     """Each refusal names the thing."""
+    node = shared_node
     made = node.docker("network", "create", "-d", "overlay", "--subnet", "10.5.0.0/24", "one")
     assert inspect(node, "one")["Id"] == made.stdout.strip()
     for arguments, said in (
@@ -48,8 +50,9 @@ def test_what_cannot_be_is_refused_with_the_remedy(node):
         assert said in refused.stderr, refused.stderr
 
 
-def test_verbose_shows_who_is_on_a_network(node, eventually):
+def test_verbose_shows_who_is_on_a_network(shared_node, eventually):
     """Each service with its address, and its tasks with theirs and their node's."""
+    node = shared_node
     node.docker("network", "create", "-d", "overlay", "--subnet", "10.7.0.0/24", "app")
     node.create("web", "--detach", "--network", "app", "--replicas", "2")
 

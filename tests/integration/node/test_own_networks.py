@@ -31,6 +31,12 @@ volumes: {data: {}}
 """
 
 
+@pytest.fixture
+def idle_node(shared_idle_node):
+    """All tests of this file share one node."""
+    return shared_idle_node
+
+
 def test_names_lead_to_containers_of_the_same_network(idle_node):
     """With aliases and chosen addresses; other networks are out of reach."""
     idle_node.docker("network", "create", "front")
