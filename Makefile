@@ -63,12 +63,17 @@ ui-test: browser
 
 # Seeded runs of a whole node with pretended containers, crashes and restarts; of several managers.
 sim: setup
-	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/raft_node/test_chaos.py
+	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/raft_node/test_chaos.py tests/unit/raft/test_crash.py
 
 # The property tests; the costly ones try FACTOR times as many examples as in `make test`.
 .PHONY: properties
 properties: setup
 	SWARM_EXAMPLES_FACTOR=$(or $(FACTOR),10) $(PY) -m pytest tests/property
+
+# The tests that `make test-all` runs with fewer seeds, rounds or runtimes: tests/repetitions.py.
+.PHONY: repetitions
+repetitions: setup
+	SWARM_REPETITIONS=1 $(PY) -m pytest $$(grep -rl --include='test_*.py' choose_cases tests)
 
 # Small mistakes in raft/core that no test notices; MUTANTS=100 tries a sample. It goes on where it was.
 mutants: setup

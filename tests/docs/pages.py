@@ -13,7 +13,9 @@ import subprocess
 import time
 from typing import NamedTuple
 
+from cli.commands.lab import OUTSIDE
 from lab.host import path_inside
+from lab.lab import Lab
 from tests.packages import ROOT
 
 WITHIN_SECONDS = 120
@@ -74,14 +76,29 @@ def shell_in(directory):
     return run
 
 
-def follow(steps, run, lab="lab"):
+def wrap_in_lab_exec(host, command):
+    """Return the line by which a reader runs a command on a host."""
+    return f"swarm lab exec {host} -- sh -c {shlex.quote(command)}"
+
+
+def wrap_in_nsenter(lab, directory, name, command):
+    """Return the line that `swarm lab exec` would run, which saves the start of that program."""
+    if name == OUTSIDE:
+        return wrap_in_lab_exec(name, command)
+    host = Lab(lab).running(name)
+    docker_host = f"DOCKER_HOST={host.environment['DOCKER_HOST']}"
+    return shlex.join(host.enter(["env", docker_host, "sh", "-c", command], f"--wdns={directory}"))
+
+
+def follow(steps, run, lab="lab", wrap=wrap_in_lab_exec):
     """Carry out steps in a lab of this name.
 
     `run` takes a line for the shell of the reader's machine, runs it without input and always in
-    the same directory, and returns a `CompletedProcess` with text.
+    the same directory, and returns a `CompletedProcess` with text. `wrap` makes such a line of a
+    host's command.
     """
     for host, command, shown in steps:
-        line = f"swarm lab exec {host} -- sh -c {shlex.quote(command)}" if host else command
+        line = wrap(host, command) if host else command
         line = re.sub(r"^swarm lab \w+", rf"\g<0> --name {lab}", line)
         print(time.strftime("%X"), line)
         deadline = time.monotonic() + (WITHIN_SECONDS if _LOOKS.match(command) else 0)

@@ -1,12 +1,13 @@
 """The examples of the user guide work as they are shown, one page after another in one lab."""
 
 import shutil
+from functools import partial
 
 import pytest
 
 from lab.lab import Lab, known_names
 from tests import needs
-from tests.docs.pages import Step, follow, shell_in, steps_of
+from tests.docs.pages import Step, follow, shell_in, steps_of, wrap_in_nsenter
 from tests.labnames import own_name, remove_leftovers
 from tests.machines.environments import conda_program
 
@@ -45,11 +46,11 @@ def test_examples_work(page, lab, tmp_path):
         plugin = tmp_path / ".docker/cli-plugins/docker-buildx"
         plugin.parent.mkdir(parents=True)
         plugin.symlink_to(conda_program(plugin.name, "0.34"))
-    services = f"swarm lab exec --name {lab} m1 -- swarm service"
+    wrap = partial(wrap_in_nsenter, lab, tmp_path)
     try:
-        follow(steps, run, lab)
+        follow(steps, run, lab, wrap)
     finally:
-        left = run(f"{services} ls --format '{{{{.Name}}}}'").stdout.split()
+        left = run(wrap("m1", "swarm service ls --format '{{.Name}}'")).stdout.split()
         if left:
-            run(f"{services} rm {' '.join(left)}")
+            run(wrap("m1", f"swarm service rm {' '.join(left)}"))
     assert left == []

@@ -82,6 +82,8 @@ class Plugin:
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         """Try each mutant."""
+        if not self.mutants:
+            return True
         options = self._options
         bench = Bench(session, CORE, options.seeds)
         with options.results.open("ab") as results:

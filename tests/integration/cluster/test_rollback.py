@@ -48,11 +48,12 @@ def test_it_stops_as_a_manager_and_comes_back_by_its_role(trio, eventually, tmp_
     said = trio.api("m3", "GET", "/info")["Swarm"]["Error"]
     assert f"swarm node demote {node_id} && swarm node promote {node_id}" in said
     assert "force-new-cluster" not in trio.docker("m3", "info", check=False).stdout
-    pid = host.daemon_pid
-    before = _descriptors(host)
-    time.sleep(10.0)
-    assert (trio.state("m3"), host.daemon_pid) == ("error", pid)
-    assert _descriptors(host) <= before + 5
+    if is_slow:  # Up to here both cases are the same.
+        pid = host.daemon_pid
+        before = _descriptors(host)
+        time.sleep(10.0)
+        assert (trio.state("m3"), host.daemon_pid) == ("error", pid)
+        assert _descriptors(host) <= before + 5
     assert trio.state("m1") == "active"
     _label(trio, 1)
     trio.lab.kill_daemon("m3")

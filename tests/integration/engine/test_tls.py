@@ -246,6 +246,7 @@ async def test_a_failed_handshake_frees_its_buffer_without_the_garbage_collector
 
     listener = await serve(managers, head_seconds_max=1.0 if ending == "timeout" else 30.0)
     gc.collect()
+    gc.freeze()  # Otherwise each count would go through all that earlier tests have left.
     gc.disable()
     try:
         before = count_buffers()

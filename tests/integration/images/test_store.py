@@ -28,6 +28,7 @@ from proto.errors import (
     RuntimeFailedError,
     SwarmError,
 )
+from tests.repetitions import choose_cases
 from worker.images.api import Deletion
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
@@ -513,7 +514,7 @@ def is_refusal(error: SwarmError) -> bool:
     return is_registry or isinstance(error, NotFoundError | ConflictError)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", choose_cases([1], [1, 2, 3]))
 async def test_everything_at_once(
     root: Path, tmp_path: Path, tools: Any, registry: Any, seed: int
 ) -> None:

@@ -4,9 +4,12 @@ import json
 import random
 import time
 
+from tests.repetitions import choose_cases
 
-def test_drain_stops_the_tasks_and_active_brings_them_back(node, eventually):
+
+def test_drain_stops_the_tasks_and_active_brings_them_back(shared_node, eventually):
     """Tasks of the only node wait with the reason; a paused node keeps what it has."""
+    node = shared_node
     node.create("web", "--replicas", "2")
     before = node.wait_running("web", 2)
 
@@ -21,8 +24,9 @@ def test_drain_stops_the_tasks_and_active_brings_them_back(node, eventually):
     assert before.keys().isdisjoint(node.wait_running("web", 2))
 
 
-def test_a_task_that_cannot_be_prepared_waits_before_the_next_try(node, eventually):
+def test_a_task_that_cannot_be_prepared_waits_before_the_next_try(shared_node, eventually):
     """One rejection in the restart delay, not as many as the machine can make."""
+    node = shared_node
     mount = "type=bind,source=/no/such/folder,target=/x"
     node.create("web", "--mount", mount, "--restart-delay", "1h")
     eventually(lambda: [s for s, _ in node.states("web")] == ["rejected"])
@@ -32,8 +36,9 @@ def test_a_task_that_cannot_be_prepared_waits_before_the_next_try(node, eventual
     assert version == node.api.services.get("web").version
 
 
-def test_what_waits_for_room_starts_when_there_is_some(node, eventually):
+def test_what_waits_for_room_starts_when_there_is_some(shared_node, eventually):
     """A service that found no memory, or no free port of the node, begins when another goes."""
+    node = shared_node
     most = node.api.info()["MemTotal"] * 3 // 4
     port = ("--publish", "mode=host,published=8081,target=80")
     node.create("first", "--reserve-memory", str(most), *port)
@@ -86,7 +91,7 @@ def test_kills_at_any_moment_leave_nothing(node, eventually):
     rng = random.Random(7)
 
     before = node.idle_footprint()
-    for round_number in range(8):
+    for round_number in range(choose_cases(5, 8)):
         name = f"s{round_number % 2}"
         if round_number < 2:
             node.create(name, "--replicas", "4", "--mount", "type=volume,target=/v")
@@ -108,8 +113,9 @@ def test_kills_at_any_moment_leave_nothing(node, eventually):
     assert '"level": "error"' not in node.host.log.read_text()
 
 
-def test_volumes_and_their_users(node, eventually):
+def test_volumes_and_their_users(shared_node, eventually):
     """What a service made is listed and kept while it is used; usage is measured."""
+    node = shared_node
     script = "dd if=/dev/zero of=/data/x bs=1M count=2; sleep 1000"
     node.create("web", "--mount", "type=volume,source=data,target=/data",
                 command=("sh", "-c", script))  # fmt: skip

@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.repetitions import choose_cases
+
 pytestmark = pytest.mark.integration
 
 INSIDE = Path(__file__).parent / "inside"
@@ -26,6 +28,12 @@ LAYOUTS = {
     "version-1": "umount /sys/fs/cgroup/unified",
     "version-2": "umount -l /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup",
 }
+
+# Kills in steps that do not call the runtime: crun stands for both. One of them, "config", stays.
+SAME_KILLS = (
+    "test_killed_in_a_swap or (test_killed_in_creation_then and "
+    "(directory or mount or volume or content or binds or files))"
+)
 
 
 def is_hybrid() -> bool:
@@ -71,8 +79,9 @@ def test_containers(runtime: str, layout: str, tmp_path: Path):
         # What becomes of output does not depend on the runtime, and is tried with crun.
         same = {"test_output.py", "test_logservers.py"}
         names = sorted(path.name for path in INSIDE.glob("test_*.py") if path.name not in same)
+    selection = choose_cases(f"not ({SAME_KILLS})", "") if runtime == "runc" else ""
     command = [
-        sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider",
+        sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", "-k", selection,
         "--basetemp", str(tmp_path / "inside"), *(str(INSIDE / name) for name in names),
     ]  # fmt: skip
     script = f'{LAYOUTS[layout]} && exec "$@"'

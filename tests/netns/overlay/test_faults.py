@@ -24,6 +24,7 @@ from proto.errors import ConflictError, UnavailableError
 from tests.netns.overlay.conftest import in_thread
 from tests.netns.overlay.hosts import Cluster, Host, eventually, offer, overlay, play
 from tests.netns.overlay.shell import sh
+from tests.repetitions import choose_cases
 
 pytestmark = pytest.mark.netns
 
@@ -224,12 +225,14 @@ def test_bridge_comes_back(tmp_path: Path, fault: str) -> None:
 
 
 def test_many_networks(tmp_path: Path) -> None:
-    """A container on each of 250 networks; each reaches the other node, and all go at once."""
+    """A container on each of many networks; each reaches the other node, and all go at once."""
+    count = choose_cases(100, 250)
+    asked = (1, count // 2, count)
 
     async def scenario(cluster: Cluster) -> None:
         one, two = cluster.hosts
-        networks = [cluster.add(overlay(number)) for number in range(1, 251)]
-        server = await cluster.run(two, 252, networks[0], networks[99], networks[249])
+        networks = [cluster.add(overlay(number)) for number in range(1, count + 1)]
+        server = await cluster.run(two, 252, *(networks[number - 1] for number in asked))
         for number, network in enumerate(networks, 2):
             cluster.know(one, number, network)
         await cluster.tell()
@@ -237,9 +240,9 @@ def test_many_networks(tmp_path: Path) -> None:
         async with cluster.tcp_server(server, 80, "web"):
             seen = [
                 (await cluster.ask(clients[number - 1], f"10.0.{number}.252", 80)).server
-                for number in (1, 100, 250)
+                for number in asked
             ]
-        assert (seen, len(one.namespaces())) == (["web"] * 3, 250)
+        assert (seen, len(one.namespaces())) == (["web"] * 3, count)
         await asyncio.gather(*(one.leave(client) for client in clients))
 
         assert one.namespaces() == []

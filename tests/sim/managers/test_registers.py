@@ -17,7 +17,7 @@ from manager.store.confirming import Confirmations
 from .register import Story
 from .world import play
 
-SEEDS_USUAL, SEEDS_SIM = 100, 2_000
+SEEDS_USUAL, SEEDS_SIM = 40, 2_000
 ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
 # `make sim` has more; with a first one there are as many as are asked for.

@@ -28,7 +28,7 @@ from .fleet import Fleet, run_fleet
 from .machine import GOOD_IMAGES
 
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "10"))
+SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "4"))
 # Dead after three heartbeats of a second, then a task takes a moment to begin.
 FAIL_OVER_SECONDS_MAX = 5.0
 _DIGEST = (
@@ -61,7 +61,7 @@ def test_important_services_take_the_room_of_others(seed, tmp_path):
     run_fleet(seed, tmp_path, story)
 
 
-@pytest.mark.parametrize("seed", [2, 7])
+@pytest.mark.parametrize("seed", [2, 7] if SEEDS > 4 else [2])
 def test_a_seed_of_a_cluster_always_tells_the_same_story(seed, tmp_path):
     """The trace depends on nothing but the seed, not even on Python's random hashes."""
     digests = set()

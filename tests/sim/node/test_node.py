@@ -15,7 +15,7 @@ from .simulation import Simulation, simulate
 from .trace import SimulationError
 
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "10"))
+SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "4"))
 # Prints a digest of a seed's whole trace.
 _DIGEST = "from tests.sim.node.test_node import digest; import sys; print(digest({seed}, {root!r}))"
 
@@ -32,7 +32,7 @@ def test_a_node_survives_its_story(seed, tmp_path):
     simulate(seed, tmp_path)
 
 
-@pytest.mark.parametrize("seed", [3, 8])
+@pytest.mark.parametrize("seed", [3, 8] if SEEDS > 4 else [3])
 def test_a_seed_always_tells_the_same_story(seed, tmp_path):
     """The trace depends on nothing but the seed, not even on Python's random hashes."""
     digests = set()

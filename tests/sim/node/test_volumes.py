@@ -35,7 +35,7 @@ from tests.unit.access.conftest import SHOP, World, node_of, spec_of
 
 replace = msgspec.structs.replace
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "10"))
+SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "4"))
 STEPS = 120
 NAMES = ("db", "queue")
 CONSTRAINTS = ((), (), ("node.labels.disk==ssd",), ("node.role==worker",), ("node.id!=w1",))

@@ -14,7 +14,7 @@ from raft.sim.bugs import BUGS, Bug
 from raft.sim.run import run_seed
 from raft.sim.scenarios import SCENARIOS, adaptive, scenario_of
 
-SEEDS_USUAL, SEEDS_SIM = 400, 2000
+SEEDS_USUAL, SEEDS_SIM = 120, 2000
 ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
 SEEDS = max(ASKED, SEEDS_SIM if ASKED else SEEDS_USUAL)
 PORTIONS = 20

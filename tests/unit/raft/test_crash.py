@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 
 import pytest
@@ -37,7 +38,7 @@ async def work(member, acknowledged: list[bytes]) -> None:
 
 
 @pytest.mark.parametrize("is_only_killed", [False, True])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SWARM_SIM_SEEDS", "1"))))
 async def test_a_crash_at_every_operation_loses_nothing_acknowledged(node, seed, is_only_killed):
     """What resolved is there, beyond it at most what was proposed; the next crash takes none."""
     for step in range(500):
