@@ -1,9 +1,8 @@
 """Runs a test suite as parallel pytest processes, and shows their progress: `tools/test [SUITE]`.
 
-`quick` is `make test`, `slow` is the rest, and `all` is both; `ci` is `slow` and what `.ci/run`
+`quick` is `make test`, `slow` is the rest, and `all` is both; `ci` is `all` and what `.ci/run`
 adds to it. A suite has lanes that run at the same time, and a lane that is free takes the next
-part. At most three lanes run labs of several daemons: on two cores, more would make the daemons
-wait for the CPU for seconds.
+part. One lane only computes, at a lower priority than the tests with real daemons.
 """
 
 import argparse
@@ -18,6 +17,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[1]
+HEAVY_LANES = 3
+"""Lanes with labs of several daemons. On two cores, more would keep daemons waiting for seconds."""
+LIGHT_LANES = 2
+"""Lanes with one daemon or none, whose tests wait more than they compute."""
 SILENCE_SECONDS_MAX = 10.0
 """After this time without a complete line, a part shows the line that it is in."""
 
@@ -46,29 +49,35 @@ def list_integration(*patterns):
     ]
 
 
+def split_group(name, paths, count):
+    """Deal paths out to several groups, so that none of them is long."""
+    return {f"{name}-{i + 1}": paths[i::count] for i in range(count)}
+
+
 def list_groups():
     """Return the groups of tests with labs of several daemons, and those of the other real tests.
 
     Long groups come first, so that the lanes end at about the same time.
     """
-    cluster = list_integration("cluster/**/test_*.py")
     heavy = {
-        "cluster-1": cluster[::2],
-        "cluster-2": cluster[1::2],
-        "access": ["tests/docs", *list_integration("access")],
+        **split_group("cluster", list_integration("cluster/**/test_*.py"), 5),
+        "docs": ["tests/docs"],
+        "access": list_integration("access"),
+        "registry": list_integration("registry", "proxy"),
     }
     light = {
-        "node": list_integration("node"),
         "netns": ["tests/netns"],
+        **split_group("node", list_integration("node/**/test_*.py"), 3),
+        "cli": list_integration("cli", "images"),
+        "engine": list_integration("engine"),
         "runtime": list_integration("runtime", "worker"),
         "raft": list_integration("raft*", "nodeport*", "mutation"),
-        "engine": list_integration("engine", "cli", "images"),
         "clients": ["tests/conformance", *list_integration("authority", "bench", "builder")],
     }
-    named = {"tests/integration/cluster", *chain(*heavy.values(), *light.values())}
-    # The registry, the proxy, and any new folder until it is named above.
+    named = {*list_integration("cluster", "node"), *chain(*heavy.values(), *light.values())}
+    # Each other folder, and so any new one, is a group of its own.
     others = [folder for folder in list_integration("*/") if folder not in named]
-    return heavy | {"others": others}, light
+    return heavy | {Path(folder).name: [folder] for folder in others}, light
 
 
 def make_part(name, *arguments, only_computes=False):
@@ -76,9 +85,21 @@ def make_part(name, *arguments, only_computes=False):
     return Part(name, ("make", "--no-print-directory", *arguments), only_computes)
 
 
-CHECK = make_part("check", "check", only_computes=True)
-UNIT = pytest_part("unit", "tests/tidy", "tests/unit", only_computes=True)
-PROPERTY = pytest_part("property", "tests/golden", "tests/property", only_computes=True)
+def list_computing_parts():
+    """Return the parts of `make test` that start no daemon, the longest first."""
+    units = sorted(
+        str(path.relative_to(ROOT))
+        for path in (ROOT / "tests/unit").iterdir()
+        if path.match("test_*.py") or any(path.rglob("test_*.py"))
+    )
+    groups = split_group("unit", units, 2) | {
+        "property": ["tests/golden", "tests/property"],
+        "tidy": ["tests/tidy"],
+    }
+    parts = [pytest_part(name, *paths, only_computes=True) for name, paths in groups.items()]
+    return [*parts, make_part("check", "check", only_computes=True)]
+
+
 SIM = pytest_part("sim", "tests/sim", only_computes=True)
 CI_ONLY = (
     make_part("ui", "ui-test", "M=capability"),
@@ -92,30 +113,39 @@ def real_parts(groups, *selection):
     return [pytest_part(name, *selection, *paths) for name, paths in groups.items()]
 
 
+def list_capability_files(*paths):
+    """Return the files under these paths that mark a test; collecting the others takes seconds."""
+    return [
+        str(file.relative_to(ROOT))
+        for path in (ROOT / path for path in paths)
+        for file in ([path] if path.is_file() else sorted(path.rglob("test_*.py")))
+        if "mark.capability" in file.read_text()
+    ]
+
+
 def capability_parts():
     """Return fewer parts, since some groups have no such test and each process takes seconds."""
     heavy, light = list_groups()
-    merged = {
-        "cluster": heavy.pop("cluster-1") + heavy.pop("cluster-2"),
-        "access": heavy.pop("access") + light.pop("netns"),
-        "node": light.pop("node"),
-        "others": list(chain(*heavy.values(), *light.values())),
-    }
-    return real_parts(merged, "-m", "capability")
+    files = sorted(list_capability_files(*chain(*heavy.values(), *light.values())))
+    docs = [file for file in files if file.startswith("tests/docs/")]
+    groups = {"docs": docs} | split_group("real", [f for f in files if f not in docs], 5)
+    return real_parts(groups, "-m", "capability")
 
 
 def lanes_of(suite):
     """Return the lanes of a suite. Lanes that share an iterator take its parts in turn."""
     if suite == "quick":
-        real, computing = iter(capability_parts()), iter([UNIT, CHECK, PROPERTY])
-        return [chain(real, computing), chain(real, computing), chain(computing, real)]
-    selection = () if suite == "all" else ("-m", "not capability")
+        real, computing = iter(capability_parts()), iter(list_computing_parts())
+        return [*(chain(real, computing) for _ in range(HEAVY_LANES)), computing]
+    selection = ("-m", "not capability") if suite == "slow" else ()
     heavy, light = (real_parts(groups, *selection) for groups in list_groups())
-    computing = [UNIT, CHECK, SIM, PROPERTY] if suite == "all" else [SIM]
-    # These follow the two longest parts, since they are too long to end a lane.
-    light[2:2] = computing
     heavy, light = iter([*heavy, *(CI_ONLY if suite == "ci" else ())]), iter(light)
-    return [chain(heavy, light), chain(heavy, light), chain(light, heavy), light]
+    computing = iter([SIM, *(() if suite == "slow" else list_computing_parts())])
+    return [
+        *(chain(heavy, light, computing) for _ in range(HEAVY_LANES)),
+        *(chain(light, computing) for _ in range(LIGHT_LANES)),
+        computing,
+    ]
 
 
 def lines_of(pipe, silence_seconds=SILENCE_SECONDS_MAX):
@@ -150,7 +180,8 @@ class Result(NamedTuple):
 def run_part(part, show):
     """Run a part, and pass each line of its output to `show`."""
     start, lines = time.monotonic(), []
-    nice = ("nice", "-n", "19") if part.only_computes else ()
+    # At the lowest priority they could starve beside the other lanes, and miss their deadlines.
+    nice = ("nice", "-n", "5") if part.only_computes else ()
     with subprocess.Popen(
         (*nice, *part.command),
         cwd=ROOT,

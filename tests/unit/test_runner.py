@@ -1,7 +1,9 @@
 """The runner behind `make test` loses no test, no output and no failure."""
 
 import os
+import re
 import sys
+from collections import defaultdict
 
 from tests.run import ROOT, Part, lanes_of, lines_of, run
 
@@ -21,28 +23,42 @@ def selections(suite):
     return sorted(found)
 
 
+def list_files(suite):
+    """List each test file of a suite with the marker expression that it is run with."""
+    return sorted(
+        (file, marker)
+        for path, marker in selections(suite)
+        for file in ([ROOT / path] if path.endswith(".py") else (ROOT / path).rglob("test_*.py"))
+    )
+
+
 def test_quick_and_slow_together_run_each_test_once():
-    """A folder is in one of them, or is split by the marker."""
-    both = selections("quick") + selections("slow")
-    everything = [path for path, _ in selections("all")]
-    assert len(everything) == len(set(everything))
-    assert {path for path, _ in both} == set(everything)
-    for folder in everything:
-        markers = sorted(marker for path, marker in both if path == folder)
-        assert markers in ([""], ["capability", "not capability"]), folder
+    """A file is in one of them, or is split by the marker."""
+    markers = defaultdict(list)
+    for file, marker in list_files("quick") + list_files("slow"):
+        markers[file].append(marker)
+    assert sorted(markers) == [file for file, _ in list_files("all")]
+    for file, found in markers.items():
+        is_marked = re.search(r"\.capability\(", file.read_text())
+        split = ["capability", "not capability"] if is_marked else ["not capability"]
+        assert found in ([""], split), file
 
 
-def test_every_file_with_real_daemons_is_in_one_part():
+def test_every_file_is_in_one_part():
     """Also one in a folder that the runner does not name."""
-    paths = [ROOT / path for path, _ in selections("all")]
-    for folder in ("conformance", "docs", "integration", "netns"):
-        for file in (ROOT / "tests" / folder).rglob("test_*.py"):
-            assert sum(path == file or path in file.parents for path in paths) == 1, file
+    folders = "conformance docs golden integration netns property sim tidy unit"
+    files = [f for name in folders.split() for f in (ROOT / "tests" / name).rglob("test_*.py")]
+    assert list_files("all") == [(file, "") for file in sorted(files)]
 
 
-def test_ci_runs_all_of_the_slow_suite():
-    """`.ci/run` runs it in place of `make test-slow`."""
-    assert set(selections("ci")) > set(selections("slow"))
+def test_ci_runs_all_suites():
+    """`.ci/run` runs it in place of `make test` and `make test-slow`."""
+    commands = {
+        suite: {part.command for lane in lanes_of(suite) for part in lane}
+        for suite in ("all", "ci")
+    }
+    assert commands["ci"] > commands["all"]
+    assert ("make", "--no-print-directory", "check") in commands["ci"]
 
 
 def test_lanes_that_share_parts_run_each_once(capsys):
