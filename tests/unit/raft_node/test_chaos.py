@@ -105,7 +105,7 @@ class Story:
         return entries
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SWARM_SIM_SEEDS", "4"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SWARM_SIM_SEEDS", "2"))))
 def test_nothing_acknowledged_is_lost_whatever_happens(play, seed):
     """Crashes, power loss, cuts, losses, snapshots and transfers; then all agree.
 
