@@ -21,6 +21,8 @@ HEAVY_LANES = 3
 """Lanes with labs of several daemons. On two cores, more would keep daemons waiting for seconds."""
 LIGHT_LANES = 2
 """Lanes with one daemon or none, whose tests wait more than they compute."""
+RAFT_GROUPS = "tests/unit/raft_node"
+"""These simulate whole groups of members, and so run with `tests/sim`."""
 SILENCE_SECONDS_MAX = 10.0
 """After this time without a complete line, a part shows the line that it is in."""
 
@@ -92,6 +94,7 @@ def list_computing_parts():
         for path in (ROOT / "tests/unit").iterdir()
         if path.match("test_*.py") or any(path.rglob("test_*.py"))
     )
+    units.remove(RAFT_GROUPS)
     groups = split_group("unit", units, 2) | {
         "property": ["tests/golden", "tests/property"],
         "tidy": ["tests/tidy"],
@@ -100,7 +103,7 @@ def list_computing_parts():
     return [*parts, make_part("check", "check", only_computes=True)]
 
 
-SIM = pytest_part("sim", "tests/sim", only_computes=True)
+SIM = pytest_part("sim", "tests/sim", RAFT_GROUPS, only_computes=True)
 CI_ONLY = (
     make_part("ui", "ui-test", "M=capability"),
     make_part("shop", "application", "SIZE=small"),
