@@ -39,6 +39,9 @@ nav:
   - Teams: [access.md, sign-in.md, identity-providers.md, access-containers.md, access-images.md, service-accounts.md]
   - Administration:
       - operations.md
+      - backups.md
+      - database-backups.md
+      - recovery.md
       - alerts.md
       - monitoring.md
       - disk-space.md

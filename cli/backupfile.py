@@ -17,20 +17,20 @@ import unicodedata
 from typing import Literal, NamedTuple
 
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
-from cryptography.hazmat.primitives import hpke, serialization
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from cli.errors import CommandError
+from proto.backuprecords import KEY_PURPOSE, KEY_SUITE, wrap_key
 from proto.backups import BACKUP_KEY_BYTES, NONCE_BYTES
+from proto.errors import InvalidError
 
 HEADER_BYTES_MAX = 512
 _NAME = b"swarm-backup"
 _FORMAT, _FORMAT_WITH_IMAGES = b"1", b"1+images"
-_PURPOSE = b"swarm backup key 1"
 _SALT_BYTES = 16
-_SUITE = hpke.Suite(hpke.KEM.X25519, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
 
 
 class BackupHeader(NamedTuple):
@@ -83,7 +83,7 @@ def _cipher_of(passphrase: str, salt: bytes) -> AESGCM:
 def for_passphrase(key: bytes, passphrase: str) -> BackupHeader:
     """Encrypt the key of a body for whoever knows the passphrase."""
     salt, nonce = secrets.token_bytes(_SALT_BYTES), secrets.token_bytes(NONCE_BYTES)
-    sealed = _cipher_of(passphrase, salt).encrypt(nonce, key, _PURPOSE)
+    sealed = _cipher_of(passphrase, salt).encrypt(nonce, key, KEY_PURPOSE)
     return BackupHeader("argon2id", salt + nonce + sealed)
 
 
@@ -96,7 +96,7 @@ def by_passphrase(header: BackupHeader, passphrase: str) -> bytes:
     salt, rest = header.wrapped[:_SALT_BYTES], header.wrapped[_SALT_BYTES:]
     try:
         cipher = _cipher_of(passphrase, salt)
-        return cipher.decrypt(rest[:NONCE_BYTES], rest[NONCE_BYTES:], _PURPOSE)
+        return cipher.decrypt(rest[:NONCE_BYTES], rest[NONCE_BYTES:], KEY_PURPOSE)
     except (InvalidTag, ValueError):
         raise CommandError("the passphrase is wrong, or the backup is corrupt") from None
 
@@ -116,16 +116,10 @@ def for_recipient(key: bytes, public_pem: str) -> BackupHeader:
     Raises:
         CommandError: the text is no such public key.
     """
-    refusal = CommandError(
-        "--recipient requires the public key (FILE.pub) created by: swarm backup-key FILE"
-    )
     try:
-        public = serialization.load_pem_public_key(public_pem.encode())
-        if isinstance(public, X25519PublicKey):
-            return BackupHeader("x25519", _SUITE.encrypt(key, public, info=_PURPOSE))
-    except (ValueError, UnsupportedAlgorithm):
-        raise refusal from None
-    raise refusal
+        return BackupHeader("x25519", wrap_key(key, public_pem))
+    except InvalidError as error:
+        raise CommandError(error.message) from None
 
 
 def by_identity(header: BackupHeader, private_pem: str) -> bytes:
@@ -143,6 +137,6 @@ def by_identity(header: BackupHeader, private_pem: str) -> bytes:
             "--identity requires the private key (FILE) created by: swarm backup-key FILE"
         )
     try:
-        return _SUITE.decrypt(header.wrapped, private, info=_PURPOSE)
+        return KEY_SUITE.decrypt(header.wrapped, private, info=KEY_PURPOSE)
     except (InvalidTag, ValueError):
         raise CommandError("the backup was encrypted with a different key, or is corrupt") from None

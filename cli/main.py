@@ -15,7 +15,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cli import alerttables, proxytables, repotables, scanningtables, storagetables, trusttables
+from cli import (
+    alerttables,
+    backuptables,
+    proxytables,
+    repotables,
+    scanningtables,
+    storagetables,
+    trusttables,
+)
 from cli.accesstables import ACCESS_GROUPS, ACCESS_TABLES
 from cli.errors import CommandError, OutputClosedError
 from cli.program import Console, Entry, LazyGroup, declare_command
@@ -510,7 +518,15 @@ TABLES: dict[str, dict[str, Entry]] = {
     },
 }
 """All commands by group and name, each with its module and its summary."""
-for _more in (alerttables, proxytables, repotables, scanningtables, storagetables, trusttables):
+for _more in (
+    alerttables,
+    backuptables,
+    proxytables,
+    repotables,
+    scanningtables,
+    storagetables,
+    trusttables,
+):
     for _group, _entries in _more.TABLES.items():
         TABLES.setdefault(_group, {}).update(_entries)
 

@@ -10,6 +10,7 @@ from aiohttp import web
 from engine.alerts import table as alerts
 from engine.audit.trail import Trail
 from engine.backend import Backend
+from engine.backups import table as backups
 from engine.commands import COMMANDS, Commands
 from engine.figures import API_FIGURES, ApiFigures
 from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
@@ -128,6 +129,7 @@ _TABLES = (
     trust.ROUTES,
     proxy.ROUTES,
     alerts.ROUTES,
+    backups.ROUTES,
     storage.ROUTES,
     space.ROUTES,
     ui.ROUTES,

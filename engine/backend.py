@@ -62,6 +62,7 @@ from worker.volumes import VolumeStore
 if TYPE_CHECKING:
     from engine.scanner import Scanner
     from manager.control import Control
+    from manager.controllers.host import BackupLinks
     from manager.doctor.networks import NetworkDoctor
     from worker.history.recorder import Recorder
 
@@ -78,11 +79,15 @@ class RestoreRequest(msgspec.Struct, frozen=True):
         view: the state in a backup.
         credentials: those of a lost manager, for an external authority.
         ignored: addresses at which, by the operator's word, no manager of that cluster answers.
+        former: the state with all former nodes, if `view` lacks some that must not answer.
+        labels: those of the new manager.
     """
 
     view: View
     credentials: Credentials | None = None
     ignored: frozenset[str] = frozenset()
+    former: View | None = None
+    labels: Mapping[str, str] = {}
 
 
 class InitRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -293,7 +298,7 @@ class ImageStoreAccess(Protocol):
     ) -> AbstractAsyncContextManager[AsyncGenerator[bytes]]:
         """Provide the pieces of a backup: the encrypted `state` of a view, and its images."""
 
-    def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> ImageBackup:
+    def backup_reader(self, stream: AsyncIterator[bytes], key: bytes | None) -> ImageBackup:
         """Begin to read a backup with images."""
 
     async def fetch(self, name: str) -> ImageID | None:
@@ -580,7 +585,16 @@ class RelayBackend(CoreBackend, Protocol):
         """Return the listener for the connections of tasks with a service account."""
 
 
+class BackupBackend(CoreBackend, Protocol):
+    """Backups to a target."""
+
+    @property
+    def backup_links(self) -> BackupLinks:
+        """The connections between the leader's backups and the volumes of nodes."""
+
+
 class Backend(
+    BackupBackend,
     ContainerBackend,
     VolumeBackend,
     ImageBackend,

@@ -29,6 +29,7 @@ from engine.requests import container_backend_of
 from engine.routes.containers import found_container
 from engine.serverlog import SERVER_LOGGER
 from proto.aliases import module_getattr
+from proto.backupwire import NODE_PATH
 from proto.errors import DeniedError, NotFoundError
 
 SHUTDOWN_SECONDS_MAX = 1.0
@@ -121,8 +122,8 @@ class RelayListener:
 def _check_for_task(request: web.Request) -> None:
     route = request[CALL].route
     is_for_nodes = route is not None and route.audience is Audience.NODES
-    is_build = route is not None and route.path == RELAY_PATH
-    if not (is_for_nodes or is_build or is_relayed(request)):
+    is_for_manager = route is not None and route.path in {RELAY_PATH, NODE_PATH}
+    if not (is_for_nodes or is_for_manager or is_relayed(request)):
         raise DeniedError("other nodes may only access task containers on this port")
     name = request.match_info.get("name")
     if name is not None and not found_container(container_backend_of(request), name).task_id:

@@ -16,6 +16,7 @@ from aiohttp import web
 
 from engine.backend import (
     Backend,
+    BackupBackend,
     ContainerBackend,
     CoreBackend,
     HealthBackend,
@@ -100,6 +101,7 @@ volume_backend_of: Callable[[web.Request], VolumeBackend] = daemon_of
 image_backend_of: Callable[[web.Request], ImageBackend] = daemon_of
 membership_backend_of: Callable[[web.Request], MembershipBackend] = daemon_of
 health_backend_of: Callable[[web.Request], HealthBackend] = daemon_of
+backup_backend_of: Callable[[web.Request], BackupBackend] = daemon_of
 relay_backend_of: Callable[[web.Request], RelayBackend] = daemon_of
 
 

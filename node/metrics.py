@@ -21,7 +21,7 @@ from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
 from proto.metrics import Family
-from proto.objects import PrivateCA
+from proto.objects import BackupTarget, PrivateCA
 from worker.networking import ContainerNetworks, NetworkFigures
 from worker.runtime.api import ResourceUsage
 from worker.summary import ContainerSummary
@@ -68,7 +68,16 @@ async def figures_of(
         found += await asyncio.to_thread(families.cluster, manager.store.view())
         found += await _certificate_figures(manager.store.view())
         found.append(_build_alert_family(manager))
+        found += await _build_backup_families(manager.store.view())
     return found
+
+
+async def _build_backup_families(view: View) -> list[Family]:
+    if not len(view.table(BackupTarget)):
+        return []
+    from manager.backups.metrics import build_backup_families  # noqa: PLC0415 -- only with a target
+
+    return await asyncio.to_thread(build_backup_families, view, SystemClock().wall())
 
 
 def _build_alert_family(manager: Manager) -> Family:

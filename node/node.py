@@ -63,7 +63,7 @@ from proto.examination import Examination, ExaminationResult, MachineExamination
 from proto.ids import ContainerID, ImageID, NodeID, TaskID
 from proto.logs import LogOptions, LogRecord
 from proto.metrics import Family
-from proto.objects import Node, NodeState, Object, Task
+from proto.objects import BackupKeys, Node, NodeState, Object, Task
 from worker.agent import Agent
 from worker.build.supervisor import BuildSupervisor
 from worker.container import prepared_from
@@ -89,6 +89,7 @@ from worker.standalone.containers import (
 )
 from worker.standalone.files import ContainerFiles
 from worker.summary import ContainerSummary
+from worker.volumeholds import FROZEN_FILE
 from worker.volumeplugins import plugin_names
 from worker.volumes import VolumeStore
 
@@ -100,6 +101,7 @@ if TYPE_CHECKING:
     from manager.doctor.networks import NetworkDoctor
 
 if TYPE_CHECKING:
+    from manager.controllers.host import BackupLinks
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from node.manager import Manager
@@ -183,6 +185,10 @@ class SwarmNode:
 
     async def start(self) -> None:
         """Continue the stored membership. If that fails, the daemon runs on and shows the error."""
+        if (self.config.run_dir / FROZEN_FILE).exists():
+            from worker.backups.freezer import thaw_leftovers  # noqa: PLC0415 -- after a crash
+
+            thaw_leftovers(self.config.run_dir)
         if self._parts.resources.standalone is not None:
             await self._parts.resources.standalone.start()
             self._parts.watch_ports(self._parts.resources.standalone_containers())
@@ -384,7 +390,13 @@ class SwarmNode:
 
     async def check_cluster(self) -> Sequence[Check]:
         """Check the cluster and all its nodes; only the leader can."""
-        return await self._managing().check_cluster()
+        manager = self._managing()
+        checks = await manager.check_cluster()
+        if not len(manager.store.view().table(BackupKeys)):
+            return checks
+        from manager.backups.problems import check_backups  # noqa: PLC0415 -- only with a target
+
+        return [*checks, *check_backups(manager.store.view(), self._clock.wall())]
 
     async def check_node(self) -> Sequence[Check]:
         """Check this node, whatever its state."""
@@ -519,6 +531,11 @@ class SwarmNode:
     def scanner(self) -> Scanner:
         """The scanner for vulnerabilities."""
         return self._parts.scanner()
+
+    @property
+    def backup_links(self) -> BackupLinks:
+        """This node's part in backups to a target."""
+        return self._parts.backup_links()
 
     @property
     def volumes(self) -> VolumeStore:

@@ -107,6 +107,7 @@ class Parts:
         self._rng = rng
         self._cluster_images: ClusterImages | None = None
         self._scanner: Scanner | None = None
+        self._backup_links: host.BackupLinks | None = None
         self._task_calls: TaskCalls | None = None
         self._port_watch: PortWatch | None = None
         self.make_app: Callable[[], web.Application] | None = None
@@ -262,6 +263,24 @@ class Parts:
             containers = self.resources.containers
             self._scanner = Scanner(files, self._images, containers, root, self._clock)
         return self._scanner
+
+    def backup_links(self) -> host.BackupLinks:
+        """Return this node's part in backups to a target; its code is loaded at the first call."""
+        if self._backup_links is None:
+            from engine.backups.links import NodeLinks  # noqa: PLC0415 -- see above
+            from worker.backups.service import VolumeBackups  # noqa: PLC0415 -- see above
+
+            resources, config = self.resources, self.config
+            volumes = VolumeBackups(
+                lambda: resources.agent,
+                resources.standalone,
+                (config.state_dir, config.run_dir),
+                self._clock,
+            )
+            self._backup_links = NodeLinks(
+                volumes, lambda: self.managing.manager, self.certificate.source
+            )
+        return self._backup_links
 
     def _roots(self) -> bytes:
         credentials = self.certificate.credentials

@@ -29,7 +29,7 @@ from proto.clock import Clock
 from proto.csr import new_key_and_csr
 from proto.errors import ConflictError, DeniedError
 from proto.levels import RESTORE_LEVEL
-from proto.objects import ApiToken, ClientCertificate, JoinTokens, Node
+from proto.objects import ApiToken, BackupKeys, ClientCertificate, JoinTokens, Node
 
 PROBES_MAX = 256
 """How many nodes are asked at the same time whether they are managers."""
@@ -45,7 +45,7 @@ async def refuse_living(request: RestoreRequest) -> None:
     Raises:
         ConflictError: a manager answers.
     """
-    view = request.view
+    view = request.former or request.view
     cluster_id, turns = view.require_cluster().id, asyncio.Semaphore(PROBES_MAX)
     context = unverified_context()
 
@@ -74,6 +74,7 @@ async def refuse_living(request: RestoreRequest) -> None:
             "is newer than the backup: recover from it with swarm init --force-new-cluster, after "
             "swarm unlock if it is locked; or stop swarmd on it and restore again. If you are "
             "sure that another program now uses that address, add --ignore IP:PORT"
+            + ("; to test the backup beside that cluster, add --trial" if request.former else "")
         )
 
 
@@ -109,11 +110,17 @@ async def restore(
             manager=new_join_token(lost.root_ca_certificate_pem, rng),
         ),
     )
-    await load_state(store, cluster, manager, view)
+    spec = msgspec.structs.replace(manager.spec, labels=request.labels)
+    await load_state(store, cluster, msgspec.structs.replace(manager, spec=spec), view)
     await store.update(mark_restored)
+    if len(view.table(BackupKeys)):
+        from manager.backups import settings  # noqa: PLC0415 -- only with a target
+
+        await store.update(settings.mark_restored)
     await store.batch(view.clients, lambda tx, client: tx.delete(ClientCertificate, client.id))
     await store.batch(view.tokens, lambda tx, token: tx.delete(ApiToken, token.id))
-    await store.batch(view.services, lambda tx, one: tx.update(without_overdue(one, tx.now)))
+    services = store.view().services
+    await store.batch(services, lambda tx, one: tx.update(without_overdue(one, tx.now)))
     await store.update(lambda tx: demote_others(tx, manager.id))
     key_pem, csr_pem = new_key_and_csr()
     shown = request.credentials

@@ -333,6 +333,20 @@ VOLUME_STAY = Choice(
 )
 """So is this one. It has no effect on volumes that are there on every node."""
 
+BACKUP_LABEL = "swarm.backup"
+"""This label of volumes and those below it are read in `proto/backuplabels.py`."""
+
+
+def backup_labels_in(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return those labels of a volume that say how it is backed up."""
+    return {key: text for key, text in labels.items() if f"{key}.".startswith(f"{BACKUP_LABEL}.")}
+
+
+def backup_commands_in(labels: Mapping[str, str]) -> frozenset[str]:
+    """Return the commands that the labels of a volume run in containers."""
+    keys = (f"{BACKUP_LABEL}.dump", f"{BACKUP_LABEL}.restore")
+    return frozenset(labels[key] for key in keys if labels.get(key))
+
 
 def has_canary(labels: Mapping[str, str]) -> bool:
     """Tell whether the first batch of an update is observed."""

@@ -99,6 +99,9 @@ DISK_LEVEL = 11
 HISTORY_LEVEL = 11
 """From this level on a node keeps a history of what it and its services use."""
 
+BACKUPS_LEVEL = 12
+"""From this level on a cluster can have a backup target, and a node backs up its volumes."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -177,6 +180,12 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Disk space.
             *("DiskState", "DiskStatus", "NodeDescription.disk"),
             *("Cluster.rotates_logs", "Cluster.image_retention", "ExpiredName"),
+        ),
+        worker_level_min=1,
+    ),
+    12: FeatureLevel(
+        additions=(
+            *("BackupTarget", "BackupKeys", "BackupSet", "BackupEntry", "VolumeUser", "BackupJob"),
         ),
         worker_level_min=1,
     ),

@@ -20,6 +20,7 @@ from collections.abc import (
     Callable,
     Collection,
     Iterable,
+    Iterator,
     Mapping,
     Sequence,
 )
@@ -46,7 +47,7 @@ from proto.errors import (
 from proto.ids import ContainerID, ImageID, NodeID, TaskID, container_id_of
 from proto.logs import LogOptions, LogRecord
 from proto.networks import NetworkUpdate, PartsReader
-from proto.objects import Driver, Node, NodeDescription, PortMode, ownership_of
+from proto.objects import Driver, Mount, Node, NodeDescription, PortMode, ownership_of
 from proto.states import TaskState
 from proto.text import time_of_day
 from proto.waiting import Changes, closing
@@ -57,6 +58,7 @@ from worker.container import (
     PREPARED_LABEL,
     NodeFacts,
     Templates,
+    expand_volume_mounts,
     full_name,
     named_volumes,
     prepared_from,
@@ -197,6 +199,7 @@ class Agent:
             is_wanted=self._is_wanted,
             ports=self._ports,
         )
+        self.holds = self._runner.holds
         self.meter = UsageMeter(
             measure, self._running_tasks, partial(dispatcher.report_usage, node_id), clock
         )
@@ -522,6 +525,13 @@ class Agent:
             if volume.owner != NOBODY:
                 uses.setdefault(volume.name, []).append(volume.owner)
         return {name: tuple(ids) for name, ids in uses.items()}
+
+    def list_volume_mounts(self) -> Iterator[tuple[TaskMachine, Mount]]:
+        """Yield each mount of a named volume with its task, also of tasks that have ended."""
+        for machine in self._table.machines.values():
+            templates = Templates(machine.assignment, self._facts)
+            for mount in expand_volume_mounts(machine.assignment, templates):
+                yield machine, mount
 
     def assignments(self) -> Mapping[ContainerID, Assignment]:
         """Return the assignment of each container, including those that have ended."""

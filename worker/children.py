@@ -1,7 +1,7 @@
-"""Starts and ends the daemon's Python child processes, such as the builder and the scanner.
+"""Starts and ends the daemon's child processes, such as the builder, the scanner and restic.
 
 A child runs in `/` and in a session of its own, writes no core dump, and is ended before the daemon
-and the containers when memory is short. Its arguments begin at `sys.argv[2]`.
+and the containers when memory is short. A Python child's arguments begin at `sys.argv[2]`.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ OOM_SCORE = 500
 """Above that of containers, and below that of a build's steps."""
 
 _PACKAGES = Path(__file__).parents[1]
+_TOOL_LINE_BYTES_MAX = 1 << 20
 _BASIC_VARIABLES = ("PYTHON", "SSL_CERT_", "LD_LIBRARY_PATH")
 _SYSTEMD_VARIABLES = ("NOTIFY_SOCKET", "LISTEN_", "SYSTEMD_EXEC_PID")
 # As in the daemon, structlog must not load rich, which would be a fifth of the start's time.
@@ -135,6 +136,53 @@ async def start_child(
     )
     _lower_priority(program, process)
     return process
+
+
+async def start_tool(
+    command: Sequence[str],
+    variables: Mapping[str, str],
+    *,
+    descriptors: Sequence[int] = (),
+    stdin: int = subprocess.PIPE,
+    stdout: int = subprocess.PIPE,
+    cwd: Path = Path("/"),
+    outlives_daemon: bool = False,
+) -> asyncio.subprocess.Process:
+    """Start a program of the machine, which is killed with the daemon; `end_tool` must follow.
+
+    Raises:
+        OSError: it cannot be started.
+    """
+    program = Program("", variables={"PATH": os.environ.get("PATH", ""), **variables})
+    process = await asyncio.create_subprocess_exec(
+        *(() if outlives_daemon else ("setpriv", "--pdeathsig", "KILL")),
+        *("prlimit", "--core=0", *command),
+        stdin=stdin,
+        stdout=stdout,
+        stderr=subprocess.PIPE,
+        limit=_TOOL_LINE_BYTES_MAX,
+        pass_fds=descriptors,
+        cwd=cwd,
+        env=_build_environment(program),
+        start_new_session=True,
+    )
+    if not outlives_daemon:
+        _lower_priority(program, process)
+    return process
+
+
+async def end_tool(process: asyncio.subprocess.Process) -> None:
+    """Kill a program of `start_tool` before its input ends. Other readers must be cancelled."""
+    kill_child(process)
+    if process.stdin is not None and not process.stdin.is_closing():
+        process.stdin.transport.abort()
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(spawn.KILLED_SECONDS_MAX):
+            # asyncio reports the end only when the pipes were read to theirs.
+            await asyncio.sleep(0)
+            for stream in filter(None, (process.stdout, process.stderr)):
+                await stream.read()
+            await process.wait()
 
 
 def kill_child(process: subprocess.Popen[bytes] | asyncio.subprocess.Process) -> None:

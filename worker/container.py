@@ -308,13 +308,18 @@ def planned_mounts(
 
 def named_volumes(assignment: Assignment, templates: Templates) -> frozenset[str]:
     """Return the names of the volumes in the spec's mounts."""
-    names = set()
+    return frozenset(mount.source for mount in expand_volume_mounts(assignment, templates))
+
+
+def expand_volume_mounts(assignment: Assignment, templates: Templates) -> list[Mount]:
+    """Return the spec's mounts of named volumes, with the templates in these names expanded."""
+    mounts = []
     for mount in assignment.spec.task.container.mounts:
         if mount.type == "volume" and mount.source:
             # With an invalid template there will be no container, so no volume is needed.
             with contextlib.suppress(template.TemplateError):
-                names.add(templates.expand(mount.source))
-    return frozenset(names)
+                mounts.append(msgspec.structs.replace(mount, source=templates.expand(mount.source)))
+    return mounts
 
 
 def _expanded(mount: Mount, templates: Templates) -> Mount:

@@ -41,6 +41,7 @@ from worker.container import (
     container_config,
     container_mount,
     named_places,
+    named_volumes,
     node_network_of,
     places_of,
     planned_mounts,
@@ -92,6 +93,7 @@ from worker.task.events import (
 from worker.taskfiles import file_ids_of, files_of
 from worker.taskimages import FetchStored, TaskImages
 from worker.taskimages import Images as Images  # noqa: PLC0414 -- exported
+from worker.volumeholds import VolumeHolds
 from worker.volumes import VolumeStore
 from worker.waits import NO_TASK, SHOWN_SECONDS, Waits
 
@@ -119,6 +121,7 @@ class Runner:
 
     Attributes:
         waits: what this node is waiting for.
+        holds: the volumes for which new tasks wait.
     """
 
     def __init__(
@@ -155,6 +158,7 @@ class Runner:
         self._emit = emit
         self._contents = contents
         self.waits = Waits(clock, self._note_wait)
+        self.holds = VolumeHolds()
         self._images = TaskImages(images, contents, self.waits, clock, fetch_stored)
         self._limit = ConcurrencyLimit(PREPARATIONS_MAX)
         self._working: set[asyncio.Task[None]] = set()
@@ -287,6 +291,10 @@ class Runner:
         file_ids = file_ids_of(assignment)
         with self.waits.on(task_id, "its secrets and configs from a manager"):
             contents = await self._cancellable(task_id, self._contents.get(file_ids))
+        if self.holds:
+            names = named_volumes(assignment, Templates(assignment, self._node))
+            with self.waits.on(task_id, "a backup or restore of its volume"):
+                await self._cancellable(task_id, self.holds.wait_until_free(names))
         async with self._entered(task_id):
             if task_id in self._cancelled:
                 raise asyncio.CancelledError
@@ -495,6 +503,13 @@ class Runner:
             )
 
     async def _check_health(self, instruction: RunHealthcheck) -> None:
+        """Run a health check; one that fails while a backup freezes the task does not count."""
+        skipped = HealthcheckDone(instruction.task_id, HEALTHCHECK_NOT_RUN, "", False, 0.0, 0.0)
+        with self.holds.watch_freezing(container_id_of(instruction.task_id)) as was_frozen:
+            done = skipped if was_frozen.is_set() else await self._run_healthcheck(instruction)
+        self._emit(skipped if done.exit_code and was_frozen.is_set() else done)
+
+    async def _run_healthcheck(self, instruction: RunHealthcheck) -> HealthcheckDone:
         task_id, started_at, is_made = instruction.task_id, self._clock.wall(), True
         try:
             code, output = await _attempt(
@@ -513,7 +528,7 @@ class Runner:
         if code == 0 and self._ports is not None:
             # A slow program must not become Running with ports that it has opened meanwhile.
             await self._ports.recheck(task_id)
-        self._emit(HealthcheckDone(task_id, code, text, is_made, started_at, self._clock.wall()))
+        return HealthcheckDone(task_id, code, text, is_made, started_at, self._clock.wall())
 
     def _begin_swap(self, instruction: SwapFiles) -> None:
         """Swap a container's files; this takes the place of an earlier swap that still waits."""

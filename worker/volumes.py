@@ -27,7 +27,8 @@ import structlog
 
 from disk.files import sync_directory
 from disk.replace import replace_file
-from proto.collections import ROOT
+from proto.choices import backup_labels_in
+from proto.collections import ROOT, is_within
 from proto.errors import (
     ConflictError,
     InvalidError,
@@ -36,7 +37,7 @@ from proto.errors import (
     SwarmError,
 )
 from proto.ids import ContainerID
-from proto.names import check_volume_name, is_volume_name
+from proto.names import NAMESPACE_LABEL, check_volume_name, is_volume_name
 from proto.objects import Ownership
 from worker.files import tree
 from worker.options.mounts import VolumePath, VolumeRequest
@@ -153,6 +154,24 @@ class VolumeStore:
             self._write(moved)
         return moved
 
+    def set_backup_labels(self, volume: Volume, labels: Mapping[str, str]) -> Volume:
+        """Replace the backup labels of a volume, if `labels` has any or declares it for a stack.
+
+        Raises:
+            RuntimeFailedError: the operating system has reported an error.
+        """
+        wanted, present = backup_labels_in(labels), backup_labels_in(volume.labels)
+        if wanted == present or not (wanted or NAMESPACE_LABEL in labels):
+            return volume
+        with _RECORDS_LOCK:
+            stored = self._read(volume.name)
+            if stored is None or stored.created_at != volume.created_at:
+                return volume
+            kept = stored.labels.items() - backup_labels_in(stored.labels).items()
+            changed = msgspec.structs.replace(stored, labels=dict(sorted(kept)) | wanted)
+            self._write(changed)
+        return changed
+
     def is_slow(self, request: VolumeRequest) -> bool:
         """Tell whether `resolve` may wait for a plugin or a file system."""
         if request.driver not in {"", LOCAL_DRIVER} or request.options:
@@ -198,6 +217,8 @@ class VolumeStore:
             collection=ownership.collection,
             check=partial(check_mount, request, ownership),
         )
+        if is_within(volume.collection, ownership.collection):
+            volume = self.set_backup_labels(volume, request.labels)
         directory = self._root / volume.name
         if volume.is_mounted:
             path = self._mounts.acquire(volume, directory, user or owner)

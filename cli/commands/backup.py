@@ -17,6 +17,8 @@ from typing import BinaryIO
 
 from cli import backupdirectory, backupfile
 from cli.clusterspec import availability
+from cli.commands.backups.access import ACCESS_FLAGS
+from cli.commands.backups.recovery import restore_from_target
 from cli.commands.cluster import ADDRESSES, LISTEN_DEFAULT
 from cli.contentfile import STDIN, given_text
 from cli.errors import CommandError, DaemonError
@@ -245,6 +247,13 @@ def _key_of(header: backupfile.BackupHeader, flags: Flags) -> bytes:
 
 
 def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
+    if bool(arguments) == ("from" in flags):
+        raise CommandError("specify either the FILE of a backup, or a backup target with --from")
+    if "from" in flags:
+        restore_from_target(console, flags)
+        return
+    for flag in (flag for flag in _FROM_TARGET if flag.name in flags):
+        raise CommandError(f"--{flag.name} is only for a restore with --from")
     (name,) = arguments
     if name == STDIN and STDIN in {flags.text("identity"), flags.text("passphrase-file")}:
         raise CommandError(
@@ -280,6 +289,13 @@ def _rejoin(console: Console, _flags: Flags, arguments: list[str]) -> None:
 _PASSPHRASE = Flag(
     "passphrase-file", "file", "Read the passphrase from a file (- for STDIN) instead of prompting"
 )
+_FROM_TARGET = (
+    Flag("from", "string", "Restore the state, the images and the volumes from a backup target"),
+    Flag("dry-run", "", "With --from: only print the plan"),
+    Flag("keep-node", "list", "With --from: a node that still has its volumes", many=True),
+    Flag("trial", "", "With --from: restore a copy while the original cluster runs"),
+    *ACCESS_FLAGS,
+)
 BACKUP = Spec(
     _backup,
     (
@@ -311,9 +327,9 @@ RESTORE = Spec(
             many=True,
         ),
         _PASSPHRASE,
+        *_FROM_TARGET,
     ),
-    "[OPTIONS] FILE",
-    least=1,
+    "[OPTIONS] FILE | --from TARGET",
     most=1,
 )
 REJOIN = Spec(_rejoin, (), "HOST:PORT", least=1, most=1)

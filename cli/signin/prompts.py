@@ -7,6 +7,7 @@ from getpass import getpass
 
 from cli.contentfile import STDIN, given_text
 from cli.errors import CommandError
+from cli.flags import Flags
 
 
 def has_terminal() -> bool:
@@ -51,6 +52,17 @@ def secrets_from_stdin(*names: str) -> list[str]:
         each = " each" * (len(names) > 1)
         raise CommandError(f"standard input must have only the {wanted}, on one line{each}")
     return lines
+
+
+def read_secret_key(flags: Flags) -> str | None:
+    """Return the S3 secret key that the flags name; None if they name none."""
+    if flags.is_on("secret-key-stdin") and "secret-key-file" in flags:
+        raise CommandError("specify either --secret-key-stdin or --secret-key-file, not both")
+    if flags.is_on("secret-key-stdin"):
+        return secrets_from_stdin("secret key")[0]
+    if "secret-key-file" in flags:
+        return given_text(flags["secret-key-file"]).strip()
+    return None
 
 
 def pem_in(path: str) -> str:

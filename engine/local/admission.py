@@ -19,6 +19,7 @@ from manager.access.actions import HOST_ACCESS
 from manager.access.allowlist import require_host_access
 from manager.access.containerlist import CONTAINERS, OWN_NETWORKS
 from proto.errors import ConflictError, InvalidError, NotFoundError
+from manager.access.backupcommands import require_backup_commands
 from proto.ids import ContainerID, NetworkID
 from proto.objects import (
     PREDEFINED_NETWORKS,
@@ -94,6 +95,7 @@ def admit_container(
     require_host_access(rights, collection, CONTAINERS.violations(shared))
     for mount in (*mounts_of(spec), *shared):
         _check_volume(request, mount, ownership)
+        require_backup_commands(rights, collection, mount.volume_labels)
     names = {name: _reference_to(request, network) for name, network in networks.items()}
     return with_network_names(spec, names), Admission(
         ownership=ownership,

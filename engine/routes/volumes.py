@@ -53,6 +53,8 @@ from engine.requests import (
     volume_backend_of,
 )
 from manager.access.places import asked_collection
+from manager.access.backupcommands import require_backup_commands
+from proto.choices import backup_labels_in
 from proto.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
 from proto.errors import (
     InUseError,
@@ -62,7 +64,7 @@ from proto.errors import (
     RuntimeFailedError,
 )
 from proto.validation.fields import Field, check_fields
-from proto.validation.mounts import check_volume_driver, check_volume_options
+from proto.validation.mounts import check_backup_labels, check_volume_driver, check_volume_options
 from worker.container import ANONYMOUS_LABEL
 from worker.files import tree
 from worker.volumeaccess import may_mount, name_taken
@@ -149,7 +151,9 @@ async def create(request: web.Request) -> web.StreamResponse:
     check_fields(_FIELDS, wanted)
     check_volume_options(wanted.Driver, wanted.DriverOpts or {})
     labels = wanted.Labels or {}
+    check_backup_labels(labels)
     collection = new_collection(request, "volume.create", labels)
+    require_backup_commands(rights_of(request), collection, labels)
     check = _existing_check(request, collection, labels)
     if not rights_of(request).is_admin:
         from engine.local.hostaccess import check_volume  # noqa: PLC0415 -- only with users
@@ -172,6 +176,9 @@ async def create(request: web.Request) -> web.StreamResponse:
     )
     is_local = wanted.Driver in {"", LOCAL_DRIVER}
     volume = create_volume() if is_local else await jobthread.begin(create_volume)
+    if backup_labels_in(labels):
+        require_backup_commands(rights_of(request), volume.collection, labels, volume.labels)
+        volume = volume_backend_of(request).volumes.set_backup_labels(volume, labels)
     request.app[JOURNAL].volume_changed("create", volume.name, volume.driver, volume.collection)
     return json_response(volume_to_json(volume), 201)
 
@@ -199,6 +206,7 @@ async def move(request: web.Request) -> web.StreamResponse:
         raise InvalidError(f"moving a volume requires the parameter {COLLECTION_PARAMETER}")
     collection, volume = new_collection(request, "volume.create"), await _found(request)
     rights_of(request).require("volume.move", volume.collection)
+    require_backup_commands(rights_of(request), collection, volume.labels)
     moved = volume_backend_of(request).volumes.move(volume, collection)
     request.app[JOURNAL].volume_changed("update", moved.name, moved.driver, collection)
     warnings = _warn_of_lost_access(request, moved)

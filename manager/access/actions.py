@@ -74,6 +74,7 @@ ADMIN_ONLY = _actions(
     domain="assign remove",
     certificate="renew",
     alert="configure",
+    backup="configure relay",
 )
 """No role can have these, because they give control of the cluster or show all of it."""
 
@@ -95,6 +96,7 @@ _VIEW = _actions(
     trust="list",
     alert="list",
     channel="list",
+    backup="list",
 )
 _WORKLOADS = _actions(
     service="create validate update remove rebalance",
@@ -111,6 +113,7 @@ _WORKLOADS = _actions(
     registry="login inspect",
     alert="silence",
     channel="create remove test",
+    backup="create restore",
 )
 _CONTROL = _actions(
     host="access",
@@ -121,6 +124,7 @@ _CONTROL = _actions(
     collection="create update remove",
     grant="list create remove",
     trust="update",
+    backup="remove",
 )
 GRANTABLE = _VIEW | _WORKLOADS | _CONTROL
 """Roles give these on collections."""
@@ -146,6 +150,7 @@ HANDLER_CHECKED = _actions(
     registry="login inspect",
     alert="silence",
     channel="create remove test",
+    backup="create restore remove",
 )
 """A request with one of these that names no existing object passes the gate if the caller has the
 action anywhere; its handler or transaction then decides. With others, it needs the action on `/`.

@@ -14,6 +14,7 @@ import msgspec
 
 from manager.access.actions import HOST_ACCESS, SCHEDULE
 from manager.access.allowlist import label_violations, require_host_access
+from manager.access.backupcommands import require_backup_commands
 from manager.access.caller import Caller, caller_of, rights_in
 from manager.access.resolve import rights_of_account
 from manager.access.rights import Rights, denial
@@ -130,6 +131,7 @@ def _owned(
         ownership = _by_administrator(spec.task, stored, collection)
     else:
         ownership = _by_user(view, rights, spec, collection)
+        _check_backup_commands(rights, spec, former, collection)
     ownership = replace(
         ownership,
         api_account=_account_of(view, rights, spec.task),
@@ -138,6 +140,17 @@ def _owned(
         else _kept_volumes(rights, spec.task, former.task, collection),
     )
     return with_ownership(spec, None if ownership == _UNRESTRICTED else ownership)
+
+
+def _check_backup_commands(
+    rights: Rights, spec: ServiceSpec, former: ServiceSpec | None, collection: str
+) -> None:
+    """Deny commands in the labels of volumes, unless the service has them in this collection."""
+    is_same = former is not None and ownership_of(former.task).collection == collection
+    known = former.task.container.mounts if former and is_same else ()
+    for mount in spec.task.container.mounts:
+        labels = (old.volume_labels for old in known if old.source == mount.source)
+        require_backup_commands(rights, collection, mount.volume_labels, next(labels, {}))
 
 
 def _keep_spelling(spec: ServiceSpec, stored: TaskSpec) -> ServiceSpec:

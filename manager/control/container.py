@@ -32,7 +32,7 @@ from proto.references import is_hex_id, parse_reference
 from proto.signals import is_signal
 from proto.taskapi import check_api_labels
 from proto.ulimits import check_ulimit
-from proto.validation.mounts import PROPAGATIONS
+from proto.validation.mounts import PROPAGATIONS, check_backup_labels
 
 OOM_SCORE_MAX = 1_000
 # The kernel settings that each container has for itself, in a namespace; others are the node's.
@@ -178,6 +178,7 @@ def _check_mount(mount: Mount, source: str, templates: _Templates) -> None:
             _check_subpath(mount.volume_subpath)
             VOLUME_STAY.check(mount.volume_labels, "volume")
             VOLUME_WRITERS.check(mount.volume_labels, "volume")
+            check_backup_labels(mount.volume_labels)
             labels = (*mount.volume_labels.values(), *mount.volume_driver.options.values())
             for value in labels:
                 templates.expand(value, f"volume {source!r}")

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from manager.controllers.host import Directories, Manager
+    from manager.controllers.host import BackupLinks, Directories, Manager
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from manager.trust.review import Review
@@ -26,6 +26,9 @@ class Services(Protocol):
 
     def scanner(self) -> Scanner:
         """Return the scanner."""
+
+    def backup_links(self) -> BackupLinks:
+        """Return the connections with the volumes of nodes."""
 
     async def apply_reviewed(
         self, manager: Manager, change: Callable[[Review], Awaitable[object]]

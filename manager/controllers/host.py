@@ -6,7 +6,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Mapping
+    from contextlib import AbstractAsyncContextManager
 
     from manager.control import Control
     from manager.logbroker.connector import Connector
@@ -46,6 +48,22 @@ class Manager(Protocol):
 
     async def is_locked(self, node_id: NodeID) -> bool:
         """Tell whether another manager waits for the unlock key."""
+
+
+class BackupLinks(Protocol):
+    """The connections between the leader's backups and the volumes of nodes."""
+
+    def store(self) -> Store:
+        """Return the cluster's state; only on a manager."""
+
+    def credentials(self) -> Credentials:
+        """Return this node's certificate and key."""
+
+    def connect(self, node_id: NodeID) -> AbstractAsyncContextManager[socket.socket]:
+        """Provide a socket that a node serves, be it this one; it does not block."""
+
+    async def serve(self, own: socket.socket) -> None:
+        """Carry out the leader's order on a socket."""
 
 
 class Identity(Protocol):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from manager.controllers.context import Controller, Loop
 from proto.objects import (
+    BackupTarget,
     CachedImage,
     CacheSettings,
     Cluster,
@@ -66,6 +67,12 @@ def _load_local_alerts() -> Loop:
     return keep_local_alerts
 
 
+def _load_backups() -> Loop:
+    from manager.controllers.backups.loop import keep_backups
+
+    return keep_backups
+
+
 IMAGES = Controller(
     "images",
     (ClusterImage, Repository),
@@ -80,5 +87,9 @@ CACHE = Controller("storage cache", (CacheSettings, CachedImage), _load_cache)
 CERTIFICATES = Controller("certificates", (PrivateCA,), _load_certificates)
 ALERTS = Controller("alerts", (Cluster,), _load_alerts)
 LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
+BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
 
-CONTROLLERS = (IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES, ALERTS, LOCAL_ALERTS)
+CONTROLLERS = (
+    *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
+    *(ALERTS, LOCAL_ALERTS, BACKUPS),
+)

@@ -13,6 +13,7 @@ import msgspec
 from gotext.durations import human_duration
 from manager.doctor.cluster import names_of
 from manager.store import Transaction, View
+from manager.store.backups import get_target
 from proto.checks import Check, some_of
 from proto.levels import ALERTS_LEVEL
 from proto.objects import NANOSECONDS, BackupStatus, Node, NodeState
@@ -111,8 +112,11 @@ def check_lapses(view: View, now: float) -> Iterator[Check]:
     if nodes := find_unrenewed_nodes(view, now):
         what = "The node's certificate expires soon."
         yield Check("certificates", "warning", what, NODE_REMEDY, names_of(nodes))
-    if view.feature_level >= ALERTS_LEVEL:
-        yield _check_backup(get_backup_status(view), now)
+    status = get_backup_status(view)
+    # A backup target has checks of its own.
+    is_expected = get_target(view) is None or find_backup_deadline(status) is not None
+    if view.feature_level >= ALERTS_LEVEL and is_expected:
+        yield _check_backup(status, now)
 
 
 def _describe_expiry(seconds: float) -> str:
@@ -120,7 +124,7 @@ def _describe_expiry(seconds: float) -> str:
 
 
 def _check_backup(status: BackupStatus | None, now: float) -> Check:
-    schedule = "Schedule daily backups: see /etc/default/swarm-backup, or swarm backup --keep."
+    schedule = "Schedule daily backups of the cluster and its volumes: swarm backup-target set."
     if status is None:
         return Check("backups", "advice", "No backup of the cluster is recorded.", schedule)
     what = f"The last backup was taken {human_duration(now - status.last_at).lower()} ago"

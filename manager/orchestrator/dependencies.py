@@ -11,6 +11,7 @@ has to have a condition, and not only comes first:
   has completed; `update` pauses it if that takes too long.
 
 A service that takes over the volumes of a removed one waits for the end of that one's tasks.
+After a restore from a backup target, a service waits for the restore of its volumes.
 
 Nothing has to be stored about it, and a new leader comes to the same decision.
 
@@ -31,6 +32,7 @@ import msgspec
 
 from manager.orchestrator.plan import is_over, is_wanted, slot_of
 from manager.store import View
+from manager.store.backups import find_awaited_volume
 from manager.store.left_data import left_data_for
 from proto.collections import ROOT
 from proto.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
@@ -106,6 +108,9 @@ def obstacle_of(
     service = view.services.get(service_id)
     if service is None:
         return None
+    if (volume := find_awaited_volume(view, service)) is not None:
+        reason = f"waiting for volume {volume.name} to be restored from its backup"
+        return Obstacle((), reason, now + HEARD_SECONDS)
     if _has_namesake(view, service):
         reason = "waiting for the removed service's tasks to stop and release its volumes"
         return Obstacle((), reason, now + HEARD_SECONDS)

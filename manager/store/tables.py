@@ -35,7 +35,11 @@ from proto.objects import (
     AlertSilence,
     ApiToken,
     AttachedContainer,
+    BackupJob,
+    BackupKeys,
+    BackupSet,
     BackupStatus,
+    BackupTarget,
     CachedImage,
     CacheSettings,
     ClientCertificate,
@@ -480,6 +484,22 @@ ALERT_SILENCES = TableSpec(47, "alert_silences", "silence", AlertSilence)
 ALERT_SETTINGS = TableSpec(48, "alert_settings", "alert settings", AlertSettings)
 BACKUP_STATUSES = TableSpec(49, "backup_statuses", "backup status", BackupStatus)
 EXPIRED_NAMES = TableSpec(50, "expired_names", "expired image name", ExpiredName)
+BACKUP_TARGETS = TableSpec(51, "backup_targets", "backup target", BackupTarget)
+BACKUP_KEYS = TableSpec(52, "backup_keys", "backup keys", BackupKeys)
+BACKUP_SETS = TableSpec(
+    53,
+    "backup_sets",
+    "backup set",
+    BackupSet,
+    (
+        Index("node_id", lambda row: (row.node_id,)),
+        Index("volume", lambda row: ((row.node_id, row.name),)),
+        Index("is_awaited", lambda row: (True,) if row.is_awaited else ()),
+    ),
+)
+BACKUP_JOBS = TableSpec(
+    54, "backup_jobs", "backup job", BackupJob, (Index("set_id", lambda job: (job.set_id,)),)
+)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -494,6 +514,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     PROXY_TARGETS,
     *(ALERTS, ALERT_CHANNELS, ALERT_SILENCES, ALERT_SETTINGS, BACKUP_STATUSES),
     EXPIRED_NAMES,
+    *(BACKUP_TARGETS, BACKUP_KEYS, BACKUP_SETS, BACKUP_JOBS),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

@@ -13,6 +13,14 @@ from proto.objects.access import (
     membership_id,
 )
 from proto.objects.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, BackupStatus
+from proto.objects.backups import (
+    BackupEntry,
+    BackupJob,
+    BackupKeys,
+    BackupSet,
+    BackupTarget,
+    VolumeUser,
+)
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
 from proto.objects.cluster import (
@@ -196,7 +204,12 @@ __all__ = [
     "AttachedContainer",
     "AttachmentRequest",
     "Attempts",
+    "BackupEntry",
+    "BackupJob",
+    "BackupKeys",
+    "BackupSet",
     "BackupStatus",
+    "BackupTarget",
     "CacheSettings",
     "CachedImage",
     "ClientCertificate",
@@ -318,6 +331,7 @@ __all__ = [
     "UpdateState",
     "UpdateStatus",
     "UploadedBlob",
+    "VolumeUser",
     "VulnDatabase",
     "WebSettings",
     "Webhook",

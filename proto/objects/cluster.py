@@ -24,6 +24,7 @@ from proto.levels import FIRST_LEVEL
 from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.access import AccessSettings, Account, Collection, Grant, Group, Membership, Role
 from proto.objects.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, BackupStatus
+from proto.objects.backups import BackupJob, BackupKeys, BackupSet, BackupTarget
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
 from proto.objects.disk import DiskStatus
@@ -694,6 +695,10 @@ Object = (
     | AlertSilence
     | AlertSettings
     | BackupStatus
+    | BackupTarget
+    | BackupKeys
+    | BackupSet
+    | BackupJob
 )
 
 ObservedObject = Cluster | Node | Service

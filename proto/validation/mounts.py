@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from proto.choices import backup_labels_in
 from proto.errors import InvalidError
 from proto.objects import Mount
 from proto.text import quoted
@@ -74,3 +75,15 @@ def check_volume_options(driver: str, options: Mapping[str, str]) -> None:
         for name in ("type", "device", "o"):
             # The values are not shown, as `o` may have a password.
             check_length(f"the volume option {name}", options.get(name, ""), OPTIONS_BYTES_MAX)
+
+
+def check_backup_labels(labels: Mapping[str, str]) -> None:
+    """Refuse labels of a volume that no backup could follow.
+
+    Raises:
+        InvalidError: the message names the label.
+    """
+    if backup_labels_in(labels):
+        from proto.backuplabels import parse_policy  # noqa: PLC0415 -- few volumes have them
+
+        parse_policy(labels)

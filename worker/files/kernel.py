@@ -16,6 +16,7 @@ RESOLVE_IN_ROOT = 0x10
 
 # The number is the same on every architecture: system calls were unified from 424 on.
 _SYS_OPENAT2 = 437
+_RENAME_EXCHANGE = 2
 _RENAME_NOREPLACE = 1
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -62,6 +63,18 @@ def rename_without_replacing(directory: int, source: str, target: str) -> None:
         ctypes.c_uint(_RENAME_NOREPLACE),
     )
     _checked(result, target)
+
+
+def exchange_paths(first: str, second: str) -> None:
+    """Let two absolute paths of one file system change places, in one step."""
+    result = _libc.renameat2(
+        ctypes.c_int(-1),
+        ctypes.c_char_p(os.fsencode(first)),
+        ctypes.c_int(-1),
+        ctypes.c_char_p(os.fsencode(second)),
+        ctypes.c_uint(_RENAME_EXCHANGE),
+    )
+    _checked(result, second)
 
 
 def sync_filesystem(descriptor: int) -> None:

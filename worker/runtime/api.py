@@ -646,3 +646,6 @@ class ConsoleRuntime(Runtime, Protocol):
 
     async def freeze(self, container_id: ContainerID, *, is_frozen: bool) -> None:
         """Stop all processes of a container, or let them go on."""
+
+    def find_thaw_setting(self, container_id: ContainerID) -> tuple[str, str]:
+        """Return a file, and the text by which any process can thaw a container there."""

@@ -192,10 +192,16 @@ def _pauses() -> Iterator[float]:
 
 def thaw(layout: Layout, path: str) -> None:
     """Let the processes of a cgroup go on, if it exists: stopped ones cannot even be killed."""
+    file, value = find_thaw_setting(layout, path)
+    with contextlib.suppress(OSError):
+        Path(file).write_text(value)
+
+
+def find_thaw_setting(layout: Layout, path: str) -> tuple[str, str]:
+    """Return a file of a cgroup, and the text for it that lets the processes go on."""
     directory = MOUNT_POINT / ("freezer" if layout.version == 1 else "") / path.lstrip("/")
     file, value = ("freezer.state", "THAWED") if layout.version == 1 else ("cgroup.freeze", "0")
-    with contextlib.suppress(OSError):
-        (directory / file).write_text(value)
+    return str(directory / file), value
 
 
 def lift(layout: Layout, path: str, controller: Literal["cpu", "pids"]) -> None:

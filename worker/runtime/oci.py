@@ -987,6 +987,10 @@ class OciRuntime:
         )
         await self._threads.run(container_id, change)
 
+    def find_thaw_setting(self, container_id: ContainerID) -> tuple[str, str]:
+        """Return a file, and the text by which any process can thaw a container there."""
+        return cgroups.find_thaw_setting(self._layout, self._cgroup(container_id))
+
     async def _for_command(
         self, container_id: ContainerID, command: ExecCommand
     ) -> tuple[ContainerDirectory, ContainerConfig, dict[str, object]]:

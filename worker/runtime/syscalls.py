@@ -90,10 +90,10 @@ def mount(source: str, target: str, filesystem: str, flags: int, options: str) -
     )
 
 
-def punch_hole(descriptor: int, end: int) -> None:
-    """Free the beginning of a file, which is as long as before and has zeros there."""
+def punch_hole(descriptor: int, end: int, start: int = 0) -> None:
+    """Free a part of a file, which is as long as before and has zeros there."""
     flags = _FALLOC_FL_KEEP_SIZE | _FALLOC_FL_PUNCH_HOLE
-    _check(_libc.fallocate64(descriptor, flags, 0, end), "")
+    _check(_libc.fallocate64(descriptor, flags, start, end - start), "")
 
 
 def unmount(target: str, flags: int = 0) -> None:

@@ -6,11 +6,10 @@ import time
 from typing import Any
 
 from cli.commands import common
-from cli.contentfile import given_text
 from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.signin.prompts import pem_in, secrets_from_stdin
+from cli.signin.prompts import pem_in, read_secret_key
 from cli.views import inspect
 from gotext.units import binary_size, parse_bytes
 from proto.storenames import STORAGE_PATH
@@ -109,19 +108,9 @@ def _move(console: Console, flags: Flags, kind: str) -> None:
     console.line(f"Images are stored {place} ({_progress(found)}).")
 
 
-def _secret_key(flags: Flags) -> str | None:
-    if flags.is_on("secret-key-stdin") and "secret-key-file" in flags:
-        raise CommandError("specify either --secret-key-stdin or --secret-key-file, not both")
-    if flags.is_on("secret-key-stdin"):
-        return secrets_from_stdin("secret key")[0]
-    if "secret-key-file" in flags:
-        return given_text(flags["secret-key-file"]).strip()
-    return None
-
-
 def _set_s3(console: Console, flags: Flags, _arguments: list[str]) -> None:
     body = {member: flags[name] for name, member in _MEMBERS.items() if name in flags}
-    body["SecretKey"] = _secret_key(flags)
+    body["SecretKey"] = read_secret_key(flags)
     if "ca-file" in flags:
         body["CertificateAuthority"] = flags["ca-file"] and pem_in(flags["ca-file"])
     console.engine.post(f"{STORAGE_PATH}/s3", body)

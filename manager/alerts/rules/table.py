@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from manager.alerts.conditions import Condition
 from manager.alerts.rules import advisories, lapses, nodes, services
 from manager.alerts.situation import Situation
-from proto.objects import PrivateCA
+from proto.objects import BackupTarget, PrivateCA
 
 Rule = Callable[[Situation], Iterable[Condition]]
 
@@ -20,6 +20,14 @@ def _find_failed_certificates(situation: Situation) -> Iterable[Condition]:
     return certificates.find_failed_certificates(situation)
 
 
+def _find_backup_problems(situation: Situation) -> Iterable[Condition]:
+    if not len(situation.view.table(BackupTarget)):
+        return ()
+    from manager.alerts.rules import backups  # noqa: PLC0415 -- only with a target
+
+    return backups.find_backup_problems(situation)
+
+
 RULES: tuple[Rule, ...] = (
     nodes.find_absent_nodes,
     nodes.find_endangered_quorum,
@@ -27,6 +35,7 @@ RULES: tuple[Rule, ...] = (
     services.find_service_problems,
     advisories.find_vulnerable_services,
     lapses.find_failing_channels,
+    _find_backup_problems,
 )
 """Applied after each change of the state."""
 

@@ -30,6 +30,7 @@ from proto.collections import (
 from proto.errors import InvalidError, NameConflictError, PreconditionError
 from proto.objects import (
     AlertChannel,
+    BackupSet,
     Collection,
     DomainAssignment,
     Grant,
@@ -126,6 +127,9 @@ def _contents(view: View, path: str) -> list[str]:
     counts["image policies"] = sum(row.collection == path for row in view.table(TrustPolicy))
     counts["domains"] = sum(row.collection == path for row in view.table(DomainAssignment))
     counts["alert channels"] = sum(row.collection == path for row in view.table(AlertChannel))
+    counts["volumes with backups"] = sum(
+        row.collection == path and bool(row.entries) for row in view.table(BackupSet)
+    )
     counts["collections"] = sum(
         row.id != ROOT and parent_of(row.id) == path for row in view.collections
     )

@@ -11,6 +11,7 @@ import structlog
 from manager.alerts.notices import Notice, find_notices
 from manager.controllers.alerts.sending import group_notices, send_notices
 from manager.store import View
+from manager.store.backups import awaits_takeover
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import Alert, AlertChannel, AlertSilence
@@ -46,6 +47,8 @@ class Deliverer:
 
     def start_due(self, view: View, alerts: Collection[Alert]) -> None:
         """Start the deliveries that are due."""
+        if awaits_takeover(view):
+            return
         channels, silences = view.table(AlertChannel), list(view.table(AlertSilence))
         self._retries = {key: retry for key, retry in self._retries.items() if key in channels}
         for channel in channels:

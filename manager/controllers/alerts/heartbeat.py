@@ -11,6 +11,7 @@ import structlog
 from manager.alerts.channels import get_settings
 from manager.controllers.webhook import call_url
 from manager.store import Store, Transaction
+from manager.store.backups import awaits_takeover
 from proto.errors import SwarmError
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -37,7 +38,10 @@ async def send_heartbeats(store: Store) -> None:
 
 
 async def _send_heartbeat(store: Store) -> bool:
-    url, error = get_settings(await store.newest()).heartbeat_url, ""
+    view = await store.newest()
+    if awaits_takeover(view):
+        return False
+    url, error = get_settings(view).heartbeat_url, ""
     if url:
         try:
             await call_url(url)

@@ -6,6 +6,8 @@ an AES-256-GCM message, which is bound to the first frame and to its own positio
     B, size, digest     a blob begins
     D, data             a piece of it
     E                   the end, without which the backup counts as truncated
+
+Without a key, these have neither nonce nor encryption; a backup target encrypts them as a whole.
 """
 
 from __future__ import annotations
@@ -70,6 +72,20 @@ class _Cipher:
             )
         except (InvalidTag, ValueError):
             raise _corrupt() from None
+
+
+class _Plain:
+    """Leaves the frames after the state as they are, for restic, which finds what it has."""
+
+    def seal(self, _nonce: bytes, plain: bytes) -> bytes:
+        return _NUMBER.pack(len(plain)) + plain
+
+    def open(self, frame: bytearray) -> bytes:
+        return bytes(frame)
+
+
+def _choose_cipher(key: bytes | None, state: bytes | bytearray) -> _Cipher | _Plain:
+    return _Plain() if key is None else _Cipher(key, state)
 
 
 @contextlib.asynccontextmanager
@@ -142,13 +158,13 @@ async def frames(
     copies: Copies,
     state: bytes,
     blobs: list[ImageBlob],
-    key: bytes,
+    key: bytes | None,
     rng: random.Random,
     *,
     manager: Manager | None = None,
 ) -> AsyncGenerator[bytes]:
     """Yield a whole backup; `state` is the encrypted state, and `manager` has the bucket."""
-    cipher, root = _Cipher(key, state), copies.directory.root
+    cipher, root = _choose_cipher(key, state), copies.directory.root
 
     def pieces(blob: ImageBlob) -> Generator[bytes]:
         with copies.directory.reading(blob) as source:
@@ -175,16 +191,21 @@ async def frames(
     yield cipher.seal(rng.randbytes(NONCE_BYTES), _END)
 
 
+def frame_state(state: bytes) -> bytes:
+    """Return a whole backup that has no key and no blobs."""
+    return _NUMBER.pack(len(state)) + state + _Plain().seal(b"", _END)
+
+
 class BackupReader:
     """Reads a backup with images: first `state`, and then `restored_blobs`."""
 
-    def __init__(self, copies: Copies, stream: AsyncIterator[bytes], key: bytes) -> None:
+    def __init__(self, copies: Copies, stream: AsyncIterator[bytes], key: bytes | None) -> None:
         """Read from `stream`, and store the blobs in `copies`."""
         self._copies = copies
         self._stream = stream
         self._key = key
         self._buffer = bytearray()
-        self._cipher: _Cipher | None = None
+        self._cipher: _Cipher | _Plain | None = None
 
     async def _take(self, count: int) -> bytearray:
         while len(self._buffer) < count:
@@ -210,7 +231,7 @@ class BackupReader:
     async def state(self) -> bytearray:
         """Return the encrypted state."""
         state = await self._frame(BACKUP_BYTES_MAX)
-        self._cipher = _Cipher(self._key, state)
+        self._cipher = _choose_cipher(self._key, state)
         return state
 
     @contextlib.asynccontextmanager

@@ -378,7 +378,7 @@ class ClusterImages:
 
     @contextlib.asynccontextmanager
     async def backup(
-        self, view: View, state: bytes, key: bytes
+        self, view: View, state: bytes, key: bytes | None
     ) -> AsyncIterator[AsyncGenerator[bytes]]:
         """Provide the pieces of a backup: the encrypted `state` of a view, and its images."""
         from manager.controllers.images.backup import frames, held_blobs  # noqa: PLC0415 -- only for backups
@@ -387,7 +387,7 @@ class ClusterImages:
         async with held_blobs(manager, self.copies, view) as blobs:
             yield frames(self.copies, state, blobs, key, self._rng, manager=manager)
 
-    def backup_reader(self, stream: AsyncIterator[bytes], key: bytes) -> BackupReader:
+    def backup_reader(self, stream: AsyncIterator[bytes], key: bytes | None) -> BackupReader:
         """Begin to read a backup with images."""
         from manager.controllers.images.backup import BackupReader  # noqa: PLC0415 -- only for backups
 

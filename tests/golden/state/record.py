@@ -12,6 +12,7 @@ from lab.image import make_rootfs_tar
 from proto.levels import (
     ACCESS_LEVEL,
     ALERTS_LEVEL,
+    BACKUPS_LEVEL,
     HOMING_LEVEL,
     IMAGE_STORE_LEVEL,
     PROXY_LEVEL,
@@ -93,6 +94,18 @@ def add_alerts(cluster, level):
         _eventually(lambda: not cluster.api("m1", "GET", "/alerts/v1/alerts"))
 
 
+def add_backups(cluster, level):
+    """Leave a target with the backups of the cluster and a volume, and keep the volume's record."""
+    if level >= BACKUPS_LEVEL:
+        (target := cluster.lab.data / "target").mkdir()
+        key = cluster.lab.data / "key"
+        cluster.swarm("m1", "backup-key", key)
+        cluster.swarm("m1", "backup-target", "set", target, "--recipient", f"{key}.pub")
+        cluster.swarm("m1", "backup-target", "run")
+        newest = max((path for path in target.glob("records/*") if path.stem != "cluster"), key=str)
+        (HERE / f"level-{level}.record").write_bytes(newest.read_bytes())
+
+
 def record(cluster, level):
     """Fill the cluster, cut the power of its manager, and keep its files."""
     with tempfile.NamedTemporaryFile() as image:
@@ -120,6 +133,7 @@ def record(cluster, level):
     add_routes(cluster, level)
     add_volume(cluster, level)
     add_alerts(cluster, level)
+    add_backups(cluster, level)
     if level >= RESTORE_LEVEL:
         backup = HERE / f"level-{level}.backup"
         cluster.swarm("m1", "backup", "--passphrase-file", "-", backup, data="sesame")

@@ -30,12 +30,21 @@ from engine.convert.task import task_to_json
 from manager.control.stacks.state import decode_state, state_of
 from manager.store import View
 from manager.store.backup import open_backup
+from manager.store.backups import get_keys
 from node.membership import ManagerMembership
 from pki.kek import Kek
+from proto.backuprecords import open_record
 from proto.clock import SystemClock
 from proto.errors import LockedError
-from proto.levels import ALERTS_LEVEL, HOMING_LEVEL, LEVELS, RESTORE_LEVEL, STACK_LEVEL
-from proto.objects import Alert, AlertChannel, spec_version_id
+from proto.levels import (
+    ALERTS_LEVEL,
+    BACKUPS_LEVEL,
+    HOMING_LEVEL,
+    LEVELS,
+    RESTORE_LEVEL,
+    STACK_LEVEL,
+)
+from proto.objects import Alert, AlertChannel, BackupSet, spec_version_id
 from tests.golden.state.record import STACK
 from worker.db import WorkerDB
 
@@ -99,6 +108,12 @@ def check_contents(view: View, name: str) -> None:
     if view.feature_level >= ALERTS_LEVEL:
         assert [row.url for row in view.table(AlertChannel)] == ["http://localhost:1/"]
         assert [(row.subject, row.told) for row in view.table(Alert)] == [("service/broken", {})]
+    if view.feature_level >= BACKUPS_LEVEL:
+        (volume,) = (row for row in view.table(BackupSet) if row.name)
+        record = Path(__file__).with_name(f"level-{view.feature_level}.record").read_bytes()
+        opened = open_record(record, get_keys(view).key)
+        assert (opened.password, opened.entries) == (volume.password, volume.entries)
+        assert [entry.method for entry in volume.entries] == ["pause"]
     assert names == {"web", "nightly"}
 
 

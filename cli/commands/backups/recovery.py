@@ -1,0 +1,94 @@
+"""The command `swarm restore --from`."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+from typing import Any
+
+from cli.backupfile import BackupHeader, by_identity
+from cli.clusterspec import availability
+from cli.commands.backups.access import read_access
+from cli.commands.backups.progress import JobFollower
+from cli.commands.cluster import LISTEN_DEFAULT
+from cli.contentfile import given_text
+from cli.errors import CommandError
+from cli.flags import Flags
+from cli.program import Console
+from proto.backupwire import JOBS_PATH, RECOVERY_PATH, VOLUMES_PATH
+
+_SETTLE_SECONDS = 3.0
+"""How long the leader may take to notice that a volume has a node now."""
+_AFTERWARDS = """\
+The cluster is restored. It only reads the target, and sends no alerts or heartbeat, so that its
+original can go on. If that is gone for good, run: swarm backup-target takeover
+Join tokens, client certificates and API tokens are new or revoked; passwords are as they were."""
+
+
+def _open_key(wrapped: list[str], identity: str) -> bytes:
+    """Return the key of a target; a former recipient may have left records that do not open."""
+    headers = [BackupHeader("x25519", base64.b64decode(text)) for text in wrapped]
+    for header in headers[1:]:
+        with contextlib.suppress(CommandError):  # The first one reports it.
+            return by_identity(header, identity)
+    if not headers:
+        raise CommandError("all records in the target are damaged")
+    return by_identity(headers[0], identity)
+
+
+def restore_from_target(console: Console, flags: Flags) -> None:
+    """Restore the state and the images, and follow the restore of the volumes."""
+    if "identity" not in flags:
+        raise CommandError("--from needs the private key: specify it with --identity FILE")
+    identity, access = given_text(flags["identity"]), read_access(flags["from"], flags)
+    wrapped = console.engine.post(f"{RECOVERY_PATH}/keys", access)["Wrapped"]
+    spec = {
+        "Access": access,
+        "Key": _open_key(wrapped, identity).hex(),
+        "Trial": flags.is_on("trial"),
+        "KeepNodes": flags.many("keep-node"),
+        "Ignore": flags.many("ignore"),
+        "ListenAddr": flags.get("listen-addr", LISTEN_DEFAULT),
+        "AdvertiseAddr": flags.text("advertise-addr"),
+        "DataPathAddr": flags.text("data-path-addr"),
+        "Availability": availability(flags) or "",
+    }
+    plan = console.engine.post(RECOVERY_PATH, {**spec, "DryRun": True})
+    console.line("The state is restored already; resuming." if plan["IsResumed"] else "Plan:")
+    for number, step in enumerate(plan["Steps"], 1):
+        console.line(f"  {number}. {step}")
+    for warning in plan["Warnings"]:
+        console.warn(f"WARNING: {warning}")
+    if flags.is_on("dry-run"):
+        return
+    if not plan["IsResumed"]:
+        console.line("Restoring the state and the images")
+        console.flush()
+        console.engine.post(RECOVERY_PATH, spec)
+    if console.engine.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
+        console.line("Autolock is on. Store the key before this manager restarts: swarm unlock-key")
+    _follow_volumes(console)
+    console.line(_AFTERWARDS)
+
+
+def _follow_volumes(console: Console) -> None:
+    """Wait until no volume awaits its restore, or all the rest cannot be restored now."""
+    follower, advanced_at = JobFollower(console), console.monotonic
+    while True:
+        sets: list[Any] = follower.fetch(VOLUMES_PATH)
+        jobs = [job for job in follower.fetch(JOBS_PATH) if job["Kind"] == "restore"]
+        for job in reversed(jobs):
+            follower.show(job)
+        awaited = [row for row in sets if row["State"] == "awaiting restore"]
+        if not awaited:
+            return
+        if not all(row["Problems"] for row in awaited):
+            advanced_at = console.monotonic
+        elif console.monotonic - advanced_at > _SETTLE_SECONDS:
+            problems = "\n".join(text for row in awaited for text in row["Problems"])
+            raise CommandError(
+                f"{problems}\nThe cluster runs, and restores these volumes as soon as it can; "
+                "their services wait. Fix the cause, such as by joining a node, and run this command "
+                "again to follow it. To start without a volume: swarm volume restore --cancel NAME"
+            )
+        follower.wait()

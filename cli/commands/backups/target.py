@@ -1,0 +1,157 @@
+"""The commands of `swarm backup-target`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from cli.commands import common
+from cli.commands.backups.access import ACCESS_FLAGS, read_access
+from cli.commands.backups.progress import DETACH, describe_job, follow_jobs
+from cli.commands.repo import ago
+from cli.contentfile import given_text
+from cli.errors import CommandError
+from cli.flags import Flag, Flags
+from cli.program import Console, Spec
+from cli.views import inspect
+from proto.backupwire import JOBS_PATH, TARGET_PATH, VOLUMES_PATH
+from proto.text import system_reason
+
+_RECORD_BYTES_MAX = 16 * 1024 * 1024
+
+
+def _print_list(console: Console, heading: str, lines: list[str]) -> None:
+    if lines:
+        console.line(heading)
+        for line in lines:
+            console.line(f"  {line}")
+
+
+def _set(console: Console, flags: Flags, arguments: list[str]) -> None:
+    recipient = given_text(flags["recipient"]) if "recipient" in flags else ""
+    if "PRIVATE KEY" in recipient:  # It must not even reach the daemon.
+        raise CommandError("--recipient is the private key: give the public one, FILE.pub")
+    body = {
+        "Access": read_access(arguments[0], flags),
+        "Recipient": recipient,
+        "Schedule": flags.text("schedule"),
+        "Force": flags.is_on("force"),
+    }
+    coverage = console.engine.post(TARGET_PATH, body)
+    target = console.engine.get(TARGET_PATH)
+    console.line(f"Backups go to {target['URL']}, on the schedule {target['Schedule']} (UTC).")
+    _print_list(console, "Trusted host keys:", target["HostKeys"])
+    _print_list(console, "Backed up:", coverage["Included"])
+    _print_list(console, "Not backed up:", [*coverage["Excluded"], *coverage["Unknown"]])
+    console.line("To back up everything now: swarm backup-target run")
+
+
+def _run(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    coverage = console.engine.post(f"{TARGET_PATH}/run")
+    for line in (*coverage["Excluded"], *coverage["Unknown"]):
+        console.warn(f"WARNING: not backed up: {line}")
+    follow_jobs(console, coverage["Jobs"], is_detached=flags.is_on(DETACH.name))
+    if coverage["Unknown"]:
+        raise CommandError(f"not all volumes were backed up: {'; '.join(coverage['Unknown'])}")
+
+
+def _verify(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    jobs = console.engine.post(f"{TARGET_PATH}/verify")["Jobs"]
+    if not jobs:
+        raise CommandError("there are no backups yet: run swarm backup-target run")
+    follow_jobs(console, jobs, is_detached=flags.is_on(DETACH.name))
+
+
+def _describe_last(console: Console, cluster: Any) -> str:
+    last = next(iter(cluster["Backups"]), None)
+    return f"last backed up {ago(console, last['TakenAt']).lower()}" if last else "no backup yet"
+
+
+def _inspect(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    target = console.engine.get(TARGET_PATH)
+    if form := flags.text("format"):
+        console.write(inspect([target], form, {}))
+        return
+    if not target["URL"]:
+        raise CommandError("the cluster has no backup target: see swarm backup-target set")
+    sets, jobs = console.engine.get(VOLUMES_PATH), console.engine.get(JOBS_PATH)
+    scheduled = sum(row["State"] == "scheduled" for row in sets)
+    rows = [
+        ("Target", target["URL"]),
+        ("Endpoint", target["Endpoint"]),
+        *(("Host key", key) for key in target["HostKeys"]),
+        ("Schedule", f"{target['Schedule']} (UTC), next at {target['Cluster']['NextAt']}"),
+        (
+            "Restored",
+            "read-only until swarm backup-target takeover" if target["IsRestored"] else "",
+        ),
+        ("Cluster", _describe_last(console, target["Cluster"])),
+        ("Volumes", f"{scheduled} on a schedule: see swarm volume backups"),
+        *(
+            (j["Kind"].title(), describe_job(j))
+            for j in jobs
+            if j["State"] in {"queued", "running"}
+        ),
+        *(("Problem", text) for row in (target["Cluster"], *sets) for text in row["Problems"]),
+    ]
+    for label, text in rows:
+        if text:
+            console.line(f"{label + ':':<11}{text}")
+
+
+def _remove(console: Console, _flags: Flags, _arguments: list[str]) -> None:
+    console.engine.delete(TARGET_PATH)
+    console.line("No backups are made any more. The target keeps its files.")
+
+
+def _take_over(console: Console, _flags: Flags, _arguments: list[str]) -> None:
+    console.engine.post(f"{TARGET_PATH}/takeover")
+    console.line("This cluster makes the backups and sends the alerts from now on.")
+
+
+def _print_password(console: Console, flags: Flags, arguments: list[str]) -> None:
+    # ruff: noqa: PLC0415 -- only this command decrypts
+    from cli.backupfile import BackupHeader, by_identity
+    from gotext.timestamps import rfc3339
+    from proto.backuprecords import open_record, read_wrapped_key
+
+    if "identity" not in flags:
+        raise CommandError("specify the private key with --identity FILE")
+    try:
+        with Path(arguments[0]).open("rb") as file:
+            record = file.read(_RECORD_BYTES_MAX)
+    except OSError as error:
+        raise CommandError(f"open {arguments[0]}: {system_reason(error)}") from error
+    header = BackupHeader("x25519", read_wrapped_key(record))
+    row = open_record(record, by_identity(header, given_text(flags["identity"])))
+    console.warn(f"The backups of {row.title}, in repositories/{row.directory}:")
+    for entry in row.entries:
+        flaw = "  inconsistent" if entry.flaw else ""
+        console.warn(f"  {entry.id[:12]}  {rfc3339(int(entry.taken_at))}  {entry.method}{flaw}")
+    console.line(row.password)
+
+
+SET = Spec(
+    _set,
+    (
+        *ACCESS_FLAGS,
+        Flag("force", "", "Forget the backups in the former target, which keeps its files"),
+        Flag("recipient", "file", "Encrypt for this public key (see swarm backup-key)"),
+        Flag("schedule", "string", 'Cron expression in UTC (default "0 3 * * *")'),
+    ),
+    "[OPTIONS] s3://BUCKET/PREFIX | sftp://USER@HOST/PATH | DIRECTORY",
+    least=1,
+    most=1,
+)
+RUN = Spec(_run, (DETACH,), "[OPTIONS]")
+VERIFY = Spec(_verify, (DETACH,), "[OPTIONS]")
+INSPECT = Spec(_inspect, (common.INSPECT_FORMAT,), "[OPTIONS]")
+REMOVE = Spec(_remove, (), "")
+TAKEOVER = Spec(_take_over, (), "")
+PASSWORD = Spec(
+    _print_password,
+    (Flag("identity", "file", "Decrypt with this private key"),),
+    "[OPTIONS] FILE",
+    least=1,
+    most=1,
+)

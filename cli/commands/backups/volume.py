@@ -1,0 +1,152 @@
+"""The commands of `swarm volume` for backups. They concern the volumes of all nodes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.commands import common
+from cli.commands.backups.progress import DETACH, follow_jobs
+from cli.commands.client import expiry
+from cli.commands.repo import ago
+from cli.errors import CommandError
+from cli.flags import Flag, Flags
+from cli.program import Console, Spec
+from cli.views import Listing, Row
+from gotext.durations import since_to_instant
+from gotext.units import human_size
+from proto.backupwire import VOLUMES_PATH
+from proto.errors import InvalidError
+from proto.text import quoted
+
+_SHORT_ID = 12
+_FIELDS = ("Volume", "Collection", "TakenAt", "Added", "PauseSeconds", "Flaw", "Directory")
+_COLUMNS = ("ID", "Node", "Taken", "Size", "Method", "Verified")
+_BACKUPS = Listing({name: name.upper() for name in (*_COLUMNS, *_FIELDS)}, _COLUMNS)
+_SET_COLUMNS = ("Volume", "Node", "State", "Method", "Backups", "Last", "Size")
+_SETS = Listing(
+    {name: name.upper() for name in (*_SET_COLUMNS, "ID", "Collection", "NextAt", "Directory")},
+    _SET_COLUMNS,
+)
+
+
+def _convert_backup(console: Console, row: Any, backup: Any) -> Row:
+    return {
+        **backup,
+        "ID": backup["ID"][:_SHORT_ID],
+        "Volume": row["Name"],
+        "Node": row["Node"] + (" (removed)" if row["State"] == "removed" else ""),
+        "Collection": row["Collection"],
+        "Directory": row["Directory"],
+        "Taken": backup["TakenAt"],
+        "Size": human_size(backup["Size"]),
+        "Method": backup["Method"] + (" (inconsistent)" if backup["Flaw"] else ""),
+        "Verified": ago(console, backup["VerifiedAt"]) if backup["VerifiedAt"] else "not yet",
+    }
+
+
+def _convert_set(console: Console, row: Any) -> Row:
+    last = next((backup for backup in row["Backups"] if not backup["Flaw"]), None)
+    return {
+        **row,
+        "ID": row["Name"],
+        "Volume": row["Name"],
+        "Backups": len(row["Backups"]),
+        "Last": ago(console, last["TakenAt"]) if last else "never",
+        "Size": human_size(last["Size"]) if last else "",
+    }
+
+
+def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
+    node, name = flags.text("node"), next(iter(arguments), None)
+    sets = [
+        row
+        for row in console.engine.get(VOLUMES_PATH, {"name": name})
+        if row["Node"] == node or row["NodeID"].startswith(node)
+    ]
+    if name is None:
+        common.show(console, flags, _SETS, [_convert_set(console, row) for row in sets])
+    elif not sets or not name:
+        raise CommandError(f"no volume named {quoted(name)} has backups: see swarm volume backups")
+    else:
+        rows = [_convert_backup(console, row, backup) for row in sets for backup in row["Backups"]]
+        rows.sort(key=lambda row: str(row["TakenAt"]), reverse=True)
+        common.show(console, flags, _BACKUPS, rows)
+    for problem in (problem for row in sets for problem in row["Problems"]):
+        console.warn(f"WARNING: {problem}")
+
+
+def _start(console: Console, flags: Flags, verb: str, body: dict[str, object]) -> None:
+    job = console.engine.post(f"{VOLUMES_PATH}/{verb}", {**body, "Node": flags.text("node")})
+    follow_jobs(console, [job], is_detached=flags.is_on(DETACH.name))
+
+
+def _back_up(console: Console, flags: Flags, arguments: list[str]) -> None:
+    _start(console, flags, "backup", {"Name": arguments[0]})
+
+
+def _parse_moment(text: str, now: float) -> float:
+    try:
+        return now - expiry(text)
+    except InvalidError:
+        try:
+            # The list shows whole seconds, and such a time includes its backup.
+            return float(since_to_instant(text, now)) + 0.999
+        except (InvalidError, ValueError):
+            raise CommandError(
+                f"invalid --at {quoted(text)}: use an age such as 2h or 3d, or a time such as "
+                "2026-01-31T03:00:00Z"
+            ) from None
+
+
+def _choose_backup(flags: Flags, name: str) -> dict[str, object]:
+    for flag in ("id", "to"):
+        if flag in flags and not flags.text(flag):  # An unset variable must not widen the command.
+            raise CommandError(f"--{flag} is empty")
+    return {"Name": name, "BackupID": flags.text("id")}
+
+
+def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
+    (name,) = arguments
+    if flags.is_on("cancel"):
+        console.engine.post(f"{VOLUMES_PATH}/cancel", {"Name": name, "Node": flags.text("node")})
+        console.line(name)
+        return
+    before = max(_parse_moment(flags["at"], console.now), 1.0) if "at" in flags else 0.0
+    body = _choose_backup(flags, name) | {"Before": before, "To": flags.text("to")}
+    _start(console, flags, "restore", body)
+
+
+def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
+    (name,) = arguments
+    body = _choose_backup(flags, name)
+    if not flags.is_on("force"):
+        what = f"backup {flags['id']}" if "id" in flags else "all backups"
+        common.confirm(console, f"{what} of volume {name}", "volume rm-backups")
+    _start(console, flags, "remove", body)
+
+
+_NODE = Flag("node", "string", "The volume's node, if several have the name")
+_ID = Flag("id", "string", "A backup from swarm volume backups")
+BACKUP = Spec(_back_up, (DETACH, _NODE), "[OPTIONS] VOLUME", least=1, most=1)
+LIST = Spec(_list, (common.FORMAT, _NODE, common.QUIET_IDS), "[OPTIONS] [VOLUME]", most=1)
+RESTORE = Spec(
+    _restore,
+    (
+        Flag("at", "string", "Use the last good backup until an age (2h) or a time (default: now)"),
+        Flag("cancel", "", "End a restore that runs or waits"),
+        DETACH,
+        _ID,
+        Flag("node", "string", "The volume's node, or another one if that is gone"),
+        Flag("to", "string", "Fill the volume with this name, and leave the original alone"),
+    ),
+    "[OPTIONS] VOLUME",
+    least=1,
+    most=1,
+)
+REMOVE = Spec(
+    _remove,
+    (DETACH, Flag("force", "", "Do not prompt for confirmation", "f"), _ID, _NODE),
+    "[OPTIONS] VOLUME",
+    least=1,
+    most=1,
+)

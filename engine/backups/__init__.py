@@ -1,0 +1,1 @@
+"""The API of backups to a target."""

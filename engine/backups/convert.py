@@ -1,0 +1,66 @@
+"""Converts sets and jobs to the JSON of the API. Pure."""
+
+from __future__ import annotations
+
+from gotext.timestamps import rfc3339
+from manager.backups.problems import find_set_problems
+from manager.backups.sets import find_schedule, read_policy
+from manager.store import View
+from proto.backupwire import WireBackup, WireBackupSet, WireJob
+from proto.objects import BackupJob, BackupSet
+
+
+def _format_time(seconds: float | None) -> str:
+    return rfc3339(int(seconds)) if seconds else ""
+
+
+def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
+    """Describe a set with its backups."""
+    schedule = find_schedule(view, row)
+    states = (
+        ("awaiting restore", row.is_awaited),
+        ("removed", not row.is_present),
+        ("manual", schedule is None),
+    )
+    backups = (
+        WireBackup(
+            id=entry.id,
+            taken_at=_format_time(entry.taken_at),
+            method=entry.method,
+            size=entry.size_bytes,
+            added=entry.added_bytes,
+            pause_seconds=round(entry.pause_seconds, 3),
+            flaw=entry.flaw,
+            verified_at=_format_time(row.verified_at if row.verified_at >= entry.taken_at else 0),
+        )
+        for entry in reversed(row.entries)
+    )
+    return WireBackupSet(
+        id=row.id,
+        name=row.name,
+        node_id=row.node_id,
+        node=row.node_name,
+        collection=row.collection,
+        directory=row.directory,
+        state=next((state for state, holds in states if holds), "scheduled"),
+        method=read_policy(row).method if row.name else "state",
+        next_at=_format_time(schedule and schedule.following(now)),
+        problems=tuple(problem.summary for problem in find_set_problems(view, row, now)),
+        backups=tuple(backups),
+    )
+
+
+def convert_job(job: BackupJob) -> WireJob:
+    """Describe a job."""
+    return WireJob(
+        id=job.id,
+        kind=job.kind,
+        set_id=job.set_id,
+        title=job.title,
+        state=job.state,
+        message=job.message,
+        backup_id=job.entry_id,
+        done=job.done_bytes,
+        total=job.total_bytes,
+        created_at=_format_time(job.created_at),
+    )

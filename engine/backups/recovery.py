@@ -1,0 +1,107 @@
+"""The handlers of `swarm restore --from`. The private key stays with the client."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from engine.backend import InitRequest, RestoreRequest
+from engine.convert.wire import WireInit, decoded
+from engine.requests import (
+    CLOCK,
+    backend_of,
+    body_decoder,
+    image_backend_of,
+    json_response,
+    membership_backend_of,
+    to_the_end,
+)
+from manager.backups.recovery import choose_state, plan_recovery
+from manager.controllers.backups.rclone import Storage
+from manager.controllers.backups.recovery import (
+    fetch_records,
+    list_wrapped_keys,
+    open_records,
+    read_state,
+)
+from manager.controllers.backups.setup import complete_target
+from manager.store.backup import open_backup
+from manager.store.backups import get_keys
+from proto.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAccess
+from proto.errors import ConflictError, InvalidError
+
+
+def _find_state_dir(request: web.Request) -> Path:
+    return Path(backend_of(request).facts().data_root)
+
+
+async def list_keys(request: web.Request) -> web.StreamResponse:
+    """Return the encrypted keys of a target's records."""
+    target = await complete_target(await body_decoder(TargetAccess)(request), None)
+    records = await fetch_records(Storage(target), _find_state_dir(request))
+    keys = (base64.b64encode(key).decode() for key in list_wrapped_keys(records))
+    return json_response(RecoveryKeys(wrapped=tuple(keys)))
+
+
+def _is_resumed(request: web.Request, key: bytes) -> bool:
+    """Tell whether this node manages a cluster that was restored from the same target."""
+    backend = backend_of(request)
+    keys = get_keys(backend.control().view()) if backend.is_manager else None
+    return keys is not None and keys.is_restored and keys.key == key
+
+
+async def recover(request: web.Request) -> web.StreamResponse:
+    """Make this node the only manager of the target's cluster; its volumes follow as jobs."""
+    spec, backend = await body_decoder(RecoverySpec)(request), backend_of(request)
+    try:
+        key = bytes.fromhex(spec.key)
+    except ValueError:
+        raise InvalidError("the key must be hexadecimal") from None
+    if spec.trial and spec.keep_nodes:
+        raise InvalidError("a trial leaves all nodes to the original cluster: omit --keep-node")
+    if _is_resumed(request, key):
+        return json_response(RecoveryPlan(is_resumed=True))
+    if backend.node_id and not spec.dry_run:
+        raise ConflictError("this node is part of a swarm: restore on a machine that is in none")
+    given = {
+        "ListenAddr": spec.listen_addr,
+        "AdvertiseAddr": spec.advertise_addr,
+        "DataPathAddr": spec.data_path_addr,
+        "Availability": spec.availability,
+    }
+    wire = decoded({name: text for name, text in given.items() if text}, WireInit)
+    target, state_dir = await complete_target(spec.access, None), _find_state_dir(request)
+    storage, plans = Storage(target), list[RecoveryPlan]()
+    records, warnings = open_records(await fetch_records(storage, state_dir), key)
+
+    async def restore(stream: AsyncIterator[bytes]) -> None:
+        reader = image_backend_of(request).cluster_images.backup_reader(stream, None)
+        backup = await asyncio.to_thread(open_backup, await reader.state(), key)
+        hostname, now = backend.facts().name, request.app[CLOCK].wall()
+        view, labels, plan = await asyncio.to_thread(
+            plan_recovery, backup.view, records, target, spec.keep_nodes, hostname, now
+        )
+        plans.append(replace(plan, warnings=(*plan.warnings, *warnings)))
+        if spec.dry_run:
+            return
+        init = InitRequest(
+            listen_addr=wire.listen_addr,
+            advertise_addr=wire.advertise_addr,
+            data_path_addr=wire.data_path_addr,
+            availability=wire.availability,
+            restored=RestoreRequest(
+                *(view, backup.credentials, frozenset(spec.ignore)),
+                former=None if spec.trial else backup.view,
+                labels=labels,
+            ),
+        )
+        async with reader.restored_blobs():
+            await to_the_end(request, membership_backend_of(request).swarm_init(init))
+
+    await read_state(storage, state_dir, choose_state(records), restore)
+    return json_response(plans[0])

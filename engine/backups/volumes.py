@@ -1,0 +1,125 @@
+"""The handlers for the backups of single volumes, and for the list of jobs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+
+from aiohttp import web
+
+from engine.backups.convert import convert_job, convert_set
+from engine.gate.rights import rights_of
+from engine.gate.state import view_of
+from engine.requests import (
+    CLOCK,
+    RNG,
+    attempt_of,
+    backend_of,
+    backup_backend_of,
+    body_decoder,
+    json_response,
+)
+from manager.backups import requests
+from manager.backups.jobs import require_target
+from manager.controllers.backups.inventory import update_all_sets
+from manager.store import Transaction
+from proto.backupwire import VolumeChoice
+from proto.errors import NotFoundError, PreconditionError
+from proto.ids import new_id
+from proto.objects import BackupJob, Node
+from proto.objects.backups import BACKUP
+from worker.backups.messages import VolumeFacts
+
+
+async def list_sets(request: web.Request) -> web.StreamResponse:
+    """List the volumes with their backups."""
+    view, rights, now = view_of(request), rights_of(request), request.app[CLOCK].wall()
+    rows = requests.list_visible(view, rights, request.query.get("name", ""))
+    return json_response(
+        [convert_set(view, r, now) for r in rows if rights.allows("backup.list", r.collection)]
+    )
+
+
+async def list_jobs(request: web.Request) -> web.StreamResponse:
+    """List the jobs, newest first."""
+    view, rights = view_of(request), rights_of(request)
+    jobs = sorted(view.table(BackupJob), key=lambda job: (job.created_at, job.id), reverse=True)
+    return json_response([convert_job(j) for j in jobs if rights.knows("backup", j.collection)])
+
+
+def _find_node(request: web.Request, choice: VolumeChoice) -> Node | None:
+    """Return the node that a request names; None also for a removed one that had the volume."""
+    if choice.node:
+        with contextlib.suppress(NotFoundError):
+            return backend_of(request).control().nodes.get(choice.node)
+    return None
+
+
+async def _queue(
+    request: web.Request, decide: Callable[[Transaction, str], BackupJob]
+) -> web.StreamResponse:
+    job_id = attempt_of(request).object_id or new_id(request.app[RNG])
+    store = backup_backend_of(request).backup_links.store()
+    job = await store.update(lambda tx: tx.table(BackupJob).get(job_id) or decide(tx, job_id))
+    return json_response(convert_job(job), 202)
+
+
+async def back_up(request: web.Request) -> web.StreamResponse:
+    """Queue the backup of a volume, which no service has to use."""
+    choice, links = (
+        await body_decoder(VolumeChoice)(request),
+        backup_backend_of(request).backup_links,
+    )
+    view, node = links.store().view(), _find_node(request, choice)
+    require_target(view, BACKUP)
+
+    def is_wanted(facts: VolumeFacts) -> bool:
+        is_allowed = rights_of(request).allows("backup.create", facts.collection)
+        return facts.name == choice.name and is_allowed
+
+    problems = await update_all_sets(
+        links.store(), links, [node] if node else view.nodes, is_wanted
+    )
+    try:
+        return await _queue(
+            request,
+            lambda tx, job_id: requests.request_backup(tx, rights_of(request), choice, job_id),
+        )
+    except NotFoundError as error:
+        if problems and rights_of(request).is_admin:
+            raise PreconditionError(f"{error.message}; {min(problems.values())}") from error
+        raise
+
+
+async def restore(request: web.Request) -> web.StreamResponse:
+    """Queue a restore."""
+    choice = await body_decoder(VolumeChoice)(request)
+    node = _find_node(request, choice)
+    return await _queue(
+        request,
+        lambda tx, job_id: requests.request_restore(tx, rights_of(request), choice, node, job_id),
+    )
+
+
+async def remove(request: web.Request) -> web.StreamResponse:
+    """Queue the deletion of backups."""
+    choice = await body_decoder(VolumeChoice)(request)
+    return await _queue(
+        request, lambda tx, job_id: requests.request_removal(tx, rights_of(request), choice, job_id)
+    )
+
+
+async def cancel(request: web.Request) -> web.StreamResponse:
+    """End a restore that runs or waits."""
+    choice, links = (
+        await body_decoder(VolumeChoice)(request),
+        backup_backend_of(request).backup_links,
+    )
+    try:
+        await links.store().update(
+            lambda tx: requests.cancel_restore(tx, rights_of(request), choice)
+        )
+    except NotFoundError:
+        if not attempt_of(request).is_repeat:
+            raise
+    return web.Response(status=204)

@@ -1,0 +1,34 @@
+"""The rule about backups to a target. It is loaded once the cluster has one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from manager.alerts.conditions import PLANNED_SECONDS, Condition, Cover
+from manager.alerts.situation import Situation
+from manager.backups import problems
+from proto.objects import NodeState
+from proto.objects.alerts import CRITICAL, WARNING
+
+# A cluster that was off catches up, and a new volume is found within seconds.
+_HELD = frozenset({problems.LATE, problems.UNLISTED, problems.AWAITED})
+
+
+def find_backup_problems(situation: Situation) -> Iterator[Condition]:
+    """Yield the backups that have failed, are late or inconsistent, or do not verify."""
+    for problem in problems.find_problems(situation.view, situation.now):
+        node = situation.view.nodes.get(problem.node_id)
+        is_damaged = problem.rule == problems.UNVERIFIED
+        is_down = node is not None and node.status.state is NodeState.DOWN
+        yield Condition(
+            rule=problem.rule,
+            identity=problem.identity,
+            subject=problem.subject,
+            collection=problem.collection,
+            severity=CRITICAL if is_damaged else WARNING,
+            summary=problem.summary,
+            affects=problem.affects,
+            advice=problem.advice,
+            hold_seconds=PLANNED_SECONDS if problem.rule in _HELD else 0.0,
+            cover=Cover.NODE if is_down and not is_damaged else Cover.NONE,
+        )

@@ -1,0 +1,160 @@
+"""Decides which jobs are due and which may run, and records their ends. Pure."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Iterator
+
+from msgspec.structs import replace
+
+from manager.backups.sets import find_schedule
+from manager.store import Transaction, View
+from manager.store.backups import awaits_takeover, get_target
+from proto.errors import PreconditionError, ResourceExhaustedError
+from proto.ids import new_id
+from proto.objects import BackupJob, BackupSet
+from proto.objects.backups import (
+    BACKUP,
+    CLUSTER_SET_ID,
+    DONE,
+    FAILED,
+    PRUNE,
+    RESTORE,
+    VERIFY,
+)
+from proto.schedules import Schedule
+
+RUNNING_MAX = 4
+"""How many restores run at a time, and how many other jobs."""
+OPEN_MAX = 2000
+ENDED_MAX = 100
+ENDED_SECONDS_MIN = 600.0
+"""How long an ended job stays for the client that waits for it, however many others end."""
+ATTEMPTS_MAX = 5
+"""How many leaders may begin one job."""
+RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX = 600.0, 6 * 3600.0
+AWAITED_RETRY_SECONDS = 30.0
+VERIFY_SECONDS = 7 * 86_400.0
+
+CANCELLED = "it was cancelled"
+READ_ONLY = (
+    "this cluster was restored, and only reads the backup target: if the original is gone, run "
+    "swarm backup-target takeover"
+)
+
+
+def require_target(view: View, kind: str) -> None:
+    """Raise `PreconditionError` unless the cluster may do a kind of job."""
+    if get_target(view) is None:
+        raise PreconditionError("the cluster has no backup target: see swarm backup-target set")
+    if awaits_takeover(view) and kind not in {RESTORE, VERIFY}:
+        raise PreconditionError(READ_ONLY)
+
+
+def list_open(view: View) -> list[BackupJob]:
+    """Return the jobs that have not ended, oldest first."""
+    jobs = (job for job in view.table(BackupJob) if job.is_open)
+    return sorted(jobs, key=lambda job: (job.created_at, job.id))
+
+
+def queue_job(tx: Transaction, row: BackupSet, job: BackupJob) -> BackupJob:
+    """Add a job for a set, or return the one with its ID from an earlier attempt."""
+    if (known := tx.table(BackupJob).get(job.id)) is not None:
+        return known
+    if len(tx.table(BackupJob)) >= OPEN_MAX:
+        raise ResourceExhaustedError(f"there are {OPEN_MAX} backup jobs: try again later")
+    return tx.create(replace(job, set_id=row.id, title=row.title, collection=row.collection))
+
+
+def find_due(view: View, now: float, rng: random.Random) -> Iterator[tuple[BackupSet, BackupJob]]:
+    """Yield the jobs that the schedules ask for, at most one for each set that has none."""
+    if get_target(view) is None or awaits_takeover(view):
+        return
+    busy = {job.set_id for job in list_open(view)}
+    latest: dict[Schedule, float] = {}
+    for row in view.table(BackupSet):
+        if row.id in busy or row.is_awaited:
+            continue
+        schedule = find_schedule(view, row)
+        if schedule is not None and schedule not in latest:
+            latest[schedule] = schedule.latest(now) or 0.0
+        if kind := _choose_kind(row, None if schedule is None else latest[schedule], now):
+            yield row, BackupJob(id=new_id(rng), kind=kind)
+
+
+def _choose_kind(row: BackupSet, due_at: float | None, now: float) -> str:
+    # Without the cluster's state no volume could be found again, so the first is taken at once.
+    is_first = row.id == CLUSTER_SET_ID and not row.attempted_at
+    pause = min(RETRY_SECONDS_FIRST * 2.0 ** min(row.failures - 1, 16), RETRY_SECONDS_MAX)
+    is_retry = bool(row.error) and now >= row.attempted_at + pause
+    if due_at is not None and (
+        is_first or is_retry or due_at > max(row.attempted_at, row.created_at)
+    ):
+        return BACKUP
+    if row.needs_prune and not row.verify_error:
+        return PRUNE
+    interval = RETRY_SECONDS_MAX if row.verify_error else VERIFY_SECONDS
+    if row.entries and now >= (row.verify_attempted_at or row.entries[0].taken_at) + interval:
+        return VERIFY
+    return ""
+
+
+def choose_runnable(view: View, running: Collection[BackupJob]) -> list[BackupJob]:
+    """Return the jobs that may start: one for each set and volume, and one backup on each node."""
+    started, taken = list(running), {key for job in running for key in _list_claims(view, job)}
+    for job in sorted(list_open(view), key=lambda job: (job.kind != RESTORE, not job.is_manual)):
+        claims = _list_claims(view, job)
+        alike = sum((other.kind == RESTORE) == (job.kind == RESTORE) for other in started)
+        if alike < RUNNING_MAX and taken.isdisjoint(claims):
+            started.append(job)
+            taken |= claims
+    return started[len(running) :]
+
+
+def _list_claims(view: View, job: BackupJob) -> set[tuple[str, ...]]:
+    row = view.table(BackupSet).get(job.set_id)
+    if job.kind == RESTORE:
+        return {(job.set_id,), (job.node_id, job.name)}
+    if job.kind == BACKUP and row is not None:
+        return {(job.set_id,), (row.node_id, row.name), (row.node_id, "")}
+    return {(job.set_id,)}
+
+
+def end_job(
+    tx: Transaction, job_id: str, message: str, *, is_failed: bool, entry_id: str = ""
+) -> None:
+    """Record the result of a job, and forget old ones."""
+    job = tx.table(BackupJob).get(job_id)
+    if job is None or not job.is_open:
+        return
+    state = FAILED if is_failed else DONE
+    tx.update(replace(job, state=state, message=message, entry_id=entry_id or job.entry_id))
+    if job.kind == PRUNE and not is_failed:
+        tx.delete(BackupJob, job.id)
+    ended = sorted((j for j in tx.table(BackupJob) if not j.is_open), key=lambda j: j.updated_at)
+    for old in ended[:-ENDED_MAX][:ENDED_MAX]:
+        if tx.now - old.updated_at > ENDED_SECONDS_MIN:
+            tx.delete(BackupJob, old.id)
+
+
+def record_failure(tx: Transaction, job_id: str, error: str) -> None:
+    """End a job with an error, which its set keeps if somebody has to be told."""
+    job = tx.table(BackupJob).get(job_id)
+    if job is None or not job.is_open:
+        return
+    end_job(tx, job_id, error, is_failed=True)
+    row = tx.table(BackupSet).get(job.set_id)
+    if row is None:
+        return
+    if job.kind == BACKUP or (job.kind == RESTORE and row.is_awaited):
+        needs_prune = row.needs_prune or (row.is_dirty and row.foreign is not None)
+        failures = row.failures + 1
+        tx.update(
+            replace(
+                row, attempted_at=tx.now, failures=failures, error=error, needs_prune=needs_prune
+            )
+        )
+    elif job.kind == VERIFY:
+        tx.update(replace(row, verify_attempted_at=tx.now, verify_error=error))
+    elif job.kind == PRUNE:
+        tx.update(replace(row, needs_prune=False, prune_error=error))

@@ -1,0 +1,123 @@
+"""Finds a node for a volume whose own is gone, and leads its tasks there. Pure."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from manager.backups.jobs import AWAITED_RETRY_SECONDS, list_open, queue_job
+from manager.backups.retention import find_last_good
+from manager.backups.sets import describe_volume, find_set, list_services
+from manager.store import Transaction, View
+from proto.ids import NodeID, new_id
+from proto.levels import BACKUPS_LEVEL
+from proto.objects import BackupJob, BackupSet, Node, NodeState, Task, TaskSpec, is_job
+from proto.objects.backups import RESTORE
+from proto.states import TaskState
+from scheduler import eligible
+from worker.backups.messages import VolumeFacts
+
+ARRIVAL_SECONDS_MAX = 30.0
+"""How long a new node, such as the restored manager, may take to become ready."""
+
+
+def choose_node(view: View, rows: Sequence[BackupSet]) -> Node | str:
+    """Return a node for volumes that belong together, or the reason why there is none.
+
+    It fits all their services and has no volume of their names. One with the former hostname is
+    preferred, and then the one with the fewest volumes.
+    """
+    nodes = [n for n in view.nodes if n.description.engine.feature_level >= BACKUPS_LEVEL]
+    fitting = set(eligible(TaskSpec(), nodes))
+    for service in (service for row in rows for service in list_services(view, row)):
+        if fitting and not (fitting := fitting.intersection(eligible(service.spec.task, nodes))):
+            return f"no active node meets the constraints of service {service.spec.name}"
+    own = {row.id for row in rows}
+    held: dict[NodeID, list[str]] = {}
+    for row in view.table(BackupSet):
+        if row.id not in own and row.is_present:
+            held.setdefault(row.destination if row.is_awaited else row.node_id, []).append(row.name)
+    names = {row.name for row in rows}
+    free = [n for n in nodes if n.id in fitting and names.isdisjoint(held.get(n.id, ()))]
+    if not free:
+        return "each node that fits has a volume of this name" if fitting else "no node is active"
+    return min(free, key=lambda n: (n.name != rows[0].node_name, len(held.get(n.id, ())), n.id))
+
+
+def group_awaited(view: View) -> Iterator[list[BackupSet]]:
+    """Yield the awaited volumes in groups: those of one former node that services link."""
+    rest = sorted(view.table(BackupSet).find("is_awaited", True), key=lambda r: (r.name, r.id))
+    while rest:
+        group = [rest.pop(0)]
+        for row in group:
+            services = {user.service_id for user in row.users}
+            for other in [r for r in rest if r.node_id == row.node_id]:
+                if any(user.service_id in services for user in other.users):
+                    rest.remove(other)
+                    group.append(other)
+        yield group
+
+
+def queue_awaited(tx: Transaction, group: Sequence[BackupSet], rng: random.Random) -> None:
+    """Give a group of awaited volumes a node, and queue their restores."""
+    rows = [row for row in map(tx.table(BackupSet).get, (r.id for r in group)) if row]
+    busy = {job.set_id for job in list_open(tx)}
+    kept = next(filter(None, (tx.nodes.get(row.destination) for row in rows)), None)
+    node = kept or choose_node(tx, rows)
+    if isinstance(node, str) and any(_is_arriving(other, tx.now) for other in tx.nodes):
+        return
+    for row in rows:
+        if row.id in busy or not row.is_awaited:
+            continue
+        if isinstance(node, str):
+            tx.update(replace(row, error=node, failures=0))
+        elif not row.failures or tx.now >= row.attempted_at + AWAITED_RETRY_SECONDS:
+            entry = find_last_good(row.entries) or row.entries[-1]
+            job = BackupJob(
+                id=new_id(rng), kind=RESTORE, entry_id=entry.id, node_id=node.id, name=row.name
+            )
+            queue_job(tx, tx.update(replace(row, destination=node.id, error="")), job)
+
+
+def _is_arriving(node: Node, now: float) -> bool:
+    return node.status.state is not NodeState.READY and now - node.created_at < ARRIVAL_SECONDS_MAX
+
+
+def adopt_volume(tx: Transaction, row: BackupSet, node: Node, facts: VolumeFacts) -> None:
+    """Let a restored volume succeed the one of its name that is gone: it gets the set and tasks."""
+    other = find_set(tx, node.id, facts)
+    if facts.name != row.name or (other is not None and other.id == row.id):
+        return
+    if node.id != row.node_id:
+        _move_homes(tx, row, node.id)
+    row = replace(row, is_awaited=False, destination=NodeID(""), error="", failures=0)
+    if facts.collection != row.collection or (other is not None and other.foreign is not None):
+        tx.update(replace(row, is_present=False))  # That volume has backups of its own.
+        return
+    if other is not None:
+        tx.delete(BackupSet, other.id)
+    tx.update(describe_volume(row, node, facts))
+
+
+def _move_homes(tx: Transaction, row: BackupSet, node_id: NodeID) -> None:
+    """Make a node the home of the slots that had a volume; see `manager.store.left_data`."""
+    for service in list_services(tx, row):
+        slots = {user.slot for user in row.users if user.service_id == service.id and user.slot}
+        tx.update(replace(service, homes={**service.homes, **dict.fromkeys(slots, node_id)}))
+        for task in list(tx.tasks.find("service_id", service.id)):
+            if task.slot not in slots:
+                continue
+            if task.status.state <= TaskState.PENDING and not task.node_id:
+                tx.update(replace(task, home=node_id))
+            elif task.node_id == row.node_id and not is_job(service.spec.mode):
+                tx.delete(Task, task.id)  # It would lead the next ones back to the lost node.
+    cluster = tx.require_cluster()
+    left = tuple(
+        replace(old, homes={s: node_id if n == row.node_id else n for s, n in old.homes.items()})
+        if row.name in old.volumes
+        else old
+        for old in cluster.left_data
+    )
+    tx.update(replace(cluster, left_data=left))

@@ -1,0 +1,116 @@
+"""What is wrong with the backups. Alerts, `doctor`, the metrics and the lists share this. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from gotext.timestamps import rfc3339
+from manager.access.places import collection_of_service
+from manager.backups.coverage import find_unlisted, list_excluded
+from manager.backups.jobs import READ_ONLY
+from manager.backups.retention import find_last_good
+from manager.backups.sets import find_schedule
+from manager.doctor.lapses import BACKUP_GRACE_SECONDS
+from manager.store import View
+from manager.store.backups import awaits_takeover, get_target
+from proto.checks import Check, some_of
+from proto.ids import NodeID
+from proto.levels import BACKUPS_LEVEL
+from proto.objects import BackupSet
+from proto.objects.backups import CLUSTER_SET_ID
+
+FAILED, LATE, INCONSISTENT = "backup-failed", "backup-late", "backup-inconsistent"
+UNVERIFIED, UNLISTED, AWAITED = "backup-damaged", "backup-missing", "restore-waiting"
+
+
+class Problem(NamedTuple):
+    """A problem; `rule`, `identity` and `subject` are as in an alert's condition."""
+
+    rule: str
+    identity: str
+    subject: str
+    collection: str
+    node_id: NodeID
+    summary: str
+    affects: str
+    advice: str
+
+
+def find_problems(view: View, now: float) -> Iterator[Problem]:
+    """Yield the problems of all sets, and of the volumes that have none."""
+    if get_target(view) is None:
+        return
+    for row in sorted(view.table(BackupSet), key=lambda row: (row.name, row.id)):
+        yield from find_set_problems(view, row, now)
+    for service, node in () if awaits_takeover(view) else find_unlisted(view):
+        is_old = node.description.engine.feature_level < BACKUPS_LEVEL
+        yield Problem(
+            *(UNLISTED, f"{service.id}/{node.id}", f"service/{service.spec.name}"),
+            *(collection_of_service(service), node.id),
+            f"The volumes of service {service.spec.name} on {node.name} are not backed up",
+            "Their data is lost with that node.",
+            "Upgrade swarmd on that node." if is_old else "Run swarm backup-target run to see why.",
+        )
+
+
+def find_set_problems(view: View, row: BackupSet, now: float) -> Iterator[Problem]:
+    """Yield the problems of one set."""
+    is_cluster, good = row.id == CLUSTER_SET_ID, find_last_good(row.entries)
+    retry = "swarm backup-target run" if is_cluster else f"swarm volume backup {row.name}"
+    affects = (
+        f"A restore would lose all changes since {rfc3339(int(good.taken_at))}."
+        if good
+        else "There is no good backup of it."
+    )
+
+    def describe(rule: str, summary: str, advice: str, effect: str = affects) -> Problem:
+        subject = "backup" if is_cluster else f"volume/{row.name}"
+        identity = f"set/{row.id}"
+        return Problem(
+            rule, identity, subject, row.collection, row.node_id, summary, effect, advice
+        )
+
+    if row.is_awaited and row.error:
+        advice = f"Fix this, or let them start without it: swarm volume restore --cancel {row.name}"
+        summary = f"Volume {row.name} of {row.node_name} is not restored yet: {row.error}"
+        yield describe(AWAITED, summary, advice, "Its services wait.")
+    if row.verify_error:
+        summary = f"The backups of {row.title} do not verify: {row.verify_error}"
+        advice = "Check the target, and run swarm backup-target verify."
+        yield describe(UNVERIFIED, summary, advice, "They may not be restorable, and none expires.")
+    schedule = find_schedule(view, row)
+    if schedule is None or awaits_takeover(view):
+        return
+    due_at = schedule.latest(now - BACKUP_GRACE_SECONDS) or 0.0
+    if row.error:
+        summary = f"The backup of {row.title} has failed: {row.error}"
+        yield describe(FAILED, summary, f"Fix this, and run {retry}.")
+    elif due_at > max(row.attempted_at, row.created_at):
+        advice = "See what is running with swarm backup-target inspect."
+        yield describe(LATE, f"The backup of {row.title} is late", advice)
+    elif row.entries and row.entries[-1].flaw:
+        summary = f"The last backup of {row.title} is inconsistent: {row.entries[-1].flaw}"
+        yield describe(INCONSISTENT, summary, f"Fix this, and run {retry}.")
+    elif row.prune_error:
+        summary = f"Expired backups of {row.title} were not deleted: {row.prune_error}"
+        advice = f"Let the target's credentials delete files, and run {retry}."
+        yield describe(FAILED, summary, advice, "The target keeps growing.")
+
+
+def check_backups(view: View, now: float) -> Iterator[Check]:
+    """Yield the checks of `swarm doctor`."""
+    if awaits_takeover(view):
+        what = "This cluster was restored: it makes no backups, and sends no alerts or heartbeat."
+        yield Check("backups", "warning", what, f"{READ_ONLY.partition(': ')[2].capitalize()}.")
+    problems = list(find_problems(view, now))
+    for problem in problems:
+        yield Check("backups", "warning", f"{problem.summary.removesuffix('.')}.", problem.advice)
+    if (target := get_target(view)) is None or awaits_takeover(view):
+        return
+    if not problems:
+        count = sum(bool(row.name and find_schedule(view, row)) for row in view.table(BackupSet))
+        yield Check("backups", "ok", f"Backups go to {target.url} (volumes: {count}).")
+    if excluded := list_excluded(view):
+        what = f"This is not backed up: {some_of(excluded)}."
+        yield Check("backups", "advice", what, "Keep data that matters in named local volumes.")

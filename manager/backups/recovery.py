@@ -1,0 +1,156 @@
+"""Plans the restore of a whole cluster from a target, and prepares the state for it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from gotext.timestamps import rfc3339
+from gotext.units import human_size
+from manager.backups.coverage import list_excluded
+from manager.backups.retention import find_last_good
+from manager.backups.sets import list_services
+from manager.control.nodes import with_removed
+from manager.control.references import find_node
+from manager.store import Transaction, View
+from manager.store.backups import get_target
+from manager.store.volume_homes import is_excluded
+from proto.backupwire import RecoveryPlan
+from proto.errors import InvalidError
+from proto.ids import NodeID
+from proto.objects import (
+    BackupEntry,
+    BackupSet,
+    BackupTarget,
+    Node,
+    NodeDescription,
+    NodeRole,
+    NodeSpec,
+)
+from proto.objects.backups import CLUSTER_SET_ID
+
+
+class Recovery(NamedTuple):
+    """The state to restore, the labels of its new manager, and what the user is told."""
+
+    view: View
+    labels: Mapping[str, str]
+    plan: RecoveryPlan
+
+
+def choose_state(records: Sequence[BackupSet]) -> tuple[BackupSet, BackupEntry]:
+    """Return the cluster's set, and its last backup with images if there is one."""
+    for row in records:
+        if row.id == CLUSTER_SET_ID and row.entries:
+            return row, find_last_good(row.entries) or row.entries[-1]
+    raise InvalidError("the target has no backup of the cluster's state that this key opens")
+
+
+def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
+    state: View,
+    records: Sequence[BackupSet],
+    target: BackupTarget,
+    keep_nodes: Sequence[str],
+    hostname: str,
+    now: float,
+) -> Recovery:
+    """Return a state without the lost nodes, in which their volumes await their restore.
+
+    Raises:
+        NotFoundError: a node to keep is not in the state.
+    """
+    tx, kept = Transaction(state, now), {find_node(state, name).id for name in keep_nodes}
+    former = get_target(tx)
+    assert former is not None
+    tx.update(
+        replace(
+            target, version=former.version, recipient=former.recipient, schedule=former.schedule
+        )
+    )
+    _merge_records(tx, records)
+    newest = {
+        (row.node_id, row.name): row
+        for row in sorted(tx.table(BackupSet), key=lambda row: row.volume_created_at)
+        if row.name and row.is_present and row.node_id not in kept
+    }
+    for row in newest.values():
+        if row.entries:
+            tx.update(replace(row, is_awaited=True, destination=NodeID(""), failures=0, error=""))
+    lost = [node for node in state.nodes if node.id not in kept]
+    for node in lost:
+        tx.delete(Node, node.id)
+        cluster = tx.require_cluster()
+        tx.update(replace(cluster, removed_nodes=with_removed(cluster, node, now=now)))
+    heirs = [node for node in lost if node.name == hostname or len(state.nodes) == 1]
+    labels = heirs[0].spec.labels if heirs else {}
+    own = Node(
+        id=NodeID(""),
+        spec=NodeSpec(labels=labels),
+        description=NodeDescription(hostname=hostname),
+        role=NodeRole.MANAGER,
+    )
+    view = tx.to_view()
+    steps, warnings = _describe_volumes(view, list(newest.values()), own)
+    plan = RecoveryPlan(
+        steps=(*_describe_state(state, records, lost), *steps),
+        warnings=(*warnings, *(f"no backup of {what}" for what in list_excluded(view))),
+    )
+    return Recovery(view, labels, plan)
+
+
+def _merge_records(tx: Transaction, records: Sequence[BackupSet]) -> None:
+    """Take the backups from the records, and the rest from whichever is newer."""
+    recorded = {record.id for record in records}
+    for row in list(tx.table(BackupSet)):
+        if row.id not in recorded and row.entries:
+            tx.update(replace(row, entries=()))
+    for record in records:
+        known = tx.table(BackupSet).get(record.id)
+        if known is None:
+            tx.create(record)
+        else:
+            base = known if known.version > record.version else record
+            tx.update(replace(base, version=known.version, entries=record.entries))
+
+
+def _describe_state(state: View, records: Sequence[BackupSet], lost: Sequence[Node]) -> list[str]:
+    cluster, entry = choose_state(records)
+    first = (
+        f"restore the state of {rfc3339(int(entry.taken_at))} (services: {len(state.services)}, "
+        f"accounts: {len(state.accounts)}, images: {len(state.images)}; "
+        f"{human_size(entry.size_bytes)}), with this node as the only manager"
+    )
+    steps = [first]
+    if entry.flaw:
+        steps.append(f"restore no images, since {entry.flaw}")
+    elif entry != cluster.entries[-1]:
+        steps.append("pass over the later backups of the state, which lack the images")
+    if lost:
+        steps.append(f"remove the former nodes {', '.join(sorted(node.name for node in lost))}")
+    kept = sorted({node.name for node in state.nodes} - {node.name for node in lost})
+    return [*steps, *(f"keep node {name} with its volumes, for swarm rejoin" for name in kept)]
+
+
+def _describe_volumes(
+    view: View, rows: Sequence[BackupSet], own: Node
+) -> tuple[list[str], list[str]]:
+    steps, warnings, names = [], [], set()
+    for row in sorted(rows, key=lambda row: (row.name, row.id)):
+        services = list_services(view, row)
+        if not row.entries:
+            warnings += [f"{row.title} has no backup, and starts empty"] if services else []
+            continue
+        entry = find_last_good(row.entries) or row.entries[-1]
+        where = "on this node"
+        if unfit := [s.spec.name for s in services if is_excluded(s.spec.task, own)]:
+            where = f"when a node meets the constraints of service {unfit[0]}"
+        elif row.name in names:
+            where = "when a node joins that has no volume of this name"
+        names |= set() if unfit else {row.name}
+        taken = f"{rfc3339(int(entry.taken_at))}, {human_size(entry.size_bytes)}"
+        steps.append(f"restore volume {row.name} of {row.node_name} ({taken}) {where}")
+        if entry.flaw:
+            warnings.append(f"{row.title} has only inconsistent backups")
+    return steps, warnings

@@ -1,0 +1,214 @@
+"""Turns what a user asks for into jobs. To a user, the sets of other collections do not exist."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from gotext.timestamps import rfc3339
+from manager.access.actions import SCHEDULE
+from manager.access.rights import Rights, denial
+from manager.backups.jobs import CANCELLED, end_job, list_open, queue_job, require_target
+from manager.backups.placement import choose_node
+from manager.backups.retention import find_last_good
+from manager.backups.sets import find_schedule, mark_gone
+from manager.store import Transaction, View
+from proto.backupwire import VolumeChoice
+from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
+from proto.ids import new_id
+from proto.names import check_volume_name
+from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
+from proto.objects.backups import BACKUP, QUEUED, REMOVE, RESTORE, VERIFY
+from proto.text import quoted
+
+
+def list_visible(view: View, rights: Rights, name: str = "") -> list[BackupSet]:
+    """Return the sets of volumes that a user may know of; with a name, only those."""
+    rows = (
+        row
+        for row in view.table(BackupSet)
+        if row.name and name in {"", row.name} and rights.knows("backup", row.collection)
+    )
+    return sorted(rows, key=lambda row: (row.name, row.node_name, row.volume_created_at))
+
+
+def _is_on(row: BackupSet, reference: str) -> bool:
+    return reference == row.node_name or row.node_id.startswith(reference)
+
+
+def _choose_one(rows: Sequence[BackupSet], name: str, missing: str) -> BackupSet:
+    if not rows:
+        raise NotFoundError("volume", name, missing)
+    if len({row.node_id for row in rows}) > 1:
+        nodes = ", ".join(sorted({row.node_name for row in rows}))
+        raise InvalidError(f"the name {name} belongs to volumes on {nodes}: choose with --node")
+    present = [row for row in rows if row.is_present]
+    if len(rows) > 1 and len(present) != 1:
+        raise InvalidError(
+            f"several removed volumes had the name {name}: choose a backup with --id, from swarm "
+            f"volume backups {name}"
+        )
+    return (present or rows)[0]
+
+
+def _find_entry(rows: Sequence[BackupSet], choice: VolumeChoice) -> tuple[BackupSet, BackupEntry]:
+    found = [(r, e) for r in rows for e in r.entries if e.id.startswith(choice.backup_id)]
+    if not found:
+        message = f"volume {quoted(choice.name)} has no backup {quoted(choice.backup_id)}"
+        raise NotFoundError("backup", choice.backup_id, message)
+    if len(found) > 1:
+        raise InvalidError(
+            f"several backups begin with {quoted(choice.backup_id)}: give more of it"
+        )
+    return found[0]
+
+
+def _queue_for(
+    tx: Transaction, rights: Rights, action: str, row: BackupSet, job: BackupJob
+) -> BackupJob:
+    rights.require(action, row.collection, f"volume {row.name}")
+    return queue_job(tx, row, replace(job, is_manual=True, allowed=rights.collections(action)))
+
+
+def request_backup(tx: Transaction, rights: Rights, choice: VolumeChoice, job_id: str) -> BackupJob:
+    """Queue the backup of one volume."""
+    require_target(tx, BACKUP)
+    rows = [
+        row
+        for row in list_visible(tx, rights, choice.name)
+        if row.is_present and not row.is_awaited and _is_on(row, choice.node)
+    ]
+    where = f"node {quoted(choice.node)}" if choice.node else "any node that responds"
+    row = _choose_one(rows, choice.name, f"no such volume on {where}: {quoted(choice.name)}")
+    if row.obstacle:
+        raise PreconditionError(f"{row.title} cannot be backed up: {row.obstacle}")
+    job = _find_queued(tx, row, BACKUP) or BackupJob(id=job_id, kind=BACKUP)
+    return _queue_for(tx, rights, "backup.create", row, job)
+
+
+def _find_queued(view: View, row: BackupSet, kind: str) -> BackupJob | None:
+    jobs = view.table(BackupJob).find("set_id", row.id)
+    return next((j for j in jobs if (j.kind, j.state, j.is_manual) == (kind, QUEUED, True)), None)
+
+
+def request_for_set(
+    tx: Transaction, row: BackupSet, kind: str, rng: random.Random
+) -> BackupJob | None:
+    """Queue a set's part of `backup-target run` or `verify`; None if it has none."""
+    require_target(tx, kind)
+    if not (row.entries if kind == VERIFY else find_schedule(tx, row)):
+        return None
+    job = _find_queued(tx, row, kind) or BackupJob(id=new_id(rng), kind=kind, is_manual=True)
+    return queue_job(tx, row, job)
+
+
+def request_restore(
+    tx: Transaction, rights: Rights, choice: VolumeChoice, node: Node | None, job_id: str
+) -> BackupJob:
+    """Queue a restore; `node` is the one that `choice` names, if it is in the cluster."""
+    require_target(tx, RESTORE)
+    row, entry = _choose_backup(tx, rights, choice, node)
+    name = choice.to or row.name
+    check_volume_name(name)
+    rights.require("backup.restore", row.collection, f"volume {row.name}")
+    if choice.to:
+        rights.require("volume.create", row.collection)
+    node = node or _choose_destination(tx, row)
+    if node.id != row.node_id and not rights.may_schedule(node):
+        raise denial(rights.name, SCHEDULE, "that node")
+    if node.status.state is NodeState.DOWN:
+        raise PreconditionError(
+            f"node {node.name} is down: if it is gone for good, name another one with --node"
+        )
+    own = tx.nodes.get(row.node_id)
+    is_reachable = own is not None and own.status.state is not NodeState.DOWN
+    if name == row.name and row.is_present and is_reachable and node.id != row.node_id:
+        raise ConflictError(
+            f"{row.title} still exists: restore it there, or make another volume with --to"
+        )
+    job = BackupJob(id=job_id, kind=RESTORE, entry_id=entry.id, node_id=node.id, name=name)
+    return _queue_for(tx, rights, "backup.restore", row, job)
+
+
+def _choose_backup(
+    view: View, rights: Rights, choice: VolumeChoice, node: Node | None
+) -> tuple[BackupSet, BackupEntry]:
+    rows = [row for row in list_visible(view, rights, choice.name) if row.entries]
+    on_node = [row for row in rows if _is_on(row, choice.node)]
+    if choice.node and node is None and not on_node:
+        raise NotFoundError("node", choice.node)
+    if choice.backup_id and choice.before:
+        raise InvalidError("specify either --id or --at, not both")
+    if choice.backup_id:
+        return _find_entry(rows, choice)
+    missing = f"no volume named {quoted(choice.name)} has a backup"
+    row = _choose_one(on_node or rows, choice.name, missing)
+    entry = find_last_good(row.entries, choice.before)
+    if entry is None:
+        until = f" from before {rfc3339(int(choice.before))}" if choice.before else ""
+        raise PreconditionError(
+            f"{row.title} has no consistent backup{until}: choose one of swarm volume backups "
+            f"{row.name} with --id"
+        )
+    return row, entry
+
+
+def _choose_destination(view: View, row: BackupSet) -> Node:
+    """Return the volume's node; if that was removed, that of its successor, or one that fits."""
+    services = {user.service_id for user in row.users}
+    successors = (
+        other.node_id
+        for other in view.table(BackupSet)
+        if (other.name, other.collection, other.is_present) == (row.name, row.collection, True)
+        and not set(row.users).isdisjoint(other.users)
+        and all(user.slot for user in other.users if user.service_id in services)
+    )
+    for node in filter(None, map(view.nodes.get, (row.node_id, *sorted(successors)))):
+        return node
+    found = choose_node(view, [row])
+    if isinstance(found, str):
+        raise PreconditionError(f"{found}: name a node with --node")
+    return found
+
+
+def request_removal(
+    tx: Transaction, rights: Rights, choice: VolumeChoice, job_id: str
+) -> BackupJob:
+    """Queue the deletion of one backup, or of all of a volume.
+
+    Where a removed volume and a present one have the name, the removed one goes first.
+    """
+    require_target(tx, REMOVE)
+    rows = [
+        row
+        for row in list_visible(tx, rights, choice.name)
+        if (row.entries or not row.is_present) and _is_on(row, choice.node)
+    ]
+    if choice.backup_id:
+        row, entry = _find_entry(rows, choice)
+        job = BackupJob(id=job_id, kind=REMOVE, entry_id=entry.id)
+    else:
+        rows = [row for row in rows if not row.is_present] or rows
+        rows = rows[:1] if len({row.node_id for row in rows}) == 1 else rows
+        row = _choose_one(rows, choice.name, f"no volume named {quoted(choice.name)} has a backup")
+        job = BackupJob(id=job_id, kind=REMOVE)
+    if row.is_awaited:
+        raise ConflictError(f"{row.title} awaits its restore: cancel that first")
+    return _queue_for(tx, rights, "backup.remove", row, job)
+
+
+def cancel_restore(tx: Transaction, rights: Rights, choice: VolumeChoice) -> list[BackupJob]:
+    """End the restores of a volume, and let the services that wait for one start without it."""
+    rows = [row for row in list_visible(tx, rights, choice.name) if _is_on(row, choice.node)]
+    jobs = [job for job in list_open(tx) if job.kind == RESTORE]
+    rows = [row for row in rows if row.is_awaited or any(job.set_id == row.id for job in jobs)]
+    row = _choose_one(rows, choice.name, f"no restore of volume {quoted(choice.name)} is pending")
+    rights.require("backup.restore", row.collection, f"volume {row.name}")
+    jobs = [job for job in jobs if job.set_id == row.id]
+    for job in jobs:
+        end_job(tx, job.id, CANCELLED, is_failed=True)
+    if row.is_awaited:
+        mark_gone(tx, replace(row, is_awaited=False))
+    return jobs

@@ -1,0 +1,56 @@
+"""Decides which backups are kept, and which one a restore takes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from proto.backuplabels import KEPT_MAX, Retention
+from proto.objects import BackupEntry
+
+_PERIOD_FORMATS = {
+    "hourly": "%Y-%m-%d %H",
+    "daily": "%Y-%m-%d",
+    "weekly": "%G-%V",
+    "monthly": "%Y-%m",
+    "yearly": "%Y",
+}
+
+
+def apply_retention(
+    entries: Sequence[BackupEntry], retention: Retention, now: float
+) -> tuple[BackupEntry, ...]:
+    """Return the entries to keep, oldest first as they are given.
+
+    Only periods that have a backup count, so the last good one always stays. Flawed ones are
+    counted apart, and of those before the last good one only the recent ones stay.
+    """
+    good = [entry for entry in entries if not entry.flaw]
+    last_good = entries.index(good[-1]) if good else -1
+    flawed = [entry for entry in entries[last_good + 1 :] if entry.flaw]
+    kept, wanted = _choose_by_period(good, retention), _choose_by_period(flawed, retention)
+    kept.update(entry.id for entry in entries[-1:])
+    for entry in (*reversed(good), *reversed(entries)):
+        is_recent = now - entry.taken_at < retention.within_seconds
+        if len(kept) < KEPT_MAX and (is_recent or entry.id in wanted):
+            kept.add(entry.id)
+    return tuple(entry for entry in entries if entry.id in kept)
+
+
+def _choose_by_period(entries: Sequence[BackupEntry], retention: Retention) -> set[str]:
+    kept = {entry.id for entry in entries[-1:]}
+    for period, count in retention.counts.items():
+        newest: dict[str, str] = {}
+        for entry in reversed(entries):
+            taken = datetime.fromtimestamp(entry.taken_at, UTC)
+            key = entry.id if period == "last" else taken.strftime(_PERIOD_FORMATS[period])
+            if len(newest) < count:
+                newest.setdefault(key, entry.id)
+        kept.update(newest.values())
+    return kept
+
+
+def find_last_good(entries: Sequence[BackupEntry], before: float = 0.0) -> BackupEntry | None:
+    """Return the last good backup; with `before`, the last until then."""
+    found = (e for e in reversed(entries) if not e.flaw and (not before or e.taken_at <= before))
+    return next(found, None)

@@ -1,0 +1,136 @@
+"""Keeps the sets in step with the volumes that nodes report, and says what is backed up. Pure."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from manager.store import Transaction, View
+from manager.store.backups import get_target
+from manager.store.left_data import homes_of
+from proto.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
+from proto.errors import InvalidError
+from proto.ids import NodeID, new_id
+from proto.objects import BackupSet, Node, Service, VolumeUser
+from proto.objects.backups import CLUSTER_SET_ID
+from proto.schedules import Schedule
+from scheduler import volumes_on_nodes
+from worker.backups.messages import VolumeFacts
+
+USERS_MAX = 100
+"""How many slots of services a set remembers."""
+_PASSWORD_BYTES = 32
+_NAME_CHARACTERS_MAX = 64
+
+
+def create_set(tx: Transaction, rng: random.Random, name: str = "") -> BackupSet:
+    """Add the set of a volume, or without a name that of the cluster."""
+    set_id = new_id(rng) if name else CLUSTER_SET_ID
+    directory = f"{name[:_NAME_CHARACTERS_MAX]}-{set_id[:12]}" if name else set_id
+    password = rng.randbytes(_PASSWORD_BYTES).hex()
+    return tx.create(BackupSet(id=set_id, directory=directory, password=password, name=name))
+
+
+def read_policy(row: BackupSet) -> BackupPolicy:
+    """Return a set's policy. Labels that predate their meaning count as absent, but an opt-out."""
+    try:
+        return parse_policy(row.labels)
+    except InvalidError:
+        is_off = row.labels.get(ENABLED.label) == "false"
+        return parse_policy({})._replace(is_enabled=False if is_off else None)
+
+
+def list_services(view: View, row: BackupSet) -> list[Service]:
+    """Return the services that still mount a set's volume."""
+    services = map(view.services.get, dict.fromkeys(user.service_id for user in row.users))
+    return [
+        service
+        for service in filter(None, services)
+        if any(name == row.name or "{{" in name for name in volumes_on_nodes(service.spec.task))
+    ]
+
+
+def find_schedule(view: View, row: BackupSet) -> Schedule | None:
+    """Return when a set is backed up; None if only on request."""
+    target, policy = get_target(view), read_policy(row)
+    if target is None or not row.is_present or row.is_awaited or row.obstacle:
+        return None
+    is_used = row.id == CLUSTER_SET_ID or bool(list_services(view, row))
+    is_enabled = is_used if policy.is_enabled is None else policy.is_enabled
+    return parse_schedule(policy.schedule or target.schedule) if is_enabled else None
+
+
+def list_sets_on(view: View, node_id: NodeID) -> list[BackupSet]:
+    """Return the sets of the volumes that a node has or had."""
+    return list(view.table(BackupSet).find("node_id", node_id))
+
+
+def mark_gone(tx: Transaction, row: BackupSet) -> None:
+    """Note that a volume does not exist any more. Its backups stay."""
+    if row.entries or row.foreign is not None or row.is_dirty:
+        tx.update(replace(row, is_present=False, error="", failures=0))
+    else:
+        tx.delete(BackupSet, row.id)
+
+
+def mark_missing(tx: Transaction, node_id: NodeID, volumes: Mapping[str, VolumeFacts]) -> None:
+    """Apply `mark_gone` to the sets of a node that are not among its volumes."""
+    for row in list_sets_on(tx, node_id):
+        facts = volumes.get(row.name)
+        is_missing = facts is None or facts.created_at != row.volume_created_at
+        if is_missing and row.is_present and not row.is_awaited:
+            mark_gone(tx, row)
+
+
+def find_set(view: View, node_id: NodeID, facts: VolumeFacts) -> BackupSet | None:
+    """Return the set of the volume with this identity."""
+    rows = view.table(BackupSet).find("volume", (node_id, facts.name))
+    return next((row for row in rows if row.volume_created_at == facts.created_at), None)
+
+
+def record_volume(
+    tx: Transaction, node: Node, facts: VolumeFacts, rng: random.Random, *, is_wanted: bool = False
+) -> None:
+    """Update a volume's set. It gets one if a service uses it, or a label or a user wants that."""
+    row = find_set(tx, node.id, facts)
+    users = [user for user in facts.users if user.service_id in tx.services]
+    if row is None:
+        users = users or list(_find_stopped_users(tx, node.id, facts.name))
+        if not (users or is_wanted or facts.labels.get(ENABLED.label) == "true"):
+            return
+        row = create_set(tx, rng, facts.name)
+    # The tasks of a stopped service are gone, and it still belongs to the volume.
+    seen = {user.service_id for user in users}
+    users += [u for u in row.users if u.service_id not in seen and u.service_id in tx.services]
+    tx.update(replace(describe_volume(row, node, facts), users=tuple(users[:USERS_MAX])))
+
+
+def describe_volume(row: BackupSet, node: Node, facts: VolumeFacts) -> BackupSet:
+    """Return a set that belongs to a volume as its node has reported it."""
+    # A command was allowed for the tasks of one collection.
+    former_command = row.restore_command if row.collection == facts.collection else ""
+    row = replace(
+        row,
+        node_id=node.id,
+        node_name=node.name,
+        volume_created_at=facts.created_at,
+        collection=facts.collection,
+        labels=facts.labels,
+        obstacle=facts.obstacle,
+        is_present=True,
+    )
+    return replace(row, restore_command=read_policy(row).restore_command or former_command)
+
+
+def _find_stopped_users(view: View, node_id: NodeID, name: str) -> Iterator[VolumeUser]:
+    for service in view.services:
+        for mount in service.spec.task.container.mounts if service.homes else ():
+            if mount.type == "volume" and mount.source == name:
+                homes = sorted(homes_of(view, service).items())
+                yield from (
+                    VolumeUser(service.id, slot, mount.target)
+                    for slot, home in homes
+                    if home == node_id
+                )

@@ -1,0 +1,162 @@
+"""Changes the target, and who owns it. Pure."""
+
+from __future__ import annotations
+
+import random
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.backups.jobs import CANCELLED, READ_ONLY, end_job, list_open
+from manager.backups.sets import create_set
+from manager.backups.tasks import remove_helper
+from manager.store import Transaction, View
+from manager.store.backups import awaits_takeover, get_keys, get_target
+from proto.backups import BACKUP_KEY_BYTES
+from proto.errors import ConflictError, InvalidError, PreconditionError
+from proto.ids import new_id
+from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget
+from proto.objects.backups import CLUSTER_SET_ID
+
+MARKER_FORMAT = 1
+
+
+class Marker(msgspec.Struct, frozen=True):
+    """The file that says which cluster writes to a target. `lineage` survives a takeover."""
+
+    format: int
+    lineage: str
+    owner: str
+
+
+def build_marker(keys: BackupKeys) -> Marker:
+    """Return the marker of a target that this cluster owns."""
+    return Marker(MARKER_FORMAT, keys.lineage, keys.owner)
+
+
+def parse_marker(data: bytes) -> Marker | None:
+    """Read a marker; None if the file is missing or empty."""
+    try:
+        return msgspec.json.decode(data, type=Marker) if data else None
+    except msgspec.DecodeError:
+        raise InvalidError("the marker file of the backup target is damaged") from None
+
+
+def check_owner(marker: Marker | None, keys: BackupKeys) -> None:
+    """Raise `ConflictError` unless this cluster may write to the target with this marker."""
+    if marker is None:
+        raise ConflictError(
+            "the backup target has lost its marker file: if it is a directory, mount it on all "
+            "managers; if it was emptied, run swarm backup-target set --force"
+        )
+    if marker.owner != keys.owner:
+        raise ConflictError(
+            "another cluster has taken the backup target over: give this one its own with swarm "
+            "backup-target set --force, or take it back with swarm backup-target takeover"
+        )
+
+
+def choose_keys(
+    view: View, marker: Marker | None, rng: random.Random, *, is_forced: bool, is_empty: bool
+) -> BackupKeys:
+    """Return the keys for a target that is being set: the present ones if it has our backups.
+
+    Raises:
+        ConflictError: it has the backups of another cluster, or ours would be forgotten.
+    """
+    keys = get_keys(view)
+    if keys is not None and marker is not None and marker.lineage == keys.lineage:
+        if not keys.is_restored:
+            check_owner(marker, keys)
+        return keys
+    if awaits_takeover(view):
+        raise PreconditionError(READ_ONLY)
+    if not is_empty:
+        raise ConflictError(
+            "the target has the backups of another cluster: choose another path, or bring that "
+            "cluster back with swarm restore --from"
+        )
+    if not is_forced and any(row.entries for row in view.table(BackupSet) if row.name):
+        raise ConflictError(
+            "the cluster would forget the backups in its former target: copy that target's files "
+            "to the new one first, or use --force, which leaves them where they are"
+        )
+    return BackupKeys(key=rng.randbytes(BACKUP_KEY_BYTES), lineage=new_id(rng), owner=new_id(rng))
+
+
+def store_target(
+    tx: Transaction, target: BackupTarget, keys: BackupKeys, rng: random.Random
+) -> None:
+    """Store a target that was tested. With new keys, the sets of the former one are forgotten."""
+    former, former_keys = get_target(tx), get_keys(tx)
+    if former_keys is None or former_keys.lineage != keys.lineage:
+        _require_idle(tx)
+        tx.allow_parts()
+        for row in list(tx.table(BackupSet)):
+            tx.delete(BackupSet, row.id)
+        if former_keys is not None:
+            tx.delete(BackupKeys, former_keys.id)
+        tx.create(keys)
+        create_set(tx, rng)
+    elif former is None or former.recipient != target.recipient:
+        # Its next record, which is then due, lets the new recipient open all others.
+        cluster = tx.table(BackupSet).get(CLUSTER_SET_ID)
+        assert cluster is not None
+        tx.update(replace(cluster, attempted_at=0.0))
+    if former is None:
+        tx.create(target)
+    else:
+        tx.update(replace(target, version=former.version))
+
+
+def _require_idle(view: View) -> None:
+    for row in view.table(BackupSet).find("is_awaited", True):
+        raise ConflictError(
+            f"{row.title} awaits its restore: wait, or run swarm volume restore --cancel {row.name}"
+        )
+    for job in list_open(view):
+        raise ConflictError(
+            f"the {job.kind} of {job.title} has not ended: try again then, or end it with swarm "
+            "backup-target rm"
+        )
+
+
+def remove_target(tx: Transaction) -> None:
+    """Stop all backups. The keys and the sets stay, so that the same target can be set again."""
+    if (target := get_target(tx)) is not None:
+        for row in tx.table(BackupSet).find("is_awaited", True):
+            raise ConflictError(f"{row.title} awaits its restore from this target")
+        tx.allow_parts()
+        for job in list_open(tx):
+            remove_helper(tx, job.id)
+            end_job(tx, job.id, CANCELLED, is_failed=True)
+        tx.delete(BackupTarget, target.id)
+
+
+def mark_restored(tx: Transaction) -> None:
+    """Keep a restored cluster from disturbing its original, which may still run."""
+    keys = get_keys(tx)
+    if keys is None:
+        return
+    tx.allow_parts()
+    for job in list(tx.table(BackupJob)):
+        remove_helper(tx, job.id)
+        tx.delete(BackupJob, job.id)
+    if get_target(tx) is not None:
+        tx.update(replace(keys, is_restored=True))
+    _forget_snapshots(tx)
+
+
+def take_over(tx: Transaction, owner: str) -> None:
+    """Become the writer of the target, whose marker has this `owner` now."""
+    keys = get_keys(tx)
+    assert keys is not None
+    tx.allow_parts()
+    tx.update(replace(keys, owner=owner, is_restored=False))
+    _forget_snapshots(tx)
+
+
+def _forget_snapshots(tx: Transaction) -> None:
+    """Another cluster may have added backups that this one does not know, and must not delete."""
+    for row in list(tx.table(BackupSet)):
+        tx.update(replace(row, foreign=None, needs_prune=False, is_dirty=bool(row.entries)))

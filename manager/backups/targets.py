@@ -1,0 +1,163 @@
+"""Checks a target, and describes it for rclone. Pure.
+
+Source: rclone's manual for the backends s3 and sftp, and "Environment Variables"; version 1.60.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import posixpath
+import re
+from typing import NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from proto.backupwire import TargetAccess
+from proto.errors import InvalidError
+from proto.objects import BackupTarget
+from proto.objects.storage import Bucket
+
+S3, SFTP, DIRECTORY = "s3", "sftp", "directory"
+URL_CHARACTERS_MAX = 1024
+CREDENTIAL_CHARACTERS_MAX = 64 * 1024
+_FORMS = "use s3://BUCKET/PREFIX, sftp://USER@HOST/PATH, or the absolute path of a directory"
+_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:@-]*")
+_SSH_PORT = 22
+
+
+class Location(NamedTuple):
+    """A target's URL; `path` begins with the bucket for S3."""
+
+    kind: str
+    path: str
+    host: str = ""
+    port: int = _SSH_PORT
+    user: str = ""
+
+
+def parse_location(url: str) -> Location:
+    """Read the URL of a target. Errors do not repeat it, since it may have a password."""
+    if len(url) > URL_CHARACTERS_MAX or not url.isprintable():
+        raise InvalidError(f"the backup target is too long or has control characters: {_FORMS}")
+    if url.startswith("/"):
+        return _parse_directory(url)
+    try:
+        parts = urlsplit(url)
+        host, port, path = parts.hostname or "", parts.port, unquote(parts.path)
+    except ValueError:
+        raise InvalidError(f"the backup target is not a valid URL: {_FORMS}") from None
+    if parts.password is not None or parts.query or parts.fragment:
+        raise InvalidError(
+            "the backup target's URL must have no password and no options: see swarm "
+            "backup-target set --help"
+        )
+    if ".." in path.split("/") or not path.isprintable():
+        raise InvalidError("the path of the backup target must not contain .. or line breaks")
+    if parts.scheme == "file" and not parts.netloc and path.startswith("/"):
+        return _parse_directory(path)
+    if parts.scheme == S3 and _NAME.fullmatch(host) and parts.netloc.lower() == host:
+        return Location(S3, posixpath.normpath(f"{parts.netloc}/{path.lstrip('/')}"))
+    user = unquote(parts.username or "")
+    if parts.scheme == SFTP and _NAME.fullmatch(host.lstrip(":")) and _NAME.fullmatch(user):
+        # As in git, `/~/` is the user's home directory.
+        path = path.removeprefix("/~").lstrip("/") if f"{path}/".startswith("/~/") else path
+        return Location(SFTP, posixpath.normpath(path), host, port or _SSH_PORT, user)
+    raise InvalidError(f"unknown kind of backup target: {_FORMS}")
+
+
+def _parse_directory(path: str) -> Location:
+    path = posixpath.normpath("/" + path.lstrip("/"))
+    if path == "/":
+        raise InvalidError("the backup target must be a directory of its own, not /")
+    return Location(DIRECTORY, path)
+
+
+def build_target(access: TargetAccess, former: BackupTarget | None) -> BackupTarget:
+    """Return a target's row; with the same URL, it keeps the credentials that are not given.
+
+    Raises:
+        InvalidError: a credential is missing, or belongs to another kind of target.
+    """
+    location = parse_location(access.url)
+    if former is None or parse_location(former.url) != location:
+        former = BackupTarget()
+    old = former.bucket
+    bucket = Bucket(
+        endpoint=access.endpoint or old.endpoint,
+        region=access.region or old.region,
+        access_key=access.access_key or old.access_key,
+        secret_key=access.secret_key or old.secret_key,
+        is_virtual_hosted=access.virtual_hosted or old.is_virtual_hosted,
+        ca_pem=access.certificate_authority or old.ca_pem,
+    )
+    target = BackupTarget(
+        url=access.url,
+        bucket=bucket,
+        ssh_key=access.ssh_key.strip() or former.ssh_key,
+        host_keys=access.host_key.strip() or former.host_keys,
+    )
+    _check_credentials(location, target)
+    return target
+
+
+def _check_credentials(location: Location, target: BackupTarget) -> None:
+    bucket = target.bucket
+    words = (bucket.endpoint, bucket.region, bucket.access_key, bucket.secret_key)
+    for text in (*words, bucket.ca_pem, target.ssh_key, target.host_keys):
+        if len(text) > CREDENTIAL_CHARACTERS_MAX or "\0" in text:
+            raise InvalidError("a credential of the backup target is too long, or is not text")
+    if location.kind != S3 and bucket != Bucket():
+        raise InvalidError("an endpoint, a region and access keys are only for an s3:// target")
+    if location.kind != SFTP and (target.ssh_key or target.host_keys):
+        raise InvalidError("SSH keys are only for an sftp:// target")
+    if location.kind == S3 and not (bucket.access_key and bucket.secret_key):
+        raise InvalidError("an s3:// target needs --access-key and --secret-key-stdin")
+    if bucket.endpoint and not re.fullmatch(r"https?://[^\s/@?#]+/?", bucket.endpoint):
+        raise InvalidError("the endpoint must have the form https://HOST[:PORT]")
+    if location.kind == SFTP and "PRIVATE KEY-----" not in target.ssh_key:
+        raise InvalidError("an sftp:// target needs --ssh-key, a private key without a passphrase")
+
+
+def configure_rclone(target: BackupTarget) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the variables for the remote `target`, and those that name files with a content."""
+    location, bucket, files = parse_location(target.url), target.bucket, {}
+    if location.kind == S3:
+        options = {
+            "TYPE": "s3",
+            "PROVIDER": "Other" if bucket.endpoint else "AWS",
+            "ENV_AUTH": "false",
+            "ACCESS_KEY_ID": bucket.access_key,
+            "SECRET_ACCESS_KEY": bucket.secret_key,
+            "ENDPOINT": bucket.endpoint,
+            "REGION": bucket.region,
+            "FORCE_PATH_STYLE": str(not bucket.is_virtual_hosted).lower(),
+            "NO_CHECK_BUCKET": "true",
+        }
+        files = {"RCLONE_CA_CERT": bucket.ca_pem} if bucket.ca_pem else {}
+    elif location.kind == SFTP:
+        options = {
+            "TYPE": "sftp",
+            "HOST": f"[{location.host}]" if ":" in location.host else location.host,
+            "PORT": str(location.port),
+            "USER": location.user,
+            "SHELL_TYPE": "none",
+            "DISABLE_HASHCHECK": "true",
+        }
+        files = {
+            "RCLONE_CONFIG_TARGET_KEY_FILE": f"{target.ssh_key}\n",
+            "RCLONE_CONFIG_TARGET_KNOWN_HOSTS_FILE": f"{target.host_keys}\n",
+        }
+    else:
+        options = {"TYPE": "local"}
+    return {f"RCLONE_CONFIG_TARGET_{key}": text for key, text in options.items()}, files
+
+
+def list_fingerprints(host_keys: str) -> tuple[str, ...]:
+    """Return the keys in lines of known_hosts as `ssh-keygen -l` shows them."""
+    found = re.findall(
+        r"((?:ssh|ecdsa)-[a-z0-9-]+) ((?:[A-Za-z0-9+/]{4})+[A-Za-z0-9+/=]{4})", host_keys
+    )
+    digests = ((kind, hashlib.sha256(base64.b64decode(f"{key}==")).digest()) for kind, key in found)
+    return tuple(
+        sorted(f"{kind} SHA256:{base64.b64encode(d).decode().rstrip('=')}" for kind, d in digests)
+    )

@@ -1,0 +1,133 @@
+"""What a node asks of the leader during a job: to stop tasks, or to run a helper. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from manager.backups.sets import list_services
+from manager.control import service_changes
+from manager.control.services import write_creation
+from manager.store import Transaction, View
+from proto.collections import is_within
+from proto.errors import ConflictError, PreconditionError, RuntimeFailedError
+from proto.ids import NodeID, ServiceID, TaskID
+from proto.objects import (
+    BackupJob,
+    BackupSet,
+    Mount,
+    Placement,
+    ResourceRequirements,
+    RestartCondition,
+    RestartPolicy,
+    Service,
+    ServiceSpec,
+    ownership_of,
+)
+from proto.states import TaskState
+from scheduler import eligible, volumes_on_nodes
+from worker.backups.messages import name_staging_volume
+from worker.backups.swapping import UNSCHEDULED
+
+
+def stop_tasks(tx: Transaction, node_id: NodeID, task_ids: Iterable[TaskID]) -> None:
+    """Have tasks of a node replaced; the orchestrator creates their successors at once.
+
+    Raises:
+        ConflictError: a successor could not start on that node.
+    """
+    node = tx.nodes.get(node_id)
+    for task in filter(None, map(tx.tasks.get, task_ids)):
+        service = tx.services.get(task.service_id)
+        if task.node_id != node_id or task.desired_state > TaskState.RUNNING or service is None:
+            continue
+        if node is None or not eligible(service.spec.task, [node]):
+            raise ConflictError(
+                f"service {service.spec.name} could not start again on its node, which is paused "
+                "or does not meet its constraints"
+            )
+        tx.update(replace(task, desired_state=TaskState.SHUTDOWN))
+
+
+def find_replay(view: View, job: BackupJob, source: BackupSet) -> tuple[str, Service, str]:
+    """Return the command that reads a dump, the service in which it runs, and the volume's path.
+
+    Raises:
+        PreconditionError: no service of the command's collection mounts the volume.
+    """
+    same_name = view.table(BackupSet).find("volume", (job.node_id, job.name))
+    for row in (
+        *(r for r in same_name if r.is_present and r.collection == source.collection),
+        source,
+    ):
+        paths = {user.service_id: user.target for user in row.users}
+        for service in list_services(view, row) if row.restore_command else ():
+            mounts = service.spec.task.container.mounts
+            is_writer = any(m.target == paths[service.id] and not m.read_only for m in mounts)
+            if is_writer and is_within(ownership_of(service.spec.task).collection, row.collection):
+                return row.restore_command, service, paths[service.id]
+    raise PreconditionError(
+        "this backup is a dump, which is restored in a task of the volume's service: deploy that "
+        "service first, with the volume's labels"
+    )
+
+
+def create_helper(tx: Transaction, job: BackupJob, service: Service, path: str) -> None:
+    """Add a service with the job's ID: one task of `service`, with the staging volume at `path`.
+
+    It has no networks, ports or routes, and can change no other data.
+    """
+    task, name = service.spec.task, name_staging_volume(job.id)
+    mounts = tuple(
+        replace(mount, source=name, volume_labels=UNSCHEDULED)
+        if mount.target == path
+        else _isolate_mount(mount)
+        for mount in task.container.mounts
+    )
+    template = replace(
+        task,
+        container=replace(task.container, mounts=mounts),
+        networks=(),
+        placement=Placement(constraints=(f"node.id=={job.node_id}",)),
+        resources=ResourceRequirements(limits=task.resources.limits),
+        restart=RestartPolicy(condition=RestartCondition.NONE),
+        ownership=task.ownership and replace(task.ownership, api_account=""),
+    )
+    assert name in volumes_on_nodes(template)
+    helper = service_changes.created(
+        *(tx, ServiceID(job.id), ServiceSpec(name=name, task=template)),
+        version=tx.version,
+        registry_auth=service.registry_auth,
+    )
+    write_creation(tx, helper)
+
+
+def _isolate_mount(mount: Mount) -> Mount:
+    if mount.type == "volume" and not mount.read_only:
+        return Mount(type="volume", target=mount.target)
+    return replace(mount, read_only=True) if mount.type == "bind" else mount
+
+
+def find_helper_task(view: View, job_id: str) -> tuple[TaskID | None, str]:
+    """Return the helper's task if it runs, and otherwise what it waits for.
+
+    Raises:
+        RuntimeFailedError: it has ended.
+    """
+    for task in view.tasks.find("service_id", job_id):
+        if task.desired_state is TaskState.REMOVE:
+            continue
+        if task.status.state.is_terminal:
+            reason = task.status.err or task.status.message
+            raise RuntimeFailedError(f"the task for the restore command has ended: {reason}")
+        if task.status.state is TaskState.RUNNING:
+            return task.id, ""
+        return None, task.status.err or "it has not become healthy"
+    return None, "it was not created"
+
+
+def remove_helper(tx: Transaction, job_id: str) -> None:
+    """Remove a job's helper, if it has one."""
+    if job_id in tx.services:
+        tx.delete(Service, job_id)

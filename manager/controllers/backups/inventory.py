@@ -1,0 +1,78 @@
+"""Asks nodes for their volumes, and updates the sets."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+from manager.backups.sets import mark_missing, record_volume
+from manager.controllers.backups.orders import send_order
+from manager.store import Store, Transaction
+from manager.store.backups import get_target
+from proto.errors import SwarmError, UnavailableError
+from proto.names import is_volume_name
+from proto.objects import Node
+from worker.backups.messages import Inventory, ListVolumes, VolumeFacts
+
+if TYPE_CHECKING:
+    from manager.controllers.host import BackupLinks
+
+NODE_SECONDS_MAX = 8.0
+NODES_AT_ONCE_MAX = 32
+_RNG = random.SystemRandom()
+
+
+async def update_sets(
+    store: Store,
+    links: BackupLinks,
+    node: Node,
+    is_wanted: Callable[[VolumeFacts], bool] = lambda _: False,
+) -> Inventory:
+    """Update the sets of one node; a volume that `is_wanted` gets one in any case.
+
+    Raises:
+        SwarmError: the node cannot be asked.
+    """
+    try:
+        async with asyncio.timeout(NODE_SECONDS_MAX):
+            inventory = await send_order(links, node, ListVolumes(), Inventory)
+    except TimeoutError:
+        raise UnavailableError(f"node {node.name} does not respond") from None
+    volumes = {facts.name: facts for facts in inventory.volumes if is_volume_name(facts.name)}
+
+    def record(tx: Transaction, facts: VolumeFacts) -> None:
+        if get_target(tx) is not None:
+            record_volume(tx, node, facts, _RNG, is_wanted=is_wanted(facts))
+
+    def forget(tx: Transaction) -> None:
+        tx.allow_parts()
+        mark_missing(tx, node.id, volumes)
+
+    await store.update(forget)
+    await store.batch(volumes.values(), record)
+    return inventory
+
+
+async def update_all_sets(
+    store: Store,
+    links: BackupLinks,
+    nodes: Iterable[Node],
+    is_wanted: Callable[[VolumeFacts], bool] = lambda _: False,
+) -> dict[str, str]:
+    """Update the sets of many nodes; return by ID why some cannot make backups now."""
+    free, problems = asyncio.Semaphore(NODES_AT_ONCE_MAX), dict[str, str]()
+
+    async def update(node: Node) -> None:
+        try:
+            async with free:
+                inventory = await update_sets(store, links, node, is_wanted)
+        except SwarmError as error:
+            problems[node.id] = error.message
+        else:
+            if inventory.obstacle and inventory.volumes:
+                problems[node.id] = f"node {node.name}: {inventory.obstacle}"
+
+    await asyncio.gather(*map(update, nodes))
+    return problems

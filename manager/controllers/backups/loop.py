@@ -1,0 +1,190 @@
+"""The leader's loop: keeps the sets current, queues the jobs that are due, and runs them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import random
+from functools import partial
+
+import structlog
+from msgspec.structs import replace
+
+from manager.backups import jobs
+from manager.backups.placement import group_awaited, queue_awaited
+from manager.backups.sets import mark_gone
+from manager.controllers.backups.inventory import update_all_sets
+from manager.controllers.backups.work import Work
+from manager.controllers.context import Context
+from manager.store import Transaction, View
+from manager.store.backups import get_target
+from proto.errors import NotLeaderError, SwarmError, reason_of
+from proto.ids import NodeID
+from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget, NodeState
+from proto.objects.backups import RUNNING
+from proto.states import TaskState
+from proto.waiting import until_first
+from scheduler import volumes_on_nodes
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+TICK_SECONDS = 5.0
+AWAITED_TICK_SECONDS = 0.5
+PROGRESS_SECONDS = 1.0
+"""How often a job's progress is stored at most."""
+INVENTORY_SECONDS = 600.0
+"""How often a node is asked for its volumes while its tasks stay the same."""
+INVENTORY_RETRY_SECONDS = 60.0
+_RNG = random.SystemRandom()
+
+
+async def keep_backups(context: Context) -> None:
+    """Make, restore and verify backups, until cancelled."""
+    async with asyncio.TaskGroup() as group:
+        group.create_task(_keep_inventory(context))
+        await _Dispatcher(context, group).run()
+
+
+def _list_volume_tasks(view: View) -> dict[NodeID, set[str]]:
+    found: dict[NodeID, set[str]] = {}
+    for service in view.services:
+        if volumes_on_nodes(service.spec.task):
+            for task in view.tasks.find("service_id", service.id):
+                if task.status.running_at or task.status.state is TaskState.COMPLETE:
+                    found.setdefault(task.node_id, set()).add(task.id)
+    return found
+
+
+async def _keep_inventory(context: Context) -> None:
+    """Ask a node when another task with a volume has run there, and from time to time."""
+    store, asked = context.manager.store, dict[str, tuple[set[str], float]]()
+    while True:
+        await asyncio.sleep(TICK_SECONDS)
+        view, now = store.view(), context.clock.monotonic()
+        if get_target(view) is None:
+            asked.clear()
+            continue
+        tasks = _list_volume_tasks(view)
+        asked = {key: known for key, known in asked.items() if key in view.nodes}
+        nodes = [
+            node
+            for node in view.nodes
+            for known, due_at in [asked.get(node.id, (set(), -math.inf))]
+            if node.status.state is NodeState.READY
+            and (now >= due_at or not tasks.get(node.id, set()) <= known)
+        ]
+        problems = await update_all_sets(store, context.services.backup_links(), nodes)
+        for node in nodes:
+            pause = INVENTORY_RETRY_SECONDS if node.id in problems else INVENTORY_SECONDS
+            asked[node.id] = tasks.get(node.id, set()), now + pause
+
+
+class _Dispatcher:
+    def __init__(self, context: Context, group: asyncio.TaskGroup) -> None:
+        self._context = context
+        self._store = context.manager.store
+        self._group = group
+        self._running: dict[str, BackupJob] = {}
+
+    async def run(self) -> None:
+        async with self._store.watch(BackupJob, BackupTarget, BackupKeys) as watch:
+            while True:
+                try:
+                    await self._queue_due()
+                except SwarmError as error:
+                    log.info("backups_not_queued", error=error.message)
+                self._start_jobs()
+                is_awaited = self._store.view().table(BackupSet).count("is_awaited", True)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(
+                        AWAITED_TICK_SECONDS if is_awaited else TICK_SECONDS
+                    ):
+                        if await anext(watch, None) is None:
+                            return
+
+    async def _queue_due(self) -> None:
+        view = self._store.view()
+        if get_target(view) is None:
+            return
+        orphans = [
+            row.id
+            for row in view.table(BackupSet)
+            if row.name and row.is_present and not row.is_awaited and row.node_id not in view.nodes
+        ]
+        if orphans:
+            await self._store.batch(orphans, _mark_orphan)
+        if groups := list(group_awaited(view)):
+            await self._store.batch(groups, lambda tx, group: queue_awaited(tx, group, _RNG))
+        if due := list(jobs.find_due(self._store.view(), self._context.clock.wall(), _RNG)):
+            await self._store.batch(due, lambda tx, pair: jobs.queue_job(tx, *pair))
+
+    def _start_jobs(self) -> None:
+        for job in jobs.choose_runnable(self._store.view(), self._running.values()):
+            self._running[job.id] = job
+            self._group.create_task(self._run_job(Work(self._context, job)))
+
+    async def _run_job(self, work: Work) -> None:
+        job = work.job
+        try:
+            error = await self._attempt(work)
+            if error:
+                log.warning("backup_job_failed", kind=job.kind, set=job.title, error=error)
+                await work.clean_up()
+                await self._store.update(lambda tx: jobs.record_failure(tx, job.id, error))
+            else:
+                log.info("backup_job_ended", kind=job.kind, set=job.title)
+        except SwarmError as failure:
+            # The job stays open, so this leader or the next runs it again.
+            log.info("backup_job_interrupted", set=job.title, error=failure.message)
+            await asyncio.sleep(PROGRESS_SECONDS)
+        del self._running[job.id]
+        self._start_jobs()
+
+    async def _attempt(self, work: Work) -> str:
+        """Return why a job has failed; "" if it has not."""
+        if work.job.attempts >= jobs.ATTEMPTS_MAX:
+            return f"it was interrupted {work.job.attempts} times, as the leader changed"
+        await self._store.update(partial(_store_progress, work=work, is_first=True))
+        errors: list[str] = []
+
+        async def run() -> None:
+            try:
+                await work.run()
+            except NotLeaderError:
+                raise
+            except (SwarmError, OSError) as error:
+                errors.append(reason_of(error))
+
+        async def follow() -> None:
+            await self._follow(work)
+            errors.append(jobs.CANCELLED)
+
+        await until_first(run(), follow())
+        return errors[0] if errors else ""
+
+    async def _follow(self, work: Work) -> None:
+        """Store a job's progress; return if somebody else has ended it."""
+        stored = None
+        while True:
+            await asyncio.sleep(PROGRESS_SECONDS)
+            job = self._store.view().table(BackupJob).get(work.job.id)
+            if job is not None and job.message == jobs.CANCELLED:
+                return
+            if work.progress != stored:
+                stored = work.progress
+                await self._store.update(partial(_store_progress, work=work, is_first=False))
+
+
+def _mark_orphan(tx: Transaction, set_id: str) -> None:
+    row = tx.table(BackupSet).get(set_id)
+    if row is not None and row.node_id not in tx.nodes:
+        mark_gone(tx, row)
+
+
+def _store_progress(tx: Transaction, *, work: Work, is_first: bool) -> None:
+    job, progress = tx.table(BackupJob).get(work.job.id), work.progress
+    if job is not None and job.is_open:
+        sizes = {"done_bytes": progress.done_bytes, "total_bytes": progress.total_bytes}
+        attempts = job.attempts + is_first
+        tx.update(replace(job, state=RUNNING, attempts=attempts, message=progress.step, **sizes))

@@ -1,0 +1,114 @@
+"""The leader's end of a connection with a node: sends an order, and answers until the result."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+import msgspec
+
+from proto.errors import PreconditionError, RuntimeFailedError, UnavailableError
+from proto.levels import BACKUPS_LEVEL
+from proto.objects import Node
+from proto.text import printable
+from proto.waiting import cancel_tasks
+from worker.backups import messages as m
+from worker.backups.channel import Channel
+
+if TYPE_CHECKING:
+    from manager.controllers.host import BackupLinks
+
+R = TypeVar("R", bound=m.Result)
+
+PING_SECONDS = 5.0
+REQUESTS_MAX = 16
+"""How many requests a node may make during one order."""
+TEXT_CHARACTERS_MAX = 1000
+_DECODER: msgspec.json.Decoder[m.FromNode] = msgspec.json.Decoder(m.FromNode)
+
+
+class Assistance(NamedTuple):
+    """What the leader does for a node during a backup or a restore."""
+
+    serve: Callable[[socket.socket], Awaitable[None]]
+    answer: Callable[[m.Request], Awaitable[str]]
+    report: Callable[[m.Progress], None]
+
+
+async def send_order(
+    links: BackupLinks, node: Node, order: m.Order, kind: type[R], help_: Assistance | None = None
+) -> R:
+    """Have a node carry out an order, and return the result.
+
+    Raises:
+        SwarmError: the node is too old or cannot be reached, or the order has failed.
+    """
+    if node.description.engine.feature_level < BACKUPS_LEVEL:
+        raise PreconditionError(f"node {node.name} cannot make backups: upgrade swarmd on it")
+    async with links.connect(node.id) as own:
+        channel = Channel(own, _DECODER, f"node {node.name}")
+        await channel.send(order)
+        result = await _Conversation(links, node, channel, help_).run()
+    if isinstance(result, m.Failed):
+        raise RuntimeFailedError(printable(result.message, TEXT_CHARACTERS_MAX))
+    if not isinstance(result, kind):
+        raise UnavailableError(f"node {node.name} has sent an invalid result")
+    return result
+
+
+class _Conversation:
+    def __init__(
+        self, links: BackupLinks, node: Node, channel: Channel[m.FromNode], help_: Assistance | None
+    ) -> None:
+        self._links = links
+        self._node = node
+        self._channel = channel
+        self._help = help_
+        self._tasks: list[asyncio.Task[None]] = []
+        self._result: asyncio.Future[m.Message] = asyncio.get_running_loop().create_future()
+
+    async def run(self) -> m.Message:
+        self._start(self._listen())
+        self._start(self._ping())
+        try:
+            return await self._result
+        finally:
+            await cancel_tasks(self._tasks)
+
+    def _start(self, work: Coroutine[object, object, None]) -> None:
+        def note_error(task: asyncio.Task[None]) -> None:
+            error = None if task.cancelled() else task.exception()
+            if error is not None and not self._result.done():
+                self._result.set_exception(error)
+
+        self._tasks.append(task := asyncio.create_task(work))
+        task.add_done_callback(note_error)
+
+    async def _ping(self) -> None:
+        while True:
+            await asyncio.sleep(PING_SECONDS)
+            await self._channel.send(m.Ping())
+
+    async def _listen(self) -> None:
+        while not self._result.done():
+            message = await self._channel.receive()
+            if isinstance(message, m.Progress):
+                if self._help is not None:
+                    self._help.report(message)
+            elif isinstance(message, m.Request):
+                if self._help is None or len(self._tasks) > REQUESTS_MAX:
+                    raise UnavailableError(f"node {self._node.name} has sent an invalid request")
+                self._start(self._answer(self._help, message))
+            elif not self._result.done():
+                self._result.set_result(message)
+
+    async def _answer(self, help_: Assistance, request: m.Request) -> None:
+        if not isinstance(request, m.NeedRepository):
+            await self._channel.send(m.Answer(await help_.answer(request)))
+            return
+        async with self._links.connect(self._node.id) as own:
+            await Channel(own, _DECODER, f"node {self._node.name}").send(m.Attach(request.token))
+            await self._channel.send(m.Answer())
+            await help_.serve(own)

@@ -1,0 +1,160 @@
+"""Tests and stores a target, and takes one over. It runs on the leader, for a request."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec.structs import replace
+
+from disk import jobthread
+from manager.backups import settings
+from manager.backups.targets import DIRECTORY, SFTP, build_target, parse_location
+from manager.controllers.backups.orders import send_order
+from manager.controllers.backups.rclone import RECORDS, REPOSITORIES, Storage
+from manager.store import Store
+from manager.store.backups import get_keys, get_target
+from proto.backuplabels import SCHEDULE_DEFAULT, parse_schedule
+from proto.backuprecords import wrap_key
+from proto.backupwire import TargetAccess, TargetSpec
+from proto.errors import InvalidError, PreconditionError, ProviderError, SwarmError
+from proto.ids import new_id
+from proto.levels import BACKUPS_LEVEL
+from proto.objects import BackupKeys, BackupTarget, NodeRole, NodeState
+from worker.backups.messages import ReadMarker, Text
+from worker.backups.restic import find_missing_program
+from worker.backups.service import MARKER_NAME
+from worker.children import end_tool, start_tool
+
+if TYPE_CHECKING:
+    from manager.controllers.host import BackupLinks
+
+TEST_SECONDS_MAX = 20.0
+"""Less than the time for which another manager waits for the leader's response."""
+_PROBE_NAME = "swarm-backups.test"
+_RNG = random.SystemRandom()
+
+
+@contextlib.asynccontextmanager
+async def _limit_test() -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(TEST_SECONDS_MAX):
+            yield
+    except TimeoutError:
+        message = f"the backup target has not responded within {TEST_SECONDS_MAX:g} s"
+        raise ProviderError(message) from None
+
+
+async def complete_target(access: TargetAccess, former: BackupTarget | None) -> BackupTarget:
+    """Return a target's row; an SFTP server's host keys are fetched unless they are known."""
+    target = build_target(access, former)
+    location = parse_location(target.url)
+    if location.kind != SFTP or target.host_keys:
+        return target
+    if find_missing_program("ssh-keyscan"):
+        raise PreconditionError("install openssh-client on the managers, or use --known-hosts")
+    process = await start_tool(("ssh-keyscan", "-p", str(location.port), location.host), {})
+    try:
+        keys, _ = await process.communicate()
+    finally:
+        await end_tool(process)
+    if not keys.strip():
+        raise ProviderError(f"no SSH server responds at {location.host}, port {location.port}")
+    return replace(target, host_keys=keys.decode(errors="replace").strip())
+
+
+async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None:
+    """Test a target and store it.
+
+    Raises:
+        SwarmError: it cannot be used; the cluster keeps its former one.
+    """
+    view = await store.newest()
+    if view.feature_level < BACKUPS_LEVEL:
+        raise PreconditionError(
+            f"backups to a target need feature level {BACKUPS_LEVEL}: upgrade all managers"
+        )
+    former = get_target(view) or BackupTarget(schedule=SCHEDULE_DEFAULT)
+    recipient, schedule = spec.recipient or former.recipient, spec.schedule or former.schedule
+    wrap_key(b"", recipient)
+    parse_schedule(schedule).check()
+    async with _limit_test():
+        target = await complete_target(spec.access, get_target(view))
+        storage = Storage(target)
+        is_directory, path = storage.location.kind == DIRECTORY, Path(storage.location.path)
+        if is_directory and not await jobthread.begin(path.is_dir):
+            raise InvalidError(f"the directory {path} does not exist: mount it on all managers")
+        marker = settings.parse_marker(await storage.read_file(MARKER_NAME))
+        names = set(await storage.list_files(""))
+        is_empty = names.isdisjoint({f"{RECORDS}/", f"{REPOSITORIES}/"})
+        keys = settings.choose_keys(view, marker, _RNG, is_forced=spec.force, is_empty=is_empty)
+        if not keys.is_restored:
+            await _test_writing(storage)
+            if marker != settings.build_marker(keys):
+                await _write_marker(storage, keys)
+        if is_directory:
+            await _check_managers(store, links, path, keys)
+    target = replace(target, recipient=recipient, schedule=schedule)
+    await store.update(lambda tx: settings.store_target(tx, target, keys, _RNG))
+
+
+async def _write_marker(storage: Storage, keys: BackupKeys) -> None:
+    await storage.write_file(MARKER_NAME, msgspec.json.encode(settings.build_marker(keys)) + b"\n")
+
+
+async def _test_writing(storage: Storage) -> None:
+    content = new_id(_RNG).encode()
+    await storage.write_file(_PROBE_NAME, content)
+    if await storage.read_file(_PROBE_NAME) != content:
+        raise ProviderError("the backup target does not return what was written to it")
+    await storage.delete_files("", [_PROBE_NAME])
+
+
+async def _check_managers(store: Store, links: BackupLinks, path: Path, keys: BackupKeys) -> None:
+    for node in store.view().nodes:
+        if node.role is NodeRole.MANAGER and node.status.state is NodeState.READY:
+            try:
+                found = await send_order(links, node, ReadMarker(str(path)), Text)
+                marker = settings.parse_marker(found.text.encode())
+                reason = "" if marker and marker.lineage == keys.lineage else "it has another one"
+            except SwarmError as error:
+                reason = error.message
+            if reason:
+                raise PreconditionError(
+                    f"manager {node.name} does not share the directory {path} ({reason}): mount "
+                    "the same one on all managers"
+                )
+
+
+async def take_over(store: Store) -> None:
+    """Become the only cluster that writes to the target, and send alerts again."""
+    view = await store.newest()
+    target, keys = get_target(view), get_keys(view)
+    if keys is None:
+        raise PreconditionError("the cluster has no backup target: see swarm backup-target set")
+    if target is not None:
+        async with _limit_test():
+            storage = Storage(target)
+            data = await storage.read_file(MARKER_NAME)
+            with contextlib.suppress(InvalidError):  # An interrupted takeover has left a part.
+                marker = settings.parse_marker(data)
+                if marker == settings.build_marker(keys) and not keys.is_restored:
+                    return
+                if (
+                    marker.lineage != keys.lineage
+                    if marker
+                    else not await storage.list_files(RECORDS)
+                ):
+                    raise PreconditionError(
+                        "the target does not have this cluster's backups any more: if it is a "
+                        "directory, mount it; otherwise run swarm backup-target rm first"
+                    )
+            keys = replace(keys, owner=new_id(_RNG))
+            await _write_marker(storage, keys)
+    owner = keys.owner
+    await store.update(lambda tx: settings.take_over(tx, owner))

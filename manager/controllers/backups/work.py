@@ -1,0 +1,312 @@
+"""Carries out one job. Each step may be repeated by the next leader."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import structlog
+from msgspec.structs import replace
+
+from gotext.units import human_size
+from manager.backups import jobs, tasks
+from manager.backups.placement import adopt_volume
+from manager.backups.requestfilter import Access
+from manager.backups.retention import apply_retention
+from manager.backups.sets import read_policy
+from manager.controllers.backups.inventory import update_sets
+from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, send_order
+from manager.controllers.backups.repository import Repository, require_set
+from manager.controllers.backups.state import save_state
+from manager.controllers.context import Context
+from manager.store import Transaction
+from proto.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
+from proto.collections import is_within_any
+from proto.errors import (
+    ConflictError,
+    DeniedError,
+    RuntimeFailedError,
+    SwarmError,
+    UnavailableError,
+    reason_of,
+)
+from proto.ids import NodeID
+from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
+from proto.objects.backups import BACKUP, CLUSTER_SET_ID, PRUNE, REMOVE, RESTORE, VERIFY
+from proto.text import printable
+from worker.backups import messages as m
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+VERIFIED_SHARE = "10%"
+HELPER_SECONDS_MAX = 600.0
+"""How long the task for a restore command may take to become healthy."""
+DISCARD_SECONDS_MAX = 120.0
+RECONNECT_SECONDS_MAX = 30.0
+_LOOK_SECONDS, _RECONNECT_PAUSE_SECONDS = 0.1, 0.5
+_FORMER_NAME_CHARACTERS_MAX = 200
+
+
+class Work:
+    """A job that this leader runs; `progress` is its present step."""
+
+    def __init__(self, context: Context, job: BackupJob) -> None:
+        """Prepare a job."""
+        self._context = context
+        self._store = context.manager.store
+        self._links = context.services.backup_links()
+        self.job = job
+        self.progress = m.Progress("starting")
+
+    async def run(self) -> None:
+        """Do the job, and record its success.
+
+        Raises:
+            SwarmError: it has failed.
+        """
+        jobs.require_target(self._store.view(), self.job.kind)
+        repository = Repository(self._context, self.job.set_id)
+        steps = {
+            BACKUP: self._back_up,
+            RESTORE: self._restore,
+            VERIFY: self._verify,
+            REMOVE: self._remove,
+            PRUNE: self._prune,
+        }
+        try:
+            await steps[self.job.kind](repository)
+        except RuntimeFailedError as error:
+            if not repository.storage.last_error:
+                raise
+            raise RuntimeFailedError(f"{repository.storage.last_error}; {error.message}") from error
+
+    def _report(self, progress: m.Progress) -> None:
+        self.progress = (
+            replace(progress, step=printable(progress.step, 100))
+            if progress.step
+            else self.progress
+        )
+
+    def _finish(self, tx: Transaction, message: str, entry_id: str = "") -> None:
+        jobs.end_job(tx, self.job.id, message, is_failed=False, entry_id=entry_id)
+
+    def _require_node(self, node_id: NodeID) -> Node:
+        node = self._store.view().nodes.get(node_id)
+        if node is None:
+            raise ConflictError("the node is not in the cluster any more")
+        return node
+
+    async def _ask_node(self, node: Node) -> m.Inventory:
+        """Update the sets of a node, which may still be connecting to a new leader."""
+        deadline = self._context.clock.monotonic() + RECONNECT_SECONDS_MAX
+        while True:
+            try:
+                return await update_sets(self._store, self._links, node)
+            except (UnavailableError, RuntimeFailedError):
+                is_down = self._require_node(node.id).status.state is NodeState.DOWN
+                if is_down or self._context.clock.monotonic() > deadline:
+                    raise
+            await asyncio.sleep(_RECONNECT_PAUSE_SECONDS)
+
+    def _check_allowed(self, row: BackupSet) -> None:
+        if not is_within_any(row.collection, self.job.allowed):
+            raise DeniedError("the volume was moved to another collection")
+
+    def _assist(self, repository: Repository, node: Node, access: Access) -> Assistance:
+        is_trusted = node.id == self._context.manager.node_id
+        serve = partial(repository.serve, access=access, is_trusted=is_trusted)
+        return Assistance(serve, partial(self._answer, repository, node), self._report)
+
+    async def _answer(self, repository: Repository, node: Node, request: m.Request) -> str:
+        if isinstance(request, m.StopTasks):
+            await self._store.update(lambda tx: tasks.stop_tasks(tx, node.id, request.task_ids))
+        elif isinstance(request, m.StartHelper) and self.job.kind == RESTORE:
+            return await self._start_helper(repository.row)
+        else:
+            await self._store.update(lambda tx: tasks.remove_helper(tx, self.job.id))
+        return ""
+
+    async def _back_up(self, repository: Repository) -> None:
+        started = self._context.clock.wall()
+        if repository.row.id == CLUSTER_SET_ID:
+            await repository.begin_writing()
+            method, snapshot = "state", await save_state(self._context, repository, self._report)
+        else:
+            method, snapshot = await self._save_volume(repository)
+        now = self._context.clock.wall()
+        entry = BackupEntry(
+            id=await repository.find_snapshot(snapshot.id),
+            taken_at=min(max(snapshot.taken_at, started), now),  # The node's clock may be wrong.
+            method=method,
+            size_bytes=snapshot.size_bytes,
+            added_bytes=snapshot.added_bytes,
+            pause_seconds=snapshot.pause_seconds,
+            flaw=printable(snapshot.flaw, TEXT_CHARACTERS_MAX),
+        )
+
+        def add(row: BackupSet) -> BackupSet:
+            entries = (*row.entries, entry)
+            if not row.verify_error:  # Otherwise nobody knows which of them are good.
+                entries = apply_retention(entries, read_policy(row).retention, now)
+            return replace(
+                row, entries=entries, is_dirty=False, attempted_at=now, failures=0, error=""
+            )
+
+        def finish(tx: Transaction) -> None:
+            message = entry.flaw and f"the backup is inconsistent: {entry.flaw}"
+            jobs.end_job(
+                *(tx, self.job.id, message or _describe_entry(entry)),
+                is_failed=bool(entry.flaw),
+                entry_id=entry.id,
+            )
+
+        await repository.commit(add, finish)
+
+    async def _save_volume(self, repository: Repository) -> tuple[str, m.Snapshot]:
+        node = self._require_node(repository.row.node_id)
+        inventory = await self._ask_node(node)
+        row = repository.row
+        self._check_allowed(row)
+        if obstacle := inventory.obstacle or row.obstacle:
+            raise ConflictError(obstacle)
+        if not row.is_present:
+            raise ConflictError("the volume was removed")
+        policy = parse_policy(row.labels)
+        is_clean = await repository.begin_writing()
+        # Files count as unchanged only against a snapshot during which nothing was written.
+        exact = {PAUSE, STOP, *((LIVE,) if policy.method == LIVE else ())}
+        parents = [entry.id for entry in row.entries if entry.method in exact and not entry.flaw]
+        if parents and not is_clean and parents[-1] not in await repository.list_snapshots():
+            parents = []
+        order = m.TakeBackup(
+            name=row.name,
+            created_at=row.volume_created_at,
+            collection=row.collection,
+            password=row.password,
+            method=policy.method,
+            parent=parents[-1] if parents else "",
+            limit_seconds=policy.limit_seconds,
+            command=policy.dump_command,
+        )
+        assistance = self._assist(repository, node, Access.APPEND)
+        return policy.method, await send_order(self._links, node, order, m.Snapshot, assistance)
+
+    async def _restore(self, repository: Repository) -> None:
+        job, node = self.job, self._require_node(self.job.node_id)
+        await self._store.update(lambda tx: tasks.remove_helper(tx, job.id))
+        await self._ask_node(node)
+        row = repository.row
+        self._check_allowed(row)
+        entry = next((entry for entry in row.entries if entry.id == job.entry_id), None)
+        if entry is None:
+            raise ConflictError("the backup has expired meanwhile")
+        is_dump = entry.method == DUMP
+        former_name = f"{job.name[:_FORMER_NAME_CHARACTERS_MAX]}-before-{job.id[:8]}"
+        order = m.RestoreBackup(
+            job_id=job.id,
+            name=job.name,
+            collection=row.collection,
+            labels=row.labels if job.name == row.name else {},
+            allowed=job.allowed,
+            former_name=former_name,
+            password=row.password,
+            snapshot=entry.id,
+            size_bytes=entry.size_bytes,
+            command=tasks.find_replay(self._store.view(), job, row)[0] if is_dump else "",
+        )
+        assistance = self._assist(repository, node, Access.READ)
+        result = await send_order(self._links, node, order, m.Restored, assistance)
+        message = f"volume {job.name} on {node.name} has the content of backup {entry.id[:12]}"
+        if result.has_former:
+            message += f"; its former content is in volume {former_name}"
+
+        def finish(tx: Transaction) -> None:
+            tx.allow_parts()
+            adopt_volume(tx, require_set(tx, row.id), node, replace(result.volume, name=job.name))
+            self._finish(tx, message)
+
+        await self._store.update(finish)
+
+    async def _start_helper(self, source: BackupSet) -> str:
+        def create(tx: Transaction) -> None:
+            _, service, path = tasks.find_replay(tx, self.job, source)
+            tasks.create_helper(tx, self.job, service, path)
+
+        await self._store.update(create)
+        deadline = self._context.clock.monotonic() + HELPER_SECONDS_MAX
+        while True:
+            task_id, reason = tasks.find_helper_task(self._store.view(), self.job.id)
+            if task_id is not None:
+                return task_id
+            if self._context.clock.monotonic() > deadline:
+                raise RuntimeFailedError(f"the task for the restore command does not run: {reason}")
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    async def clean_up(self) -> None:
+        """Remove what a restore that has failed or was cancelled has left."""
+        if self.job.kind != RESTORE:
+            return
+        await self._store.update(lambda tx: tasks.remove_helper(tx, self.job.id))
+        try:
+            node = self._require_node(self.job.node_id)
+            async with asyncio.timeout(DISCARD_SECONDS_MAX):
+                await send_order(self._links, node, m.DiscardStaging(self.job.id), m.Text)
+        except (SwarmError, TimeoutError) as error:
+            volume = m.name_staging_volume(self.job.id)
+            log.warning("staging_volume_left", volume=volume, error=reason_of(error))
+
+    async def _verify(self, repository: Repository) -> None:
+        started = self._context.clock.wall()
+        self._report(m.Progress("reading the repository"))
+        present = set(await repository.list_snapshots())
+        if missing := [
+            entry.id[:12] for entry in repository.row.entries if entry.id not in present
+        ]:
+            raise RuntimeFailedError(f"the target lacks the backups {', '.join(missing[:5])}")
+        if repository.row.is_dirty and not repository.keys.is_restored:
+            await repository.prune()  # What a killed job has half written is no damage.
+        share = ("--read-data",) if self.job.is_manual else ("--read-data-subset", VERIFIED_SHARE)
+        await repository.open_restic(Access.READ).run("check", "--no-lock", *share)
+
+        def finish(tx: Transaction) -> None:
+            row = require_set(tx, self.job.set_id)
+            times = {"verified_at": started, "verify_attempted_at": started}
+            # The prune writes the record again if the target has lost it.
+            tx.update(replace(row, verify_error="", needs_prune=True, **times))
+            self._finish(tx, "no damage was found")
+
+        await self._store.update(finish)
+
+    async def _prune(self, repository: Repository) -> None:
+        self._report(m.Progress("deleting expired backups"))
+        await repository.prune()
+        await self._store.update(lambda tx: self._finish(tx, ""))
+
+    async def _remove(self, repository: Repository) -> None:
+        self._check_allowed(repository.row)
+        self._report(m.Progress("deleting"))
+        if entry_id := self.job.entry_id:
+            await repository.check_owner()
+            await repository.commit(
+                lambda row: replace(row, entries=tuple(e for e in row.entries if e.id != entry_id)),
+                lambda tx: self._finish(tx, f"backup {entry_id[:12]} was deleted"),
+            )
+            return
+        await repository.delete_all()
+
+        def finish(tx: Transaction) -> None:
+            row = require_set(tx, self.job.set_id)
+            tx.delete(BackupSet, row.id)
+            if row.is_present:
+                fresh = replace(row, is_dirty=False, needs_prune=False, verified_at=0.0)
+                tx.create(replace(fresh, verify_error="", prune_error=""))
+            self._finish(tx, "all its backups were deleted")
+
+        await self._store.update(finish)
+
+
+def _describe_entry(entry: BackupEntry) -> str:
+    held = "stopped" if entry.method == STOP else "paused"
+    pause = f", tasks {held} for {entry.pause_seconds:.1f} s" if entry.pause_seconds else ""
+    sizes = f"{human_size(entry.size_bytes)}, {human_size(entry.added_bytes)} new"
+    return f"backup {entry.id[:12]} ({sizes}{pause})"

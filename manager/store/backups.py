@@ -1,0 +1,41 @@
+"""What other features ask about backups to a target. Pure."""
+
+from __future__ import annotations
+
+from manager.store.tables import View
+from proto.objects import BackupKeys, BackupSet, BackupTarget, Service, ownership_of
+from proto.objects.backups import KEYS_ID, TARGET_ID
+from scheduler import volumes_on_nodes
+
+
+def get_target(view: View) -> BackupTarget | None:
+    """Return the target; None if there is none."""
+    return view.table(BackupTarget).get(TARGET_ID)
+
+
+def get_keys(view: View) -> BackupKeys | None:
+    """Return the keys; None if there never was a target."""
+    return view.table(BackupKeys).get(KEYS_ID)
+
+
+def awaits_takeover(view: View) -> bool:
+    """Tell whether this is a restored cluster whose original may still run.
+
+    It must not write to the target, send alerts or a heartbeat, or deploy anything by itself.
+    """
+    keys = get_keys(view)
+    return keys is not None and keys.is_restored
+
+
+def find_awaited_volume(view: View, service: Service) -> BackupSet | None:
+    """Return a volume that has to be restored before the tasks of a service start."""
+    found = (
+        row
+        for row in view.table(BackupSet).find("is_awaited", True)
+        if any(user.service_id == service.id for user in row.users)
+        or (
+            row.name in volumes_on_nodes(service.spec.task)
+            and row.collection == ownership_of(service.spec.task).collection
+        )
+    )
+    return min(found, key=lambda row: row.name, default=None)

@@ -1,0 +1,176 @@
+"""The JSON of the API's routes for backups. Times are RFC 3339, and "" if there is none. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+from typing_extensions import override
+
+TARGET_PATH = "/backups/v1/target"
+VOLUMES_PATH = "/backups/v1/volumes"
+JOBS_PATH = "/backups/v1/jobs"
+RECOVERY_PATH = "/backups/v1/recovery"
+NODE_PATH = "/backups/v1/node"
+
+
+class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    pass
+
+
+class TargetAccess(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A target and its credentials. `URL` is `s3://…`, `sftp://…` or an absolute path.
+
+    Without `HostKey`, the keys that an SFTP server shows now are trusted.
+    """
+
+    url: str = msgspec.field(name="URL")
+    endpoint: str = ""
+    region: str = ""
+    access_key: str = ""
+    secret_key: str = ""
+    virtual_hosted: bool = False
+    certificate_authority: str = ""
+    ssh_key: str = msgspec.field(default="", name="SSHKey")
+    host_key: str = ""
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the credentials."""
+        return "TargetAccess()"
+
+
+class TargetSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Sets the target. What is left out stays as it is; credentials only if the URL does.
+
+    `Force` forgets the backups in a former target.
+    """
+
+    access: TargetAccess
+    recipient: str = ""
+    schedule: str = ""
+    force: bool = False
+
+
+class WireBackup(_Wire, frozen=True, kw_only=True):
+    """One backup. `Flaw` says why it is inconsistent, and is "" for a good one."""
+
+    id: str = msgspec.field(name="ID")
+    taken_at: str
+    method: str
+    size: int
+    added: int
+    pause_seconds: float
+    flaw: str
+    verified_at: str
+
+
+class WireBackupSet(_Wire, frozen=True, kw_only=True):
+    """The backups of one volume, or of the cluster, newest first.
+
+    `State` is `scheduled`, `manual`, `removed` or `awaiting restore`. `Problems` are sentences.
+    """
+
+    id: str = msgspec.field(name="ID")
+    name: str
+    node_id: str = msgspec.field(name="NodeID")
+    node: str
+    collection: str
+    directory: str
+    state: str
+    method: str
+    next_at: str
+    problems: tuple[str, ...]
+    backups: tuple[WireBackup, ...]
+
+
+class WireTarget(_Wire, frozen=True, kw_only=True):
+    """The target without its credentials; `URL` is "" if there is none.
+
+    While `IsRestored`, the cluster only reads the target, and sends no alerts.
+    """
+
+    url: str = msgspec.field(default="", name="URL")
+    endpoint: str = ""
+    host_keys: tuple[str, ...] = ()
+    schedule: str = ""
+    is_restored: bool = False
+    cluster: WireBackupSet | None = None
+
+
+class WireJob(_Wire, frozen=True, kw_only=True):
+    """An operation. `State` is `queued`, `running`, `done` or `failed`.
+
+    `Kind` is `backup`, `restore`, `verify`, `remove` or `prune`. `Message` is its present step,
+    its result or its error. `Total` is 0 if the size is not known.
+    """
+
+    id: str = msgspec.field(name="ID")
+    kind: str
+    set_id: str = msgspec.field(name="SetID")
+    title: str
+    state: str
+    message: str
+    backup_id: str = msgspec.field(name="BackupID")
+    done: int
+    total: int
+    created_at: str
+
+
+class Coverage(_Wire, frozen=True, kw_only=True):
+    """What is backed up, and what is not; `Unknown` are the nodes that could not be asked."""
+
+    included: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
+    unknown: tuple[str, ...] = ()
+    jobs: tuple[WireJob, ...] = ()
+
+
+class VolumeChoice(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Names a volume, and one of its backups by the beginning of its ID.
+
+    For a restore, `Before` chooses the last good backup until then, in seconds since the epoch;
+    `To` names another volume to fill; and `Node` is also where that happens.
+    """
+
+    name: str
+    node: str = ""
+    backup_id: str = msgspec.field(default="", name="BackupID")
+    before: float = 0.0
+    to: str = ""
+
+
+class RecoveryKeys(_Wire, frozen=True, kw_only=True):
+    """The key of a target's records, encrypted for each recipient that it has had, in base64."""
+
+    wrapped: tuple[str, ...]
+
+
+class RecoverySpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Restores a cluster from a target. `Key` is that of its records, in hexadecimal.
+
+    `KeepNodes` names former nodes that still have their volumes. With `Trial`, the original
+    cluster may still run. The other fields are as in `POST /backup/v1/restore`.
+    """
+
+    access: TargetAccess
+    key: str
+    dry_run: bool = False
+    trial: bool = False
+    keep_nodes: tuple[str, ...] = ()
+    ignore: tuple[str, ...] = ()
+    listen_addr: str = ""
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+    availability: str = ""
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the key and the credentials."""
+        return "RecoverySpec()"
+
+
+class RecoveryPlan(_Wire, frozen=True, kw_only=True):
+    """What a restore from a target does, as sentences. `IsResumed` if it had begun before."""
+
+    steps: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    is_resumed: bool = False

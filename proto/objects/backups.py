@@ -1,0 +1,196 @@
+"""Backups to a target. As in `spec.py`, fields are only added at the end."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from typing_extensions import override
+
+from proto.ids import NodeID, ServiceID
+from proto.objects.spec import Stored
+from proto.objects.storage import Bucket
+
+TARGET_ID, KEYS_ID, CLUSTER_SET_ID = "target", "keys", "cluster"
+BACKUP, RESTORE, VERIFY, REMOVE, PRUNE = "backup", "restore", "verify", "remove", "prune"
+QUEUED, RUNNING, DONE, FAILED = "queued", "running", "done", "failed"
+
+
+class BackupTarget(Stored, frozen=True):
+    """Where backups go. Without this row, none are made.
+
+    Attributes:
+        bucket: the endpoint and credentials of an `s3://` URL.
+        ssh_key, host_keys: those of an `sftp://` URL; the latter in the format of known_hosts.
+        recipient: the public key, as PEM, whose private key opens the records in the target.
+        schedule: a cron expression in UTC, for the cluster and for volumes without their own.
+    """
+
+    id: str = TARGET_ID
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    url: str = ""
+    bucket: Bucket = Bucket()
+    ssh_key: str = ""
+    host_keys: str = ""
+    recipient: str = ""
+    schedule: str = ""
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the credentials."""
+        return f"BackupTarget(url={self.url!r})"
+
+
+class BackupKeys(Stored, frozen=True):
+    """What ties the cluster to the content of its target. It outlives the target's row.
+
+    Attributes:
+        key: encrypts the records in the target.
+        lineage: identifies the content of a target, wherever that is copied.
+        owner: this cluster writes to a target only while the marker there has this text.
+        is_restored: whether the state is from a backup, and no administrator has taken over.
+    """
+
+    id: str = KEYS_ID
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    key: bytes = b""
+    lineage: str = ""
+    owner: str = ""
+    is_restored: bool = False
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the key."""
+        return "BackupKeys()"
+
+
+class BackupEntry(Stored, frozen=True):
+    """One backup.
+
+    Attributes:
+        id: that of restic's snapshot.
+        added_bytes: the new data in it, before compression.
+        pause_seconds: how long tasks were frozen or stopped for it.
+        flaw: why it is inconsistent or incomplete; "" for a good backup.
+    """
+
+    id: str
+    taken_at: float = 0.0
+    method: str = ""
+    size_bytes: int = 0
+    added_bytes: int = 0
+    pause_seconds: float = 0.0
+    flaw: str = ""
+
+
+class VolumeUser(Stored, frozen=True):
+    """A slot of a service that mounts a volume, and the path in its container."""
+
+    service_id: ServiceID
+    slot: int = 0
+    target: str = ""
+
+
+class BackupSet(Stored, frozen=True):
+    """The backups of one volume, or of the cluster's state and images: one restic repository.
+
+    A volume's identity is its node, its name and the time of its creation.
+
+    Attributes:
+        directory: the name of its repository and its records in the target.
+        is_present: whether its node had the volume when it was last asked.
+        obstacle: why the volume cannot be backed up; "" if it can.
+        is_awaited: whether its services wait for its restore, after that of the cluster.
+        destination: the node that was chosen for that restore.
+        restore_command: the last one in its labels, for dumps that outlive the label.
+        entries: oldest first.
+        record: the name of the file in the target that lists them.
+        foreign: snapshots that this cluster has found and must not delete; None until it has
+            looked, which also means that the repository may not exist.
+        is_dirty: whether a job that wrote to the repository has not ended well.
+        needs_prune: whether the target may have files that no backup needs.
+        attempted_at, failures, error: of the last backup, or of an awaited restore.
+        verified_at: when the last successful verification began.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    directory: str = ""
+    password: str = ""
+    name: str = ""
+    node_id: NodeID = NodeID("")
+    node_name: str = ""
+    volume_created_at: float = 0.0
+    collection: str = "/"
+    labels: Mapping[str, str] = {}
+    users: tuple[VolumeUser, ...] = ()
+    is_present: bool = True
+    obstacle: str = ""
+    is_awaited: bool = False
+    destination: NodeID = NodeID("")
+    restore_command: str = ""
+    entries: tuple[BackupEntry, ...] = ()
+    record: str = ""
+    foreign: tuple[str, ...] | None = None
+    is_dirty: bool = False
+    needs_prune: bool = False
+    prune_error: str = ""
+    attempted_at: float = 0.0
+    failures: int = 0
+    error: str = ""
+    verified_at: float = 0.0
+    verify_attempted_at: float = 0.0
+    verify_error: str = ""
+
+    @property
+    def title(self) -> str:
+        """What messages call it."""
+        is_cluster = self.id == CLUSTER_SET_ID
+        return "the cluster" if is_cluster else f"volume {self.name} on {self.node_name}"
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the password."""
+        return f"BackupSet(id={self.id!r}, name={self.name!r})"
+
+
+class BackupJob(Stored, frozen=True):
+    """An operation on a set. A new leader runs those again that have not ended.
+
+    Attributes:
+        title, collection: those of its set, which may be gone.
+        is_manual: whether a user has asked for it.
+        allowed: the subtrees of collections in which that user may do it.
+        entry_id: the backup to restore or remove, or the one that was made.
+        node_id, name: the volume that a restore fills.
+        message: its present step, or its result.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    kind: str = BACKUP
+    set_id: str = ""
+    title: str = ""
+    collection: str = "/"
+    is_manual: bool = False
+    allowed: tuple[str, ...] = ("/",)
+    entry_id: str = ""
+    node_id: NodeID = NodeID("")
+    name: str = ""
+    state: str = QUEUED
+    attempts: int = 0
+    message: str = ""
+    done_bytes: int = 0
+    total_bytes: int = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it has not ended."""
+        return self.state in {QUEUED, RUNNING}

@@ -1,0 +1,183 @@
+"""What the leader and a node say during a job. Fields are only added, with defaults. Pure.
+
+The leader opens a connection and sends an order. The node sends progress and requests, each of
+which gets an `Answer`, and ends with a result or `Failed`. Each run of restic has a further
+connection, which begins with `Attach`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+from typing_extensions import override
+
+from proto.ids import TaskID
+from proto.objects import VolumeUser
+
+
+class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+    """Base of all messages."""
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the password."""
+        return f"{type(self).__name__}()"
+
+
+class ListVolumes(Message, frozen=True):
+    """Asks for `Inventory`."""
+
+
+class ReadMarker(Message, frozen=True):
+    """Asks a manager for the marker of a target that is a directory; the result is `Text`."""
+
+    path: str
+
+
+class TakeBackup(Message, frozen=True, kw_only=True):
+    """Backs up the volume with this name and time of creation; the result is `Snapshot`.
+
+    `parent` is an earlier snapshot whose unchanged files are not read again.
+    """
+
+    name: str
+    created_at: float
+    collection: str
+    password: str
+    method: str
+    parent: str
+    limit_seconds: float
+    command: str
+
+
+class RestoreBackup(Message, frozen=True, kw_only=True):
+    """Fills a volume; the result is `Restored`. Repeating it with the same `job_id` does nothing.
+
+    Attributes:
+        collection, labels: those of a volume that has to be created.
+        allowed: the subtrees of collections in which an existing one may be replaced.
+        former_name: the name of the volume that gets the former content.
+        command: reads a dump; "" if the snapshot has files.
+    """
+
+    job_id: str
+    name: str
+    collection: str
+    labels: Mapping[str, str]
+    allowed: tuple[str, ...]
+    former_name: str
+    password: str
+    snapshot: str
+    size_bytes: int
+    command: str
+
+
+class DiscardStaging(Message, frozen=True):
+    """Removes what a restore that has failed left behind; the result is `Text`."""
+
+    job_id: str
+
+
+class Attach(Message, frozen=True):
+    """The rest of this connection is the repository that `NeedRepository` has asked for."""
+
+    token: str
+
+
+class Answer(Message, frozen=True):
+    """The leader has done what was asked for."""
+
+    text: str = ""
+
+
+class Ping(Message, frozen=True):
+    """The leader is still there."""
+
+
+class Progress(Message, frozen=True):
+    """The node's present step; it is sent every second."""
+
+    step: str = ""
+    done_bytes: int = 0
+    total_bytes: int = 0
+
+
+class NeedRepository(Message, frozen=True):
+    """Asks for a connection with `Attach`."""
+
+    token: str
+
+
+class StopTasks(Message, frozen=True):
+    """Asks the leader to replace tasks; their successors wait on the node."""
+
+    task_ids: tuple[TaskID, ...]
+
+
+class StartHelper(Message, frozen=True):
+    """Asks for a task with the staging volume in place of the real one; the answer is its ID."""
+
+
+class StopHelper(Message, frozen=True):
+    """Asks for the end of that task."""
+
+
+class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """A named volume. `obstacle` says why it cannot be backed up; "" if it can."""
+
+    name: str
+    created_at: float
+    collection: str
+    labels: Mapping[str, str] = {}
+    users: tuple[VolumeUser, ...] = ()
+    obstacle: str = ""
+
+
+class Inventory(Message, frozen=True):
+    """All named volumes of a node. `obstacle` says why the node can back up none; "" if it can."""
+
+    volumes: tuple[VolumeFacts, ...]
+    obstacle: str = ""
+
+
+class Snapshot(Message, frozen=True, kw_only=True):
+    """A snapshot of restic; `id` may be shortened. The rest is as in `BackupEntry`."""
+
+    id: str
+    taken_at: float = 0.0
+    size_bytes: int = 0
+    added_bytes: int = 0
+    pause_seconds: float = 0.0
+    flaw: str = ""
+
+
+class Restored(Message, frozen=True):
+    """The volume that was filled, and whether another one has its former content."""
+
+    volume: VolumeFacts
+    has_former: bool
+
+
+class Text(Message, frozen=True):
+    """The result of a small order."""
+
+    text: str = ""
+
+
+class Failed(Message, frozen=True):
+    """The order has failed."""
+
+    message: str
+
+
+Order = ListVolumes | ReadMarker | TakeBackup | RestoreBackup | DiscardStaging
+Request = NeedRepository | StopTasks | StartHelper | StopHelper
+Result = Inventory | Snapshot | Restored | Text
+FromLeader = Order | Attach | Answer | Ping
+FromNode = Progress | Request | Result | Failed
+
+
+def name_staging_volume(job_id: str) -> str:
+    """Return the name of the volume that a restore fills before the swap."""
+    return f"swarm-restore-{job_id}"

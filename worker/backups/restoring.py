@@ -1,0 +1,137 @@
+"""Restores one volume: fills a staging volume, verifies it, stops the tasks, and swaps."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import stat
+from functools import partial
+from pathlib import Path
+
+from disk import jobthread
+from proto.collections import is_within_any
+from proto.errors import ConflictError, RuntimeFailedError
+from proto.ids import TaskID, container_id_of
+from proto.waiting import until_first
+from worker.backups import swapping
+from worker.backups.changes import sync_volume
+from worker.backups.commands import run_command
+from worker.backups.holes import dig_holes
+from worker.backups.messages import RestoreBackup, StartHelper, StopHelper, name_staging_volume
+from worker.backups.restic import Restic, copy_stream, count_written_bytes, restores_holes
+from worker.backups.session import LOOK_SECONDS, PROGRESS_SECONDS, Host, Session
+from worker.backups.taking import find_obstacle
+from worker.diskspace import check_reserve
+from worker.runtime.api import Execution
+from worker.volumeaccess import name_taken
+from worker.volumerecord import Volume
+from worker.volumes import DATA
+
+
+async def discard_staging(host: Host, job_id: str) -> None:
+    """Remove a job's staging volume once no task has it; former content in it is kept."""
+    await _wait_until_unused(host, name_staging_volume(job_id))
+    await jobthread.begin(
+        partial(swapping.finish_swap, host.agent.volumes, job_id, host.clock.wall())
+    )
+
+
+async def _wait_until_unused(host: Host, name: str) -> None:
+    while host.find_tasks(name):  # noqa: ASYNC110 -- several tasks
+        await asyncio.sleep(LOOK_SECONDS)
+
+
+def _find_destination(host: Host, order: RestoreBackup) -> Volume | None:
+    volume = swapping.find_volume(host.agent.volumes, order.name)
+    if volume is not None:
+        if not is_within_any(volume.collection, order.allowed):
+            raise name_taken(order.name)
+        if obstacle := find_obstacle(volume):
+            raise ConflictError(f"volume {order.name} cannot be filled: {obstacle}")
+    return volume
+
+
+async def restore_backup(session: Session, order: RestoreBackup) -> Volume:
+    """Fill a volume, and return it. After an error it has its former content."""
+    host, volumes = session.host, session.host.agent.volumes
+    await discard_staging(host, order.job_id)
+    volume = _find_destination(host, order)
+    if volume is not None and swapping.is_restored_by(volume, order.job_id):
+        return volume
+    host.check_stoppable(order.name)
+    restic = session.open_restic(order.password)
+    fill = _replay_dump if order.command else _fetch_files
+    await until_first(fill(session, restic, order), _watch_disk(host))
+    staging = volumes.inspect(name_staging_volume(order.job_id))
+    await jobthread.begin(partial(sync_volume, Path(staging.path)))
+    async with session.stop_tasks(order.name):
+        # Nothing is awaited from here to the exchange, so no container starts in between.
+        for container in host.find_standalone(order.name):
+            raise ConflictError(f"container {container.name} uses the volume: stop it first")
+        volume = _find_destination(host, order) or volumes.create(
+            order.name, now=host.clock.wall(), labels=order.labels, collection=order.collection
+        )
+        swapping.exchange_content(staging, volume, order.former_name)
+    await discard_staging(host, order.job_id)
+    return volume
+
+
+async def _watch_disk(host: Host) -> None:
+    """Raise an error before the restore takes the room that running containers need."""
+    while True:
+        check_reserve(host.state_dir)
+        await asyncio.sleep(PROGRESS_SECONDS)
+
+
+async def _show_writes(session: Session, restic: Restic, total_bytes: int) -> None:
+    while True:
+        await asyncio.sleep(PROGRESS_SECONDS)
+        session.report(min(count_written_bytes(restic.pid), total_bytes), total_bytes)
+
+
+async def _fetch_files(session: Session, restic: Restic, order: RestoreBackup) -> None:
+    host, is_sparse = session.host, await restores_holes()
+    if not is_sparse:  # That version allocates each file at its full size.
+        check_reserve(host.state_dir, order.size_bytes)
+    staging = host.agent.volumes.create(
+        name_staging_volume(order.job_id), now=host.clock.wall(), labels=swapping.UNSCHEDULED
+    )
+    target = Path(staging.path).with_name("incoming")
+    options = ("--no-lock", "--verify", *(("--sparse",) if is_sparse else ()))
+    session.begin_step("fetching and verifying the files")
+    await until_first(
+        restic.run("restore", *options, "--target", str(target), order.snapshot),
+        _show_writes(session, restic, order.size_bytes),
+    )
+    content = target / DATA
+    if not content.exists() or not stat.S_ISDIR(content.lstat().st_mode):
+        raise RuntimeFailedError("the backup does not contain a volume")
+    if not is_sparse:
+        await jobthread.begin(partial(dig_holes, content))
+    content.rename(staging.path)
+
+
+async def _replay_dump(session: Session, restic: Restic, order: RestoreBackup) -> None:
+    session.begin_step("starting a task on a new volume")
+    container = container_id_of(TaskID(await session.ask(StartHelper())))
+
+    async def send_dump(command: Execution) -> None:
+        sink = command.input
+        assert sink is not None
+
+        async def copy(dump: asyncio.StreamReader) -> None:
+            await copy_stream(dump, sink)
+
+        # A command that has stopped reading has ended, and its exit code decides.
+        with contextlib.suppress(ConnectionError):
+            await restic.read_stream(order.snapshot, copy)
+        sink.close()
+
+    session.begin_step("running the restore command")
+    await until_first(
+        run_command(session.host, container, "restore", order.command, send_dump),
+        _show_writes(session, restic, order.size_bytes),
+    )
+    session.begin_step("stopping that task")
+    await session.ask(StopHelper())
+    await _wait_until_unused(session.host, name_staging_volume(order.job_id))

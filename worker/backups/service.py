@@ -1,0 +1,147 @@
+"""Serves the leader's connections: one order on each."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from pathlib import Path
+from typing import assert_never
+from weakref import WeakValueDictionary
+
+import msgspec
+import structlog
+
+from disk import jobthread
+from proto.errors import SwarmError, UnavailableError
+from proto.objects import VolumeUser
+from proto.text import system_reason
+from proto.waiting import until_first
+from proto.clock import Clock
+from worker.agent import Agent
+from worker.standalone.containers import StandaloneContainers
+from worker.backups import messages as m
+from worker.backups.channel import Channel
+from worker.backups.restic import find_missing_program
+from worker.backups.restoring import discard_staging, restore_backup
+from worker.backups.session import Attachment, Host, Session
+from worker.backups.swapping import find_volume
+from worker.backups.taking import find_obstacle, take_backup
+from worker.container import ANONYMOUS_LABEL
+from worker.volumerecord import Volume
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+MARKER_NAME = "swarm-backups.json"
+_DECODER: msgspec.json.Decoder[m.FromLeader] = msgspec.json.Decoder(m.FromLeader)
+
+
+class VolumeBackups:
+    """Backs up and restores this node's volumes."""
+
+    def __init__(
+        self,
+        find_agent: Callable[[], Agent | None],
+        standalone: StandaloneContainers | None,
+        directories: tuple[Path, Path],
+        clock: Clock,
+    ) -> None:
+        """Use the agent that the node has at each order, and its state and run directories."""
+        self._find_agent = find_agent
+        self._standalone = standalone
+        self._directories = directories
+        self._clock = clock
+        self._awaited: dict[str, asyncio.Future[Attachment]] = {}
+        # The order of a former leader may still be ending. The empty name is that of all backups.
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def serve(self, own: socket.socket) -> None:
+        """Carry out the order on a socket; the work ends with the connection."""
+        channel = Channel(own, _DECODER, "the leader")
+        try:
+            first = await channel.receive()
+            if isinstance(first, m.Attach):
+                await self._attach(first.token, own)
+            elif isinstance(first, m.Order):
+                await channel.send(await self._run(first, channel))
+        except UnavailableError as error:
+            log.info("backup_order_abandoned", error=error.message)
+
+    def _find_host(self) -> Host:
+        agent = self._find_agent()
+        if agent is None or self._standalone is None or not agent.knows_all_containers:
+            raise UnavailableError("the node's daemon is starting")
+        return Host(agent, self._standalone, *self._directories, self._clock)
+
+    async def _attach(self, token: str, own: socket.socket) -> None:
+        arrival = self._awaited.get(token)
+        if arrival is not None and not arrival.done():
+            arrival.set_result(attachment := Attachment(own, asyncio.Event()))
+            await attachment.is_done.wait()
+
+    async def _run(self, order: m.Order, channel: Channel[m.FromLeader]) -> m.Message:
+        results: list[m.Result] = []
+
+        async def work() -> None:
+            results.append(await self._carry_out(session, order))
+
+        try:
+            session = Session(self._find_host(), channel, self._awaited)
+            await until_first(work(), session.listen(), session.send_progress())
+        except SwarmError as error:
+            return m.Failed(error.message)
+        except OSError as error:
+            where = f": {error.filename}" if error.filename else ""
+            return m.Failed(f"{system_reason(error)}{where}")
+        return results[0]
+
+    async def _carry_out(self, session: Session, order: m.Order) -> m.Result:
+        host = session.host
+        match order:
+            case m.ListVolumes():
+                return _list_volumes(host, await jobthread.begin(host.agent.volumes.all))
+            case m.ReadMarker():
+                return m.Text(await jobthread.begin(Path(order.path, MARKER_NAME).read_text))
+            case m.TakeBackup():
+                async with self._lock(""), self._lock(order.name):
+                    return await take_backup(session, order)
+            case m.RestoreBackup():
+                async with self._lock(order.name), self._lock(m.name_staging_volume(order.job_id)):
+                    volume = await restore_backup(session, order)
+                has_former = find_volume(host.agent.volumes, order.former_name) is not None
+                return m.Restored(_describe(volume, ()), has_former)
+            case m.DiscardStaging():
+                async with self._lock(m.name_staging_volume(order.job_id)):
+                    await discard_staging(host, order.job_id)
+                return m.Text()
+            case _:
+                assert_never(order)
+
+    def _lock(self, name: str) -> asyncio.Lock:
+        return self._locks.setdefault(name, asyncio.Lock())
+
+
+def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> m.VolumeFacts:
+    return m.VolumeFacts(
+        name=volume.name,
+        created_at=volume.created_at,
+        collection=volume.collection,
+        labels=volume.labels,
+        users=users,
+        obstacle=find_obstacle(volume),
+    )
+
+
+def _list_volumes(host: Host, volumes: list[Volume]) -> m.Inventory:
+    users: dict[str, set[tuple[str, int, str]]] = {}
+    for machine, mount in host.agent.list_volume_mounts():
+        task = machine.assignment.task
+        users.setdefault(mount.source, set()).add((task.service_id, task.slot, mount.target))
+    found = (
+        _describe(
+            volume, msgspec.convert(sorted(users.get(volume.name, ())), tuple[VolumeUser, ...])
+        )
+        for volume in volumes
+        if not volume.owner and ANONYMOUS_LABEL not in volume.labels
+    )
+    return m.Inventory(tuple(found), find_missing_program("restic"))

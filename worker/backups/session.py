@@ -1,0 +1,152 @@
+"""What the work on one order may use: the node, and the leader that waits for the result."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import socket
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import NamedTuple
+
+from proto.clock import Clock
+from proto.errors import ConflictError, UnavailableError
+from proto.objects import is_job
+from proto.restarts import is_moved
+from worker.agent import Agent
+from worker.backups.channel import SILENCE_SECONDS_MAX, Channel
+from worker.backups.messages import (
+    Answer,
+    FromLeader,
+    NeedRepository,
+    Progress,
+    Request,
+    StopTasks,
+)
+from worker.backups.restic import Restic
+from worker.standalone.containers import StandaloneContainers
+from worker.summary import ContainerSummary
+from worker.task.machine import TaskMachine
+
+PROGRESS_SECONDS = 0.5
+LOOK_SECONDS = 0.05
+
+
+class Host(NamedTuple):
+    """The parts of a node in a swarm."""
+
+    agent: Agent
+    standalone: StandaloneContainers
+    state_dir: Path
+    run_dir: Path
+    clock: Clock
+
+    def find_tasks(self, name: str) -> list[TaskMachine]:
+        """Return the tasks with a volume that have not ended."""
+        found = {
+            machine.task_id: machine
+            for machine, mount in self.agent.list_volume_mounts()
+            if mount.source == name and not machine.status.state.is_terminal
+        }
+        return list(found.values())
+
+    def find_standalone(self, name: str) -> list[ContainerSummary]:
+        """Return the standalone containers with a volume that are up."""
+        found = map(self.standalone.summary, self.standalone.volumes_in_use().get(name, ()))
+        return [container for container in found if container is not None and container.is_up]
+
+    def check_stoppable(self, name: str) -> None:
+        """Raise `ConflictError` if a container with a volume would not start again after a stop."""
+        for container in self.find_standalone(name):
+            raise ConflictError(f"container {container.name} uses the volume: stop it first")
+        for machine in self.find_tasks(name):
+            spec = machine.assignment.spec
+            if is_job(spec.mode):
+                raise ConflictError(f"job {spec.name} uses the volume: wait for its end")
+            if not is_moved(spec.task.restart):
+                raise ConflictError(
+                    f"service {spec.name} uses the volume, and has the restart condition none: "
+                    "stop it first"
+                )
+
+
+class Attachment(NamedTuple):
+    """A connection to a repository; whoever has used it sets the event."""
+
+    repository: socket.socket
+    is_done: asyncio.Event
+
+
+class Session:
+    """A connection with the leader, after its order."""
+
+    def __init__(
+        self,
+        host: Host,
+        channel: Channel[FromLeader],
+        awaited: dict[str, asyncio.Future[Attachment]],
+    ) -> None:
+        """Register in `awaited`, by token, the connections that this session asks for."""
+        self.host = host
+        self._channel = channel
+        self._awaited = awaited
+        self._answers: asyncio.Queue[Answer] = asyncio.Queue()
+        self._progress = Progress()
+
+    async def listen(self) -> None:
+        """Take the leader's answers; raise `UnavailableError` when it is lost."""
+        while True:
+            if isinstance(message := await self._channel.receive(), Answer):
+                self._answers.put_nowait(message)
+
+    async def send_progress(self) -> None:
+        """Report the present step, until cancelled."""
+        while True:
+            await asyncio.sleep(PROGRESS_SECONDS)
+            await self._channel.send(self._progress)
+
+    def begin_step(self, step: str) -> None:
+        """Name what the node does from now on."""
+        self._progress = Progress(step)
+
+    def report(self, done_bytes: int, total_bytes: int) -> None:
+        """Note how far the step has got."""
+        self._progress = Progress(self._progress.step, done_bytes, total_bytes)
+
+    async def ask(self, request: Request) -> str:
+        """Return the leader's answer. If it refuses, it ends the connection."""
+        await self._channel.send(request)
+        return (await self._answers.get()).text
+
+    def open_restic(self, password: str) -> Restic:
+        """Return the commands for the repository of this order."""
+        return Restic(self.host.state_dir, password, self._connect)
+
+    @contextlib.asynccontextmanager
+    async def _connect(self) -> AsyncIterator[socket.socket]:
+        token = secrets.token_hex(16)
+        arrival = self._awaited[token] = asyncio.get_running_loop().create_future()
+        try:
+            await self.ask(NeedRepository(token))
+            await asyncio.wait([arrival], timeout=SILENCE_SECONDS_MAX)
+            if not arrival.done():
+                raise UnavailableError("the leader has not connected this node with the target")
+            yield arrival.result().repository
+        finally:
+            del self._awaited[token]
+            if arrival.done():
+                arrival.result().is_done.set()
+
+    @contextlib.asynccontextmanager
+    async def stop_tasks(self, name: str) -> AsyncIterator[None]:
+        """Stop the tasks with a volume; their successors start after the block."""
+        host = self.host
+        host.check_stoppable(name)
+        with host.agent.holds.hold(name):
+            if stopped := {machine.task_id for machine in host.find_tasks(name)}:
+                self.begin_step("stopping the tasks")
+                await self.ask(StopTasks(tuple(sorted(stopped))))
+                while any(machine.task_id in stopped for machine in host.find_tasks(name)):  # noqa: ASYNC110 -- several tasks
+                    await asyncio.sleep(LOOK_SECONDS)
+            yield
