@@ -88,7 +88,8 @@ def _follow_volumes(console: Console) -> None:
             problems = "\n".join(text for row in awaited for text in row["Problems"])
             raise CommandError(
                 f"{problems}\nThe cluster runs, and restores these volumes as soon as it can; "
-                "their services wait. Fix the cause, such as by joining a node, and run this command "
-                "again to follow it. To start without a volume: swarm volume restore --cancel NAME"
+                "their services wait. Fix the cause, such as by joining a node, and run this "
+                "command again to follow it. To start without a volume: swarm volume restore "
+                "--cancel NAME"
             )
         follower.wait()

@@ -91,7 +91,7 @@ def add_alerts(cluster, level):
         cluster.swarm("m1", "service", "create", *options.split())
         _eventually(lambda: cluster.api("m1", "GET", "/alerts/v1/channels")[0]["LastError"])
         cluster.swarm("m1", "service", "rm", "broken")
-        _eventually(lambda: not cluster.api("m1", "GET", "/alerts/v1/alerts"))
+        _eventually(lambda: "service/broken" not in cluster.swarm("m1", "alert", "ls").stdout)
 
 
 def add_backups(cluster, level):

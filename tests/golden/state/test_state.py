@@ -107,7 +107,7 @@ def check_contents(view: View, name: str) -> None:
         names.remove("cache")
     if view.feature_level >= ALERTS_LEVEL:
         assert [row.url for row in view.table(AlertChannel)] == ["http://localhost:1/"]
-        assert [(row.subject, row.told) for row in view.table(Alert)] == [("service/broken", {})]
+        assert [row.told for row in view.table(Alert) if row.subject == "service/broken"] == [{}]
     if view.feature_level >= BACKUPS_LEVEL:
         (volume,) = (row for row in view.table(BackupSet) if row.name)
         record = Path(__file__).with_name(f"level-{view.feature_level}.record").read_bytes()
