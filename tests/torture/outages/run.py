@@ -17,6 +17,7 @@ from collections import Counter
 from functools import partial
 
 from lab.image import WEB_IMAGE
+from manager.alerts.tracker import FLAPPING_CLEAR_SECONDS
 from tests.alertreceiver import MAIL_URL, URL
 from tests.integration.alerts.conftest import add_channel, run_cluster
 from tests.integration.cluster.conftest import _eventually as eventually
@@ -76,7 +77,8 @@ class Site:
                 and not any(row["Pending"] for row in api("m1", "GET", "/alerts/v1/channels"))
             )
 
-        eventually(is_settled, within=300)
+        # A third lost quorum within 15 minutes is damped.
+        eventually(is_settled, within=300 + FLAPPING_CLEAR_SECONDS)
 
     def check(self, act, *alerts):
         """Do something, and return how the messages differ from the start and end of `alerts`."""
@@ -213,6 +215,7 @@ def main():
         wrong["planned work"] = site.check(
             lambda: steps.update(run_planned_work(site, rng, options.planned_minutes))
         )
+        print("planned work", wrong["planned work"], file=sys.stderr)
         wrong |= run_full_follower(site)  # Last, since the small disk would not survive a reboot.
     print(json.dumps({"wrong": wrong, "planned_steps": steps}))
     sys.exit(any(wrong.values()))
