@@ -34,6 +34,7 @@ from manager.store.backup import open_backup
 from manager.store.backups import get_keys
 from proto.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAccess
 from proto.errors import ConflictError, InvalidError
+from proto.objects import BackupSet
 
 
 def _find_state_dir(request: web.Request) -> Path:
@@ -51,8 +52,10 @@ async def list_keys(request: web.Request) -> web.StreamResponse:
 def _is_resumed(request: web.Request, key: bytes) -> bool:
     """Tell whether this node manages a cluster that was restored from the same target."""
     backend = backend_of(request)
-    keys = get_keys(backend.control().view()) if backend.is_manager else None
-    return keys is not None and keys.is_restored and keys.key == key
+    view = backend.control().view() if backend.is_manager else None
+    if view is None or (keys := get_keys(view)) is None or keys.key != key:
+        return False
+    return keys.is_restored or view.table(BackupSet).count("is_awaited", True) > 0
 
 
 async def recover(request: web.Request) -> web.StreamResponse:

@@ -79,15 +79,12 @@ def _find_content(host: Host, order: TakeBackup) -> Path:
 
 
 def _check_complete(outcome: Outcome, *, may_vanish: bool) -> None:
-    errors = [line for line in outcome.unread if not line.startswith("Warning: at least one")]
+    errors = [line for line in outcome.unread if '"message_type":"error"' in line]
     # restic 0.14 writes the number of the error, and later ones its text.
-    unread = [
-        line
-        for line in errors
-        if not (may_vanish and ("no such file" in line or '"Err":2}' in line))
-    ]
-    if unread:
-        raise RuntimeFailedError(f"restic could not read all files: {unread[-1]}")
+    others = [line for line in errors if "no such file" not in line and '"Err":2}' not in line]
+    if outcome.unread and (others or not errors or not may_vanish):
+        reason = (others or errors or outcome.unread)[-1]
+        raise RuntimeFailedError(f"restic could not read all files: {reason}")
 
 
 def _find_running(host: Host, name: str) -> list[ContainerID]:

@@ -216,9 +216,9 @@ class Work:
         )
         assistance = self._assist(repository, node, Access.READ)
         result = await send_order(self._links, node, order, m.Restored, assistance)
-        message = f"volume {job.name} on {node.name} has the content of backup {entry.id[:12]}"
+        message = f"backup {entry.id[:12]} is restored to {job.name} on {node.name}"
         if result.has_former:
-            message += f"; its former content is in volume {former_name}"
+            message += f"; the former content is in volume {former_name}"
 
         def finish(tx: Transaction) -> None:
             tx.allow_parts()
