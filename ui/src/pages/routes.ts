@@ -48,6 +48,11 @@ export const routes: readonly Route[] = [
   ...withTabs("/networks/:id", NetworkPage),
   { path: "/volumes", page: Volumes },
   ...withTabs("/volumes/:node/:name", VolumePage),
+  { path: "/backups", page: lazy(async () => (await import("./backups/Backups")).Backups) },
+  {
+    path: "/backups/:name",
+    page: lazy(async () => (await import("./backups/VolumeBackups")).VolumeBackups),
+  },
   { path: "/secrets", page: fileList("secret") },
   ...withTabs("/secrets/:id", filePage("secret")),
   { path: "/configs", page: fileList("config") },

@@ -1,6 +1,7 @@
 // The entries of the sidebar and of the search dialog.
 
 import {
+  Archive,
   Bell,
   Box,
   Boxes,
@@ -50,6 +51,7 @@ const GROUPS: [title: string, entries: readonly Entry[]][] = [
       { label: "Nodes", path: "/nodes", icon: Server, hidden: () => denied("node.list") },
       { label: "Networks", path: "/networks", icon: Network },
       { label: "Volumes", path: "/volumes", icon: Database },
+      { label: "Backups", path: "/backups", icon: Archive, hidden: () => denied("backup.list") },
       { label: "Secrets", path: "/secrets", icon: KeyRound },
       { label: "Configs", path: "/configs", icon: FileCog },
     ],

@@ -1,5 +1,7 @@
+import { Archive } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import { Labels } from "@/components/Badge";
+import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Time } from "@/components/Time";
 import { href, path } from "@/router/match";
@@ -19,10 +21,17 @@ export function VolumePage({ params: { node = "", name = "", tab } }: PageProps)
       tab={tab}
       title={(volume) => volume.Name}
       actions={(volume) => (
-        <RemoveButton
-          denied={denied("volume.remove", volume)}
-          onClick={() => remove(node, volume)}
-        />
+        <>
+          {!denied("backup.list", volume) && (
+            <Button icon={Archive} href={href`/backups/${name}?node=${node}`}>
+              Backups
+            </Button>
+          )}
+          <RemoveButton
+            denied={denied("volume.remove", volume)}
+            onClick={() => remove(node, volume)}
+          />
+        </>
       )}
     >
       {(volume) => (

@@ -1,4 +1,4 @@
-import { Database, Plus } from "lucide-preact";
+import { Archive, Database, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import { STACK_LABEL } from "@/api/types";
 import { Button } from "@/components/Button";
@@ -88,13 +88,24 @@ export function Volumes() {
               },
               {
                 title: "Actions",
-                width: "48px",
+                width: "80px",
                 cell: (volume) => (
-                  <RemoveButton
-                    name={volume.Name}
-                    denied={denied("volume.remove", volume)}
-                    onClick={() => remove(nodeOf(volume), volume)}
-                  />
+                  <>
+                    {!denied("backup.list", volume) && (
+                      <Button
+                        kind="quiet"
+                        small
+                        icon={Archive}
+                        label={`Backups of ${volume.Name}`}
+                        href={href`/backups/${volume.Name}?node=${nodeOf(volume)}`}
+                      />
+                    )}
+                    <RemoveButton
+                      name={volume.Name}
+                      denied={denied("volume.remove", volume)}
+                      onClick={() => remove(nodeOf(volume), volume)}
+                    />
+                  </>
                 ),
               },
             ]}

@@ -54,7 +54,7 @@ export function remove(node: string, { Name }: Volume): void {
     verb: "Remove",
     danger: true,
     description:
-      "Its data cannot be restored. A volume cannot be removed while a container uses it.",
+      "Its data can be restored only from a backup. A volume cannot be removed while a container uses it.",
     affects: [`Volume ${Name} on ${nodeName(node)}, with all its files`],
     command: () => cli("volume rm", flag("node", nodeReference(node)), Name),
     run: async () => {

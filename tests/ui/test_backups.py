@@ -1,0 +1,80 @@
+"""The pages for backups."""
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.integration.backups.conftest import (
+    create_service,
+    find_content,
+    list_backups,
+    set_directory_target,
+)
+from tests.ui.callers import signed_in
+from tests.ui.test_pages import faults_of
+
+pytestmark = pytest.mark.integration
+
+HOSTS = (1, 0)
+
+
+def add_member(site, new_tab, name, role):
+    """Return the tab of a new user who has a role on the collection of the shop."""
+    site.add_user(name)
+    site.post("/access/v1/grants", {"Subject": name, "Role": role, "Collection": "/Shared/shop"})
+    return signed_in(new_tab, name)
+
+
+def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tmp_path):
+    """The administrator also has the target, and sees a failure on the page and as an alert."""
+    cluster = site.cluster
+    admin.go("Backups")
+    expect(admin.main).to_contain_text("swarm backup-target set")
+    site.post("/access/v1/collections", {"Path": "/Shared/shop"})
+    create_service(cluster, "orders", "", "", "--collection", "/Shared/shop")
+    create_service(cluster, "payroll", "")
+    (find_content(cluster, "m1", "orders") / "note").write_text("first")
+    set_directory_target(cluster, tmp_path)
+
+    alice = add_member(site, new_tab, "alice", "restricted-control")
+    alice.go("Backups")
+    expect(alice.row("orders")).to_contain_text("Never")
+    assert alice.act("Back up now: orders on m1") == "swarm volume backup --node m1 orders"
+    expect(alice.row("Backup of volume orders")).to_contain_text("Done")
+    expect(alice.main).not_to_contain_text(re.compile("Never|payroll|Target|Verify|everything"))
+    (find_content(cluster, "m1", "orders") / "note").write_text("mistake")
+    alice.link("orders").click()
+    backup = list_backups(cluster, "orders")[0]["ID"][:12]
+    command = alice.act(f"Restore {backup}", {"To another volume": "copy"})
+    assert command == f"swarm volume restore --id {backup} --to copy orders"
+    expect(alice.row("volume copy on m1 has the content")).to_contain_text("Done")
+    assert (find_content(cluster, "m1", "copy") / "note").read_text() == "first"
+    assert (find_content(cluster, "m1", "orders") / "note").read_text() == "mistake"
+    alice.button(f"Restore {backup}").click()
+    expect(alice.dialog).to_contain_text("are restarted. Its former content is kept")
+    alice.submit()
+    expect(alice.row("orders-before-")).to_contain_text("Done")
+    assert (find_content(cluster, "m1", "orders") / "note").read_text() == "first"
+    faults = faults_of(alice, "volume-backups")
+
+    viewer = add_member(site, new_tab, "viewer", "view-only")
+    viewer.go("Volumes")
+    viewer.link("Backups of orders").click()
+    expect(viewer.main.get_by_role("table", name="backups")).to_contain_text(backup)
+    expect(viewer.main.get_by_role("button", name=re.compile("Back up|Restore"))).to_have_count(0)
+
+    expect(admin.main).to_contain_text(str(tmp_path / "target"))
+    assert admin.act("Verify") == "swarm backup-target verify"
+    expect(admin.row("Verification of volume orders")).to_contain_text("Done")
+    expect(admin.row("Verification of the cluster")).to_contain_text("Done")
+    (tmp_path / "target").rename(tmp_path / "unmounted")
+    assert admin.act("Back up everything") == "swarm backup-target run"
+    expect(admin.row(re.compile("Backup of volume payroll"))).to_contain_text("Failed")
+    expect(admin.row("payroll on m1 has failed")).to_contain_text("Needs attention")
+    expect(admin.main.get_by_role("alert")).to_contain_text("backup of the cluster has failed")
+    faults += faults_of(admin, "backups")
+    admin.go("Alerts")
+    admin.link("volume/payroll").click()
+    expect(admin.main.get_by_role("alert")).to_contain_text("payroll on m1 has failed")
+    assert faults == []

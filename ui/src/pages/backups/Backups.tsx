@@ -1,0 +1,150 @@
+import { Archive, ShieldCheck } from "lucide-preact";
+import { StatusBadge } from "@/components/Badge";
+import { Button } from "@/components/Button";
+import { Card, Facts } from "@/components/Card";
+import { Empty } from "@/components/Empty";
+import { Loaded, Notice } from "@/components/Notice";
+import { Page } from "@/components/Page";
+import { Table } from "@/components/Table";
+import { Time } from "@/components/Time";
+import { capitalize } from "@/lib/format";
+import { href } from "@/router/match";
+import { adminOnly, denied } from "@/session/rights";
+import { backUp, backUpEverything, verify } from "./actions";
+import { cannotBackUp, useBackups } from "./data";
+import { Jobs } from "./Jobs";
+import { LastGood, Problems, SET_TARGET, statusOf, TargetNotices } from "./parts";
+import { type BackupSet, findLastGood, isPresent, type Target } from "./types";
+
+export function Backups() {
+  const { jobs, sets, target } = useBackups();
+  const error = target.error ?? jobs.error;
+  return (
+    <Page
+      title="Backups"
+      actions={
+        target.data?.URL && (
+          <>
+            <Button icon={ShieldCheck} onClick={verify}>
+              Verify
+            </Button>
+            <Button
+              kind="primary"
+              icon={Archive}
+              denied={cannotBackUp(target.data)}
+              onClick={backUpEverything}
+            >
+              Back up everything
+            </Button>
+          </>
+        )
+      }
+    >
+      {error && !sets.error && <Notice tone="warn">{capitalize(error)}</Notice>}
+      <TargetNotices target={target.data} />
+      {target.data?.URL && <TargetCard target={target.data} />}
+      <Loaded of={sets}>{(rows) => <SetTable rows={rows} target={target.data} />}</Loaded>
+      <Jobs jobs={jobs.data ?? []} sets={sets.data ?? []} />
+    </Page>
+  );
+}
+
+function TargetCard({ target }: { target: Target }) {
+  const cluster = target.Cluster;
+  return (
+    <div class="columns">
+      <Card title="Target">
+        <Facts
+          of={{
+            URL: <code>{target.URL}</code>,
+            Endpoint: target.Endpoint && <code>{target.Endpoint}</code>,
+            Schedule: (
+              <>
+                <code>{target.Schedule}</code> in UTC
+              </>
+            ),
+          }}
+        />
+      </Card>
+      <Card title="The cluster's state and images">
+        <Problems set={cluster} />
+        <Facts
+          of={{
+            "Last good backup": <LastGood set={cluster} />,
+            "Next backup": !target.IsRestored && <Time at={cluster?.NextAt} />,
+          }}
+        />
+      </Card>
+    </div>
+  );
+}
+
+function SetTable({ rows, target }: { rows: BackupSet[]; target: Target | undefined }) {
+  if (!rows.length && target && !target.URL) return null;
+  return (
+    <Table
+      noun="volumes"
+      rows={rows}
+      rowKey={(set) => set.ID}
+      empty={
+        <Empty icon={Archive} title="No volumes are backed up" command={adminOnly() && SET_TARGET}>
+          The named volumes of services appear here
+          {adminOnly() ? " once an administrator has set a backup target." : " by themselves."}
+        </Empty>
+      }
+      columns={[
+        {
+          title: "Volume",
+          wrap: true,
+          value: (set) => [set.Name, ...set.Problems].join("\n"),
+          cell: (set) => (
+            <div class="alert-text">
+              <a href={href`/backups/${set.Name}?node=${set.NodeID}`}>{set.Name}</a>
+              {set.Problems.map((problem) => (
+                <p key={problem}>{problem}</p>
+              ))}
+            </div>
+          ),
+        },
+        { title: "Node", width: "10%", optional: true, value: (set) => set.Node },
+        {
+          title: "State",
+          width: "164px",
+          value: (set) => statusOf(set).label,
+          cell: (set) => <StatusBadge status={statusOf(set)} />,
+        },
+        { title: "Method", width: "84px", optional: true, value: (set) => set.Method },
+        {
+          title: "Last good backup",
+          width: "146px",
+          optional: true,
+          value: (set) => findLastGood(set)?.TakenAt ?? "",
+          cell: (set) => <LastGood set={set} />,
+        },
+        {
+          title: "Next",
+          width: "116px",
+          optional: true,
+          value: (set) => set.NextAt,
+          cell: (set) => <Time at={target?.IsRestored ? "" : set.NextAt} />,
+        },
+        {
+          title: "Actions",
+          width: "48px",
+          cell: (set) =>
+            isPresent(set) &&
+            !denied("backup.create", set) && (
+              <Button
+                kind="quiet"
+                small
+                icon={Archive}
+                label={`Back up now: ${set.Name} on ${set.Node}`}
+                denied={cannotBackUp(target)}
+                onClick={() => backUp(set)}
+              />
+            ),
+        },
+      ]}
+    />
+  );
+}

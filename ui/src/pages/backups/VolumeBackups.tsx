@@ -1,0 +1,153 @@
+import { Archive } from "lucide-preact";
+import { StatusBadge } from "@/components/Badge";
+import { Button } from "@/components/Button";
+import { Card } from "@/components/Card";
+import { Empty } from "@/components/Empty";
+import { Loaded, Notice } from "@/components/Notice";
+import { Page } from "@/components/Page";
+import { Table } from "@/components/Table";
+import { Time } from "@/components/Time";
+import { bytes, capitalize, shortId } from "@/lib/format";
+import { queryParam } from "@/router/location";
+import type { PageProps } from "@/router/Routes";
+import { denied } from "@/session/rights";
+import { backUp, cancelRestore, restore, type VolumeChoice } from "./actions";
+import { cannotBackUp, cannotRestore, useBackups } from "./data";
+import { Jobs } from "./Jobs";
+import { Problems, statusOf, TargetNotices } from "./parts";
+import { type Backup, type BackupSet, isPresent, type Target } from "./types";
+
+/** The backups of the volumes that have or had a name; with `node` in the address, on that node. */
+export function VolumeBackups({ params: { name = "" } }: PageProps) {
+  const { jobs, sets, target } = useBackups(name);
+  const node = queryParam("node");
+  const shown = sets.data?.filter((set) => !node || set.NodeID === node) ?? [];
+  const ids = new Set(shown.map((set) => set.ID));
+  const error = target.error ?? jobs.error;
+  // A volume that no service uses is listed only from its first backup on.
+  const isUnlisted = sets.data && !shown.some((set) => set.State !== "removed");
+  return (
+    <Page
+      title={name}
+      crumbs={[["Backups", "/ui/backups"]]}
+      actions={
+        isUnlisted &&
+        !denied("backup.create") && (
+          <BackUpButton volume={{ Name: name, NodeID: node, Node: "" }} target={target.data} />
+        )
+      }
+    >
+      {error && !sets.error && <Notice tone="warn">{capitalize(error)}</Notice>}
+      <TargetNotices target={target.data} />
+      <Loaded of={sets}>
+        {() =>
+          shown.length ? (
+            shown.map((set) => <BackupTable key={set.ID} set={set} target={target.data} />)
+          ) : (
+            <Card flush>
+              <Empty icon={Archive} title="No backups yet" />
+            </Card>
+          )
+        }
+      </Loaded>
+      <Jobs jobs={jobs.data?.filter((job) => ids.has(job.SetID)) ?? []} sets={shown} />
+    </Page>
+  );
+}
+
+function BackUpButton({ volume, target }: { volume: VolumeChoice; target: Target | undefined }) {
+  return (
+    <Button icon={Archive} denied={cannotBackUp(target)} onClick={() => backUp(volume)}>
+      Back up now
+    </Button>
+  );
+}
+
+function Consistency({ backup: { Flaw } }: { backup: Backup }) {
+  return (
+    <div class="alert-text">
+      <StatusBadge
+        status={Flaw ? { tone: "warn", label: "Inconsistent" } : { tone: "good", label: "Good" }}
+      />
+      {Flaw && <p class="muted">{capitalize(Flaw)}</p>}
+    </div>
+  );
+}
+
+function BackupTable({ set, target }: { set: BackupSet; target: Target | undefined }) {
+  const mayRestore = !denied("backup.restore", set);
+  return (
+    <>
+      <Problems set={set} />
+      <Table
+        title={`Backups on ${set.Node}`}
+        noun="backups"
+        rows={set.Backups}
+        rowKey={(backup) => backup.ID}
+        toolbar={
+          <>
+            <StatusBadge status={statusOf(set)} />
+            {isPresent(set) && !denied("backup.create", set) && (
+              <BackUpButton volume={set} target={target} />
+            )}
+            {set.State === "awaiting restore" && mayRestore && (
+              <Button onClick={() => cancelRestore(set)}>Cancel restore</Button>
+            )}
+          </>
+        }
+        empty={<Empty icon={Archive} title="No backups yet" />}
+        columns={[
+          {
+            title: "Taken",
+            wrap: true,
+            value: (backup) => backup.TakenAt,
+            cell: (backup) => new Date(backup.TakenAt).toLocaleString(),
+          },
+          {
+            title: "ID",
+            width: "136px",
+            optional: true,
+            value: (backup) => backup.ID,
+            cell: (backup) => <span class="mono">{shortId(backup.ID)}</span>,
+          },
+          {
+            title: "Size",
+            width: "96px",
+            optional: true,
+            value: (backup) => backup.Size,
+            cell: (backup) => bytes(backup.Size),
+          },
+          { title: "Method", width: "84px", optional: true, value: (backup) => backup.Method },
+          {
+            title: "Consistency",
+            wrap: true,
+            value: (backup) => backup.Flaw,
+            cell: (backup) => <Consistency backup={backup} />,
+          },
+          {
+            title: "Verified",
+            width: "130px",
+            optional: true,
+            value: (backup) => backup.VerifiedAt,
+            cell: ({ VerifiedAt }) =>
+              VerifiedAt ? <Time at={VerifiedAt} /> : <span class="muted">Not yet</span>,
+          },
+          mayRestore && {
+            title: "Actions",
+            width: "92px",
+            cell: (backup) => (
+              <Button
+                small
+                label={`Restore ${shortId(backup.ID)}`}
+                denied={cannotRestore(target)}
+                onClick={() => restore(set, backup)}
+              >
+                Restore
+              </Button>
+            ),
+          },
+        ]}
+      />
+    </>
+  );
+}

@@ -1,0 +1,156 @@
+import { post } from "@/api/client";
+import { Affected, openAction } from "@/components/action";
+import { Notice } from "@/components/Notice";
+import { cli, flag } from "@/lib/command";
+import { capitalize, plural, shortId } from "@/lib/format";
+import { nodeName, nodesById } from "@/live/store";
+import { denied } from "@/session/rights";
+import { nodeReference } from "../common";
+import { nodeField } from "../local";
+import { type Backup, type BackupSet, type Coverage, isPresent, TARGET, VOLUMES } from "./types";
+
+/** A volume, which need not have backups yet. Without `NodeID`, its name has to be unique. */
+export type VolumeChoice = Pick<BackupSet, "Name" | "NodeID" | "Node">;
+
+function nodeFlag({ NodeID, Node }: VolumeChoice): string[] {
+  return flag("node", nodesById.value?.has(NodeID) ? nodeReference(NodeID) : Node || NodeID);
+}
+
+export function backUp(volume: VolumeChoice): void {
+  openAction({
+    title: `Back up ${volume.Name}`,
+    verb: "Back up",
+    description: "With the method pause or stop, the volume's tasks may be interrupted briefly.",
+    command: () => cli("volume backup", nodeFlag(volume), volume.Name),
+    run: async () => {
+      await post(`${VOLUMES}/backup`, { Name: volume.Name, Node: volume.NodeID });
+      return `Queued the backup of ${volume.Name}.`;
+    },
+  });
+}
+
+export function restore(set: BackupSet, backup: Backup): void {
+  const others = nodeField().options?.filter(([id]) => id !== set.NodeID) ?? [];
+  const home = isPresent(set) ? set.Node : `${set.Node} (or another, if it was removed)`;
+  const to = {
+    label: "To another volume",
+    placeholder: "Name",
+    hint: `Leave this empty to restore ${set.Name} itself.`,
+  };
+  const node = {
+    label: "Node",
+    options: [["", home] as const, ...others],
+    hint: isPresent(set)
+      ? `Another node needs another volume name, unless ${set.Node} is down.`
+      : undefined,
+  };
+  // A field that the user may not use is left out, and so has no value.
+  const fields = { ...(!denied("volume.create", set) && { to }), node };
+  openAction<string>({
+    title: `Restore ${set.Name}`,
+    verb: "Restore",
+    danger: true,
+    description:
+      `The volume gets the content of backup ${shortId(backup.ID)} from ` +
+      `${new Date(backup.TakenAt).toLocaleString()}. The tasks that use it are restarted. ` +
+      "Its former content is kept, as a volume of its own.",
+    fields,
+    preview: ({ to, node }) => (
+      <>
+        {backup.Flaw && (
+          <Notice tone="warn" title="This backup is inconsistent">
+            {capitalize(backup.Flaw)}
+          </Notice>
+        )}
+        <Affected
+          names={[
+            `Volume ${to || set.Name} on ${node ? nodeName(node) : home}, and the tasks that use it`,
+          ]}
+        />
+      </>
+    ),
+    command: ({ to, node }) =>
+      cli(
+        "volume restore",
+        flag("id", shortId(backup.ID)),
+        flag("to", to),
+        flag("node", node && nodeReference(node)),
+        set.Name,
+      ),
+    run: async ({ to, node }) => {
+      await post(`${VOLUMES}/restore`, { Name: set.Name, BackupID: backup.ID, To: to, Node: node });
+      return `Queued the restore of ${set.Name}.`;
+    },
+  });
+}
+
+export function cancelRestore(set: BackupSet): void {
+  openAction({
+    title: `Cancel the restore of ${set.Name}`,
+    verb: "End the restore",
+    danger: true,
+    description:
+      set.State === "awaiting restore"
+        ? "The services that wait for it start on an empty volume. Its backups stay."
+        : "This ends all restores of this volume that run or wait. Its backups stay.",
+    command: () => cli("volume restore --cancel", nodeFlag(set), set.Name),
+    run: async () => {
+      await post(`${VOLUMES}/cancel`, { Name: set.Name, Node: set.NodeID });
+      return `Cancelled the restore of ${set.Name}.`;
+    },
+  });
+}
+
+export function backUpEverything(): void {
+  openAction({
+    title: "Back up everything",
+    verb: "Back up",
+    description: "This backs up the cluster's state, its images, and all volumes with a schedule.",
+    command: () => cli("backup-target run"),
+    run: async () => {
+      const { Jobs, Excluded, Unknown } = await post<Coverage>(`${TARGET}/run`);
+      const queued = `Queued ${plural(Jobs.length, "backup")}.`;
+      const missing = [...Unknown, ...Excluded];
+      if (!missing.length) return queued;
+      return (
+        <>
+          <p>{queued}</p>
+          <Notice tone="warn" title="Not backed up">
+            {missing.map(capitalize).join("\n")}
+          </Notice>
+        </>
+      );
+    },
+  });
+}
+
+export function verify(): void {
+  openAction({
+    title: "Verify all backups",
+    verb: "Verify",
+    description: "This reads all data of all backups from the target.",
+    command: () => cli("backup-target verify"),
+    run: async () => {
+      const { Jobs } = await post<Coverage>(`${TARGET}/verify`);
+      if (!Jobs.length) throw new Error("There are no backups yet.");
+      return `Queued ${plural(Jobs.length, "verification")}.`;
+    },
+  });
+}
+
+export function takeOver(): void {
+  openAction({
+    title: "Take the backup target over",
+    verb: "Take over",
+    danger: true,
+    description:
+      "From now on, this cluster makes the backups and sends the alerts. " +
+      "Do not take over during a trial.",
+    affects: ["The original cluster, whose backups fail if it still runs"],
+    command: () => cli("backup-target takeover"),
+    run: async () => {
+      await post(`${TARGET}/takeover`);
+      return "This cluster makes the backups from now on.";
+    },
+  });
+}

@@ -1,0 +1,63 @@
+// Parts that the list of volumes and the page of one volume share.
+
+import type { Status } from "@/components/Badge";
+import { Button } from "@/components/Button";
+import { Card } from "@/components/Card";
+import { Command } from "@/components/Code";
+import { Notice } from "@/components/Notice";
+import { Time } from "@/components/Time";
+import { capitalize } from "@/lib/format";
+import { takeOver } from "./actions";
+import { type BackupSet, findLastGood, isPresent, type Target } from "./types";
+
+export const SET_TARGET = "swarm backup-target set URL --recipient backup.key.pub";
+
+const TONES = {
+  scheduled: "good",
+  manual: "plain",
+  removed: "plain",
+  "awaiting restore": "warn",
+} as const;
+
+export function statusOf(set: BackupSet): Status {
+  const hasProblem = set.Problems.length > 0;
+  if (hasProblem && isPresent(set)) return { tone: "bad", label: "Needs attention" };
+  return { tone: hasProblem ? "bad" : TONES[set.State], label: capitalize(set.State) };
+}
+
+export function LastGood({ set }: { set: BackupSet | null }) {
+  const backup = findLastGood(set);
+  return backup ? <Time at={backup.TakenAt} /> : <span class="muted">Never</span>;
+}
+
+export function Problems({ set }: { set: BackupSet | null | undefined }) {
+  return set?.Problems.length ? <Notice tone="bad">{set.Problems.join("\n")}</Notice> : null;
+}
+
+/** Tells an administrator why the cluster makes no backups. */
+export function TargetNotices({ target }: { target: Target | undefined }) {
+  return (
+    <>
+      {target?.IsRestored && (
+        <Notice
+          tone="warn"
+          title="This cluster was restored, and makes no backups"
+          actions={<Button onClick={takeOver}>Take over</Button>}
+        >
+          Its original may still run, so it only reads the target, and sends no alerts and no
+          heartbeat. Take over if the original is gone.
+        </Notice>
+      )}
+      {target && !target.URL && (
+        <Card title="No backup target">
+          <p>
+            Nothing is backed up. Create a key, and set a target: an S3 bucket, an SFTP server or a
+            directory. Keep the private key outside the cluster.
+          </p>
+          <Command text="swarm backup-key backup.key" />
+          <Command text={SET_TARGET} />
+        </Card>
+      )}
+    </>
+  );
+}
