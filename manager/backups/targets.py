@@ -23,6 +23,25 @@ CREDENTIAL_CHARACTERS_MAX = 64 * 1024
 _FORMS = "use s3://BUCKET/PREFIX, sftp://USER@HOST/PATH, or the absolute path of a directory"
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:@-]*")
 _SSH_PORT = 22
+# rclone lets the server choose the type of its host key, so the known ones must have each type.
+_GIVE_HOST_KEYS = "give all its host keys with --known-hosts, as ssh-keyscan prints them"
+_EXPLANATIONS = {
+    "knownhosts: key mismatch": (
+        "the SSH server shows another host key than the known ones: if it is the right server, "
+        + _GIVE_HOST_KEYS
+    ),
+    "knownhosts: key is unknown": f"the host keys are for another host or port: {_GIVE_HOST_KEYS}",
+    "parse known_hosts_file": f"the server's host keys cannot be read: {_GIVE_HOST_KEYS}",
+    "ssh: unable to authenticate": "the SSH server rejects the user or the --ssh-key",
+    "private key is passphrase protected": "the --ssh-key has a passphrase: use one without",
+    "SSH_FX_FAILURE": "the SFTP server gives no reason (SSH_FX_FAILURE): its disk may be full",
+    "SignatureDoesNotMatch": "the S3 server rejects the secret key (SignatureDoesNotMatch)",
+    "InvalidAccessKeyId": "the S3 server rejects the access key (InvalidAccessKeyId)",
+}
+_NOISE = re.compile(
+    r"NewFs: |last error was: |RequestError: send request failed caused by: [A-Za-z]+ \S+: "
+    r'|Failed to create file system for "[^"]*": |,? request id: .*'
+)
 
 
 class Location(NamedTuple):
@@ -150,6 +169,12 @@ def configure_rclone(target: BackupTarget) -> tuple[dict[str, str], dict[str, st
     else:
         options = {"TYPE": "local"}
     return {f"RCLONE_CONFIG_TARGET_{key}": text for key, text in options.items()}, files
+
+
+def explain_error(text: str) -> str:
+    """Reduce an error of rclone to its cause, and say what to do about the common ones."""
+    known = (explanation for part, explanation in _EXPLANATIONS.items() if part in text)
+    return next(known, None) or _NOISE.sub("", text)
 
 
 def list_fingerprints(host_keys: str) -> tuple[str, ...]:

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from disk import jobthread
 from manager.backups.requestfilter import Access, RequestFilter
-from manager.backups.targets import DIRECTORY, configure_rclone, parse_location
+from manager.backups.targets import DIRECTORY, configure_rclone, explain_error, parse_location
 from proto.errors import PreconditionError, ProviderError
 from proto.objects import BackupTarget
 from proto.waiting import cancel_tasks, until_first
@@ -79,7 +79,7 @@ class Storage:
             await end_tool(process)
 
     def _describe(self, line: str) -> ProviderError:
-        return ProviderError(f"the backup target has failed: {_TIME.sub('', line)}")
+        return ProviderError(f"the backup target has failed: {explain_error(_TIME.sub('', line))}")
 
     async def _run(self, *arguments: str, data: bytes = b"", may_be_missing: bool = True) -> bytes:
         async with self._start(*arguments) as process:
@@ -96,6 +96,16 @@ class Storage:
     async def list_files(self, path: str) -> list[str]:
         """Return the names in a directory; those of directories end with a slash."""
         return (await self._run("lsf", self._remote(path))).decode(errors="replace").splitlines()
+
+    async def check_bucket(self) -> None:
+        """Raise `ProviderError` if the bucket is missing; some servers would create it unasked."""
+        try:
+            await self._run("lsf", self._remote(""), may_be_missing=False)
+        except ProviderError as error:
+            if "directory not found" not in error.message:
+                raise
+            bucket = self.location.path.partition("/")[0]
+            raise ProviderError(f"the bucket {bucket} does not exist: create it first") from error
 
     async def read_file(self, path: str) -> bytes:
         """Return the content of a file; nothing if it is missing."""

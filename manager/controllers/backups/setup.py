@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from disk import jobthread
 from manager.backups import settings
-from manager.backups.targets import DIRECTORY, SFTP, build_target, parse_location
+from manager.backups.targets import DIRECTORY, S3, SFTP, build_target, parse_location
 from manager.controllers.backups.orders import send_order
 from manager.controllers.backups.rclone import RECORDS, REPOSITORIES, Storage
 from manager.store import Store
@@ -89,6 +89,8 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
         is_directory, path = storage.location.kind == DIRECTORY, Path(storage.location.path)
         if is_directory and not await jobthread.begin(path.is_dir):
             raise InvalidError(f"the directory {path} does not exist: mount it on all managers")
+        if storage.location.kind == S3:
+            await storage.check_bucket()
         marker = settings.parse_marker(await storage.read_file(MARKER_NAME))
         names = set(await storage.list_files(""))
         is_empty = names.isdisjoint({f"{RECORDS}/", f"{REPOSITORIES}/"})
