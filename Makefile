@@ -146,6 +146,16 @@ power-cuts: setup
 pushes: setup
 	SWARM_PUSHES=1000 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/registry/test_faults.py
 
+# COUNT backups of PostgreSQL, MariaDB and SQLite under faults; each good one is restored and checked.
+# SEED chooses the moments. SIZE=small makes three, in less than a minute.
+.PHONY: restores backup-peers
+restores: setup
+	SWARM_BACKUPS=$(or $(COUNT),200) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/restores/test_$(SIZE).py
+
+# Backups to SeaweedFS and OpenSSH, and the manual's recipes for databases. Needs micromamba.
+backup-peers: setup
+	$(PY) -m pytest -rs tests/restores/test_targets.py tests/restores/test_recipes.py
+
 # 1,000 deployments from source and from a registry, on nodes with a 2 GiB disk. `make test-all` does 22.
 .PHONY: year
 year: setup
