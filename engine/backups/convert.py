@@ -6,6 +6,7 @@ from gotext.timestamps import rfc3339
 from manager.backups.problems import find_set_problems
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import View
+from manager.store.backups import awaits_takeover
 from proto.backupwire import WireBackup, WireBackupSet, WireJob
 from proto.objects import BackupJob, BackupSet
 
@@ -44,7 +45,7 @@ def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
         directory=row.directory,
         state=next((state for state, holds in states if holds), "scheduled"),
         method=read_policy(row).method if row.name else "state",
-        next_at=_format_time(schedule and schedule.following(now)),
+        next_at="" if awaits_takeover(view) else _format_time(schedule and schedule.following(now)),
         problems=tuple(problem.summary for problem in find_set_problems(view, row, now)),
         backups=tuple(backups),
     )

@@ -80,7 +80,8 @@ def _inspect(console: Console, flags: Flags, _arguments: list[str]) -> None:
         ("Target", target["URL"]),
         ("Endpoint", target["Endpoint"]),
         *(("Host key", key) for key in target["HostKeys"]),
-        ("Schedule", f"{target['Schedule']} (UTC), next at {target['Cluster']['NextAt']}"),
+        ("Schedule", f"{target['Schedule']} (UTC)"),
+        ("Next", target["Cluster"]["NextAt"]),
         (
             "Restored",
             "read-only until swarm backup-target takeover" if target["IsRestored"] else "",
