@@ -27,8 +27,9 @@ test: setup
 	@tools/test quick
 
 # The same, plus all other integration tests and the seeded simulations.
+SUITE = all
 test-all: setup
-	@tools/test all
+	@tools/test $(SUITE)
 
 # What `test-all` has beyond `test`.
 test-slow: setup

@@ -31,7 +31,10 @@ TABLES: dict[str, dict[str, Entry]] = {
         "rm": _REMOVE,
         "remove": _REMOVE._replace(hidden=True),
         "run": declare_command(cli.commands.backups.target.RUN, "Back up everything now"),
-        "set": declare_command(cli.commands.backups.target.SET, "Test and set the backup target"),
+        "set": declare_command(
+            cli.commands.backups.target.SET,
+            "Set the target: an s3:// or sftp:// URL, or a directory",
+        ),
         "takeover": declare_command(
             cli.commands.backups.target.TAKEOVER, "Let a restored cluster make backups and alert"
         ),

@@ -329,7 +329,7 @@ RESTORE = Spec(
         _PASSPHRASE,
         *_FROM_TARGET,
     ),
-    "[OPTIONS] FILE | --from TARGET",
+    "[OPTIONS] [FILE]",
     most=1,
 )
 REJOIN = Spec(_rejoin, (), "HOST:PORT", least=1, most=1)

@@ -140,7 +140,7 @@ SET = Spec(
         Flag("recipient", "file", "Encrypt for this public key (see swarm backup-key)"),
         Flag("schedule", "string", 'Cron expression in UTC (default "0 3 * * *")'),
     ),
-    "[OPTIONS] s3://BUCKET/PREFIX | sftp://USER@HOST/PATH | DIRECTORY",
+    "[OPTIONS] TARGET",
     least=1,
     most=1,
 )

@@ -22,6 +22,7 @@ from pathlib import Path
 from disk import jobthread
 from manager.backups.requestfilter import Access, RequestFilter
 from manager.backups.targets import DIRECTORY, configure_rclone, explain_error, parse_location
+from proto import linux
 from proto.errors import PreconditionError, ProviderError
 from proto.objects import BackupTarget
 from proto.waiting import cancel_tasks, until_first
@@ -65,7 +66,7 @@ class Storage:
         with contextlib.ExitStack() as stack:
             descriptors = []
             for name, content in files.items():
-                descriptors.append(descriptor := os.memfd_create("credential"))
+                descriptors.append(descriptor := linux.memfd_create("credential"))
                 stack.callback(os.close, descriptor)
                 os.write(descriptor, content.encode())
                 variables[name] = f"/proc/self/fd/{descriptor}"
