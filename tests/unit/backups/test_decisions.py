@@ -1,5 +1,7 @@
 """Schedules, alerts, users' requests and the restore of a whole cluster, in virtual time."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -11,11 +13,23 @@ from manager.backups.problems import check_backups
 from manager.backups.recovery import plan_recovery
 from manager.backups.sets import mark_missing
 from manager.backups.targets import build_target, parse_location
+from manager.controllers.alerts import heartbeat
+from manager.controllers.alerts.delivery import Deliverer
 from manager.orchestrator.dependencies import obstacle_of
 from manager.store.left_data import homes_of
 from proto.backupwire import TargetAccess, VolumeChoice
+from proto.clock import SystemClock
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
-from proto.objects import BackupJob, BackupSet, Node, NodeAvailability, NodeSpec, NodeState, Service
+from proto.objects import (
+    AlertSettings,
+    BackupJob,
+    BackupSet,
+    Node,
+    NodeAvailability,
+    NodeSpec,
+    NodeState,
+    Service,
+)
 from proto.states import TaskState
 from tests.unit.access.conftest import BANK, SHOP, node_of
 from tests.unit.backups.conftest import DAY, HOUR, KEYS, TARGET
@@ -238,6 +252,27 @@ def test_restored_cluster_writes_nothing_until_the_takeover(story):
     assert (list_due(story), story.get(set_id).foreign) == ([("backup", "")], None)
     with pytest.raises(ConflictError, match="another cluster has taken"):
         settings.check_owner(settings.Marker(1, KEYS.lineage, "second"), KEYS)
+
+
+async def test_restored_cluster_sends_no_alert_and_no_heartbeat(story):
+    """Its original may be sending them."""
+    fail(story, story.deploy_volume("db"), "backup", "no space left on device")
+    story.put(AlertSettings(heartbeat_url="http://localhost:1/"))
+    story.down = {"ops", "team"}
+    story.wait(10)
+    started = []
+    group = SimpleNamespace(create_task=lambda work: started.append(work.close()))
+    original = story.view
+    story.run(settings.mark_restored)
+    Deliverer(None, group, SystemClock()).start_due(story.view, story.alerts)
+    assert started == []
+    Deliverer(None, group, SystemClock()).start_due(original, story.alerts)
+    assert len(started) == 1
+
+    async def read_newest():
+        return story.view
+
+    assert not await heartbeat._send_heartbeat(SimpleNamespace(newest=read_newest))
 
 
 def test_other_target_is_not_mixed_with_the_present_one(story):
