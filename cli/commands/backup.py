@@ -223,6 +223,7 @@ def _backup_key(console: Console, _flags: Flags, arguments: list[str]) -> None:
         _write(name, pem)
     console.line(
         f"Copy {names[1]} to the managers: swarm backup --recipient {names[1]} FILE\n"
+        f"For daily backups with volumes: swarm backup-target set TARGET --recipient {names[1]}\n"
         f"Keep {names[0]} outside the cluster: swarm restore --identity {names[0]} FILE"
     )
 

@@ -36,6 +36,8 @@ from proto.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAcc
 from proto.errors import ConflictError, InvalidError
 from proto.objects import BackupSet
 
+_PROBE_STEP = "stop if a manager of the original cluster still responds"
+
 
 def _find_state_dir(request: web.Request) -> Path:
     return Path(backend_of(request).facts().data_root)
@@ -89,7 +91,8 @@ async def recover(request: web.Request) -> web.StreamResponse:
         view, labels, plan = await asyncio.to_thread(
             plan_recovery, backup.view, records, target, spec.keep_nodes, hostname, now
         )
-        plans.append(replace(plan, warnings=(*plan.warnings, *warnings)))
+        steps = plan.steps if spec.trial else (_PROBE_STEP, *plan.steps)
+        plans.append(replace(plan, steps=steps, warnings=(*plan.warnings, *warnings)))
         if spec.dry_run:
             return
         init = InitRequest(

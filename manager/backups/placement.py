@@ -32,7 +32,13 @@ def choose_node(view: View, rows: Sequence[BackupSet]) -> Node | str:
     nodes = [n for n in view.nodes if n.description.engine.feature_level >= BACKUPS_LEVEL]
     fitting = set(eligible(TaskSpec(), nodes))
     for service in (service for row in rows for service in list_services(view, row)):
-        if fitting and not (fitting := fitting.intersection(eligible(service.spec.task, nodes))):
+        task, candidates = service.spec.task, [node for node in nodes if node.id in fitting]
+        if candidates and not (fitting := set(eligible(task, candidates))):
+            if eligible(replace(task, ownership=None), candidates):
+                return (
+                    f"the author of service {service.spec.name} may not use the nodes that fit: "
+                    "join a worker, or run swarm access update --schedule-on-managers"
+                )
             return f"no active node meets the constraints of service {service.spec.name}"
     own = {row.id for row in rows}
     held: dict[NodeID, list[str]] = {}

@@ -57,7 +57,11 @@ def find_problems(view: View, now: float) -> Iterator[Problem]:
 def find_set_problems(view: View, row: BackupSet, now: float) -> Iterator[Problem]:
     """Yield the problems of one set."""
     is_cluster, good = row.id == CLUSTER_SET_ID, find_last_good(row.entries)
-    retry = "swarm backup-target run" if is_cluster else f"swarm volume backup {row.name}"
+    retry = (
+        "swarm backup-target run"
+        if is_cluster
+        else f"swarm volume backup --node {row.node_name} {row.name}"
+    )
     affects = (
         f"A restore would lose all changes since {rfc3339(int(good.taken_at))}."
         if good
@@ -72,7 +76,8 @@ def find_set_problems(view: View, row: BackupSet, now: float) -> Iterator[Proble
         )
 
     if row.is_awaited and row.error:
-        advice = f"Fix this, or let them start without it: swarm volume restore --cancel {row.name}"
+        cancel = f"swarm volume restore --cancel --node {row.node_name} {row.name}"
+        advice = f"Fix this, or let them start without it: {cancel}"
         summary = f"Volume {row.name} of {row.node_name} is not restored yet: {row.error}"
         yield describe(AWAITED, summary, advice, "Its services wait.")
     if row.verify_error:

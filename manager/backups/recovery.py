@@ -11,14 +11,15 @@ from gotext.timestamps import rfc3339
 from gotext.units import human_size
 from manager.backups.coverage import list_excluded
 from manager.backups.retention import find_last_good
-from manager.backups.sets import list_services
+from manager.backups.sets import find_schedule, list_services
 from manager.control.nodes import with_removed
 from manager.control.references import find_node
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.volume_homes import is_excluded
 from proto.backupwire import RecoveryPlan
-from proto.errors import InvalidError
+from proto.collections import SYSTEM, is_within_any
+from proto.errors import InvalidError, NotFoundError, with_message
 from proto.ids import NodeID
 from proto.objects import (
     BackupEntry,
@@ -28,6 +29,8 @@ from proto.objects import (
     NodeDescription,
     NodeRole,
     NodeSpec,
+    Service,
+    ownership_of,
 )
 from proto.objects.backups import CLUSTER_SET_ID
 
@@ -61,7 +64,7 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     Raises:
         NotFoundError: a node to keep is not in the state.
     """
-    tx, kept = Transaction(state, now), {find_node(state, name).id for name in keep_nodes}
+    tx, kept = Transaction(state, now), {_find_former(state, name).id for name in keep_nodes}
     former = get_target(tx)
     assert former is not None
     tx.update(
@@ -98,6 +101,20 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         warnings=(*warnings, *(f"no backup of {what}" for what in list_excluded(view))),
     )
     return Recovery(view, labels, plan)
+
+
+def _find_former(state: View, name: str) -> Node:
+    try:
+        return find_node(state, name)
+    except NotFoundError as error:
+        names = ", ".join(sorted(node.name for node in state.nodes))
+        raise with_message(error, f"{error.message}: the backup has {names}") from None
+
+
+def _needs_worker(view: View, service: Service) -> bool:
+    """Tell whether a user's tasks must stay off the new manager, since a kept node is a worker."""
+    is_closed = len(view.nodes) > 0 and not view.access_settings.schedules_on_managers
+    return is_closed and not is_within_any(SYSTEM, ownership_of(service.spec.task).nodes)
 
 
 def _merge_records(tx: Transaction, records: Sequence[BackupSet]) -> None:
@@ -140,12 +157,15 @@ def _describe_volumes(
     for row in sorted(rows, key=lambda row: (row.name, row.id)):
         services = list_services(view, row)
         if not row.entries:
-            warnings += [f"{row.title} has no backup, and starts empty"] if services else []
+            if services and find_schedule(view, row) is not None:  # `list_excluded` has the others.
+                warnings.append(f"{row.title} has no backup, and starts empty")
             continue
         entry = find_last_good(row.entries) or row.entries[-1]
         where = "on this node"
         if unfit := [s.spec.name for s in services if is_excluded(s.spec.task, own)]:
             where = f"when a node meets the constraints of service {unfit[0]}"
+        elif unfit := [s.spec.name for s in services if _needs_worker(view, s)]:
+            where = "on a worker, or here after swarm access update --schedule-on-managers"
         elif row.name in names:
             where = "when a node joins that has no volume of this name"
         names |= set() if unfit else {row.name}

@@ -38,6 +38,10 @@ def _is_on(row: BackupSet, reference: str) -> bool:
     return reference == row.node_name or row.node_id.startswith(reference)
 
 
+def _describe_missing(choice: VolumeChoice) -> str:
+    return f"no volume named {quoted(choice.name)} has a backup: see swarm volume backups"
+
+
 def _choose_one(rows: Sequence[BackupSet], name: str, missing: str) -> BackupSet:
     if not rows:
         raise NotFoundError("volume", name, missing)
@@ -143,7 +147,7 @@ def _choose_backup(
         raise InvalidError("specify either --id or --at, not both")
     if choice.backup_id:
         return _find_entry(rows, choice)
-    missing = f"no volume named {quoted(choice.name)} has a backup"
+    missing = _describe_missing(choice)
     row = _choose_one(on_node or rows, choice.name, missing)
     entry = find_last_good(row.entries, choice.before)
     if entry is None:
@@ -192,7 +196,7 @@ def request_removal(
     else:
         rows = [row for row in rows if not row.is_present] or rows
         rows = rows[:1] if len({row.node_id for row in rows}) == 1 else rows
-        row = _choose_one(rows, choice.name, f"no volume named {quoted(choice.name)} has a backup")
+        row = _choose_one(rows, choice.name, _describe_missing(choice))
         job = BackupJob(id=job_id, kind=REMOVE)
     if row.is_awaited:
         raise ConflictError(f"{row.title} awaits its restore: cancel that first")

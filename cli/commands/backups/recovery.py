@@ -62,7 +62,7 @@ def restore_from_target(console: Console, flags: Flags) -> None:
     if flags.is_on("dry-run"):
         return
     if not plan["IsResumed"]:
-        console.line("Restoring the state and the images")
+        console.line("Restoring the state and the images; if this is interrupted, run it again")
         console.flush()
         console.engine.post(RECOVERY_PATH, spec)
     if console.engine.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
@@ -90,6 +90,6 @@ def _follow_volumes(console: Console) -> None:
                 f"{problems}\nThe cluster runs, and restores these volumes as soon as it can; "
                 "their services wait. Fix the cause, such as by joining a node, and run this "
                 "command again to follow it. To start without a volume: swarm volume restore "
-                "--cancel NAME"
+                "--cancel --node FORMER NAME"
             )
         follower.wait()

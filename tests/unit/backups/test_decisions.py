@@ -28,7 +28,9 @@ from proto.objects import (
     NodeAvailability,
     NodeSpec,
     NodeState,
+    Ownership,
     Service,
+    with_ownership,
 )
 from proto.states import TaskState
 from tests.unit.access.conftest import BANK, SHOP, node_of
@@ -236,6 +238,21 @@ def test_restored_cluster_holds_services_until_their_volumes_have_a_node(story):
     story.run(lambda tx: requests.cancel_restore(tx, ADMINISTRATOR, VolumeChoice(name="db")))
     assert obstacle_of(story.view, "db", story.now) is None
     assert len(story.get(sets[0]).entries) == 1
+
+
+def test_members_volume_says_why_it_waits_for_a_worker(story):
+    """A kept node is a worker, so users' tasks stay off the new manager."""
+    set_id = story.deploy_volume("db", collection=SHOP)
+    spec = story.view.services.get("db").spec
+    ownership = Ownership(collection=SHOP, nodes=(), has_default_nodes=True)
+    story.change(Service, "db", spec=with_ownership(spec, ownership))
+    story.add_backup(set_id)
+    plan = recover(story, story.view, keep=["w2"])
+    story.set_node("w2", NodeState.DOWN)
+    story.now += placement.ARRIVAL_SECONDS_MAX
+    ((_, reason),) = place_awaited(story)
+    assert "--schedule-on-managers" in plan.steps[-1]
+    assert "--schedule-on-managers" in reason
 
 
 def test_restored_cluster_writes_nothing_until_the_takeover(story):
