@@ -148,7 +148,7 @@ pushes: setup
 	SWARM_PUSHES=1000 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/registry/test_faults.py
 
 # COUNT backups of PostgreSQL, MariaDB and SQLite under faults; each good one is restored and checked.
-# SEED chooses the moments. SIZE=small makes three, in less than a minute.
+# SEED chooses the moments. SIZE=small makes three, with one fault.
 .PHONY: restores backup-peers
 restores: setup
 	SWARM_BACKUPS=$(or $(COUNT),200) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/restores/test_$(SIZE).py
