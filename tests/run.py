@@ -107,6 +107,7 @@ SIM = pytest_part("sim", "tests/sim", RAFT_GROUPS, only_computes=True)
 CI_ONLY = (
     make_part("ui", "ui-test", "M=capability"),
     make_part("shop", "application", "SIZE=small"),
+    make_part("restores", "restores", "SIZE=small"),
     pytest_part("lowest", "tests/machines/test_pythons.py", "-k", "lowest"),
 )
 

@@ -6,6 +6,7 @@ on, the ones that only matter for its installation are left out.
 
 from __future__ import annotations
 
+import fcntl
 import io
 import re
 import subprocess
@@ -43,8 +44,12 @@ def make_image(
         users: the IDs of users by their names; groups have the same.
         homes: the directories that belong to users.
     """
+    DOWNLOADS.mkdir(exist_ok=True)
+    with (DOWNLOADS / "lock").open("w") as lock:  # Another test may be fetching the same files.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        debs = _downloaded(("busybox-static", *packages))
     with tarfile.open(target, "w") as image:
-        for deb in _downloaded(("busybox-static", *packages)):
+        for deb in debs:
             _add_package(image, deb)
         for link in ("sh", "cat", "wget", "sleep"):
             entry = tarfile.TarInfo(f"./bin/{link}")
