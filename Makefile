@@ -27,7 +27,7 @@ test: setup
 	@tools/test quick
 
 # The same, plus all other integration tests and the seeded simulations.
-SUITE = all
+test-all: SUITE = all
 test-all: setup
 	@tools/test $(SUITE)
 
