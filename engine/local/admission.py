@@ -17,9 +17,9 @@ from engine.local.lookup import known_container, known_own_network
 from engine.requests import backend_of, container_backend_of, daemon_of, volume_backend_of
 from manager.access.actions import HOST_ACCESS
 from manager.access.allowlist import require_host_access
+from manager.access.backupcommands import require_backup_commands
 from manager.access.containerlist import CONTAINERS, OWN_NETWORKS
 from proto.errors import ConflictError, InvalidError, NotFoundError
-from manager.access.backupcommands import require_backup_commands
 from proto.ids import ContainerID, NetworkID
 from proto.objects import (
     PREDEFINED_NETWORKS,

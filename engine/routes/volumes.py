@@ -52,8 +52,8 @@ from engine.requests import (
     once_per_request,
     volume_backend_of,
 )
-from manager.access.places import asked_collection
 from manager.access.backupcommands import require_backup_commands
+from manager.access.places import asked_collection
 from proto.choices import backup_labels_in
 from proto.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
 from proto.errors import (

@@ -13,13 +13,12 @@ import msgspec
 import structlog
 
 from disk import jobthread
+from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import VolumeUser
 from proto.text import system_reason
 from proto.waiting import until_first
-from proto.clock import Clock
 from worker.agent import Agent
-from worker.standalone.containers import StandaloneContainers
 from worker.backups import messages as m
 from worker.backups.channel import Channel
 from worker.backups.restic import find_missing_program
@@ -28,6 +27,7 @@ from worker.backups.session import Attachment, Host, Session
 from worker.backups.swapping import find_volume
 from worker.backups.taking import find_obstacle, take_backup
 from worker.container import ANONYMOUS_LABEL
+from worker.standalone.containers import StandaloneContainers
 from worker.volumerecord import Volume
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
