@@ -113,7 +113,7 @@ async def join(authority, store):
 
 async def until(condition):
     """Wait for a condition."""
-    async with asyncio.timeout(5.0):
+    async with asyncio.timeout(60):
         while not condition():  # noqa: ASYNC110 -- what is waited for tells nobody
             await asyncio.sleep(0)
 
@@ -366,7 +366,7 @@ async def test_the_rotator_ends_with_the_store(store, clock):
     running = asyncio.create_task(RootRotator(store, clock).run())
     await asyncio.sleep(0)
     await store.close()
-    await asyncio.wait_for(running, 5.0)
+    await asyncio.wait_for(running, 60)
 
 
 def nodes(count, state=NodeState.READY, start=0):

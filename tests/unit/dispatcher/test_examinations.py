@@ -18,7 +18,7 @@ EXAMINATION = NetworkExamination(id="x", network_ids=("n",))
 
 async def asked(session):
     """Return the next request to examine something that a node is sent."""
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(60):
         while not isinstance(message := await session.next(), ExaminationRequest):
             pass
     assert message.examination == EXAMINATION

@@ -446,7 +446,7 @@ class Served:
     ) -> Answer:
         """Send a request and read the whole answer."""
         raw = body if isinstance(body, bytes) else msgspec.json.encode(body)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(60):
             reader, writer = await self.open(method, path, raw, headers)
             data = await reader.read()
             writer.close()

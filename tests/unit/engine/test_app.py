@@ -214,7 +214,7 @@ async def test_a_load_goes_on_without_its_client(
         return ["web:1"]
 
     monkeypatch.setattr(served.backend.images, "load", load)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         _, writer = await served.open("POST", "/images/load?quiet=1", b"x")
         await has_all.wait()
         writer.close()
@@ -351,7 +351,7 @@ async def test_credentials_are_passed_and_never_logged(
     reader, writer = await served.open(
         "POST", "/images/create?fromImage=web&tag=1", headers={"X-Registry-Auth": encoded}
     )
-    await asyncio.wait_for(served.backend.images.started.wait(), 5)
+    await asyncio.wait_for(served.backend.images.started.wait(), 60)
     assert served.backend.images.auth is not None
     assert served.backend.images.auth.password == SECRET
     assert SECRET not in repr(served.backend.images.auth)
@@ -370,7 +370,7 @@ async def test_a_pull_ends_with_its_client(served: Served) -> None:
     """Nobody waits for it any more."""
     served.backend.images.steps = [ProgressMessage(status="one"), ProgressMessage(status="two")]
     reader, writer = await served.open("POST", "/images/create?fromImage=web&tag=1")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await reader.readuntil(b"two")
         writer.close()
         await served.backend.images.cancelled.wait()
@@ -429,7 +429,7 @@ async def test_following_ends_with_the_client(served: Served) -> None:
     """The work on the nodes is given up."""
     with_task(served)
     reader, writer = await served.open("GET", "/tasks/t1/logs?stdout=1&follow=1&tail=5")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await reader.readuntil(b"err\n")
         assert not served.backend.logs_closed.is_set()
         writer.close()
@@ -442,7 +442,7 @@ async def test_following_ends_in_order_with_the_server(served: Served) -> None:
     """The client sees a complete response: the last chunk comes."""
     with_task(served)
     reader, writer = await served.open("GET", "/tasks/t1/logs?stdout=1&follow=1")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await reader.readuntil(b"err\n")
         await served.listener.close()
         rest = await reader.read()

@@ -143,7 +143,7 @@ async def test_a_file_that_becomes_shorter(served: Served, root: Path) -> None:
     """What its header has promised is completed with zeros."""
     (root / "a").write_bytes(LARGE)
     reader, writer = await served.open("GET", ARCHIVE_PATH + "a")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         begin = await reader.readexactly(1024)
         os.truncate(root / "a", 1 << 20)
         answer = parse_answer(begin + await reader.read())

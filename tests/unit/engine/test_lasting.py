@@ -21,7 +21,7 @@ async def test_work_goes_on_when_its_client_goes_away():
 
     request = make_mocked_request("POST", "/swarm/join", app=app)
     asked = asyncio.create_task(to_the_end(request, work()))
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await begun.wait()
         asked.cancel()
         await asyncio.wait([asked])

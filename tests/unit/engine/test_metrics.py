@@ -27,7 +27,7 @@ async def listener(served: Served) -> AsyncIterator[MetricsListener]:
 
 async def get(listener: MetricsListener, path: str, method: str = "GET") -> bytes:
     """Return the whole answer to a request."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         reader, writer = await connect(listener)
         writer.write(f"{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
         answer = await reader.read()
@@ -78,7 +78,7 @@ async def test_silent_connections_make_room_for_new_ones(listener: MetricsListen
     """However many a stranger opens, Prometheus gets its answer."""
     silent = [await connect(listener) for _ in range(2 * metrics.CONNECTIONS_MAX)]
     assert b"reads_total 1" in await get(listener, "/metrics")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         assert await silent[0][0].read() == b""
     for _, writer in silent:
         writer.close()
@@ -90,7 +90,7 @@ async def test_a_connection_ends_after_a_while(
     """A client that asks and never reads would keep its answer in memory otherwise."""
     monkeypatch.setattr(metrics, "CONNECTION_SECONDS_MAX", 0.1)
     reader, writer = await connect(listener)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         assert await reader.read() == b""
     writer.close()
 

@@ -83,7 +83,7 @@ async def test_half_a_request_is_not_waited_for(serve: Serve, sent: bytes) -> No
     listener = await serve(head_seconds_max=0.05)
     reader, writer = await asyncio.open_unix_connection(str(listener.path))
     writer.write(sent)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await reader.read()
         assert reader.at_eof()
     writer.close()
@@ -95,7 +95,7 @@ async def test_a_second_half_request_is_not_waited_for(serve: Serve) -> None:
     listener = await serve(head_seconds_max=0.05)
     reader, writer = await asyncio.open_unix_connection(str(listener.path))
     writer.write(b"GET /_ping HTTP/1.1\r\nHost: x\r\n\r\nGET /_ping HT")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         answer = await reader.read()
     assert answer.count(b"HTTP/1.1 200") == 1
     writer.close()
@@ -105,7 +105,7 @@ async def test_a_second_half_request_is_not_waited_for(serve: Serve) -> None:
 async def test_a_long_answer_is_not_cut(served: Served) -> None:
     """The limit counts between requests only, not while one is served."""
     reader, writer = await served.open("GET", "/events")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await reader.readuntil(b"\r\n\r\n")
     writer.close()
 

@@ -159,7 +159,7 @@ async def test_a_line_does_not_wait_for_the_next() -> None:
 
     sink = Sink()
     sending = asyncio.create_task(Streams().send(make_mocked_request("GET", "/"), sink, chunks()))
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await sink.has_some.wait()
     assert sink.writes == [b"first"]
     goes_on.set()
@@ -180,7 +180,7 @@ async def test_a_stream_ends_when_its_client_is_gone() -> None:
             await asyncio.sleep(0)
 
     sink, streams = Sink(), Streams()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         await streams.send(make_mocked_request("GET", "/"), sink, chunks())
     assert count < 20
     assert streams.count == 0

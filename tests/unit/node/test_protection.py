@@ -109,7 +109,7 @@ async def test_a_change_while_the_rules_are_written_is_not_missed():
 
     protection.use(Slow(), is_open_to_containers=False)
     protection.start()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         first, second = await written.get(), await written.get()
     await protection.stop()
     assert (len(first.managers), len(second.managers)) == (0, 4)

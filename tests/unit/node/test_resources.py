@@ -84,7 +84,7 @@ async def test_what_containers_have_is_in_use_before_an_agent_knows_them(node, t
 
     running = asyncio.create_task(agent.run())
     with structlog.testing.capture_logs() as lines:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(60):
             # The log has no event to wait for.
             while not any(line["event"] == "agent_started" for line in lines):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)

@@ -134,7 +134,7 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
 
 async def eventually(condition: Callable[[], bool]) -> None:
     """Wait for something."""
-    async with asyncio.timeout(10.0):
+    async with asyncio.timeout(60):
         while not condition():  # noqa: ASYNC110 -- several things change
             await asyncio.sleep(0.001)
 

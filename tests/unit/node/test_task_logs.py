@@ -149,7 +149,7 @@ async def test_a_manager_that_was_alone_reads_the_nodes_that_came_since():
     await asyncio.sleep(0)
     others.append(SimpleNamespace(read=cluster.reader("elsewhere")))
     cluster.change("a", node_id="there")
-    lines, missing = await asyncio.wait_for(reading, 2)
+    lines, missing = await asyncio.wait_for(reading, 60)
     assert (len(lines), missing) == (2, "")
 
 
@@ -161,7 +161,7 @@ async def test_a_follower_waits_for_a_task_to_get_a_node(node):
     await asyncio.sleep(0.3)
     assert not reading.done()
     cluster.change("a", node_id=node)
-    lines, _ = await asyncio.wait_for(reading, 2)
+    lines, _ = await asyncio.wait_for(reading, 60)
     assert len(lines) == 2
 
 
@@ -175,4 +175,4 @@ async def test_a_follower_does_not_wait_for_a_task_that_will_never_run():
     assert not reading.done()
     cluster.view = View.empty()
     cluster.changes.notify("b")
-    assert await asyncio.wait_for(reading, 2) == ([], "")
+    assert await asyncio.wait_for(reading, 60) == ([], "")

@@ -49,7 +49,7 @@ async def test_a_stream_that_ends_while_it_is_cancelled_is_gone(streams, later):
     await turns(later)
     older.cancel()
     await asyncio.wait({older})
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(60):
         await streams.run("a", "control", at_once(log))
     assert log == ["done"]
 

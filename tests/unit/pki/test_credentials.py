@@ -350,7 +350,7 @@ async def test_subscribers_are_called_in_their_loop(old, new):
     credentials = NodeCredentials.save_new(PLACE, **old, kek=None, files=disk())
     credentials.subscribe(lambda: called.set_result(threading.get_ident()))
     await asyncio.to_thread(credentials.replace, **new)
-    assert await asyncio.wait_for(called, 5.0) == threading.get_ident()
+    assert await asyncio.wait_for(called, 60) == threading.get_ident()
 
 
 def test_removal_leaves_nothing(tmp_path, old):

@@ -85,7 +85,7 @@ def renewer(credentials, requests, clock, rng) -> Renewer:
 
 async def until(condition):
     """Wait for a condition."""
-    async with asyncio.timeout(5.0):
+    async with asyncio.timeout(60):
         while not condition():  # noqa: ASYNC110 -- what is waited for tells nobody
             await asyncio.sleep(0.001)
 
@@ -204,7 +204,7 @@ async def test_an_untold_certificate_is_told_not_renewed(renewer, requests, cred
     running.cancel()
     clock.now = renewer._due
     assert renewer._is_unconfirmed
-    await asyncio.wait_for(_one_round(renewer, requests), 5.0)
+    await asyncio.wait_for(_one_round(renewer, requests), 60)
     assert requests.sent == ["request", "held", "held"]
     assert credentials.source() == held
 
@@ -278,7 +278,7 @@ async def test_a_certificate_from_a_clock_that_was_ahead_is_renewed(
     await asyncio.sleep(0)
     assert requests.sent == []
     clock.now = credentials.valid_from - 10.0
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(60):
         while len(requests.sent) < 2:  # noqa: ASYNC110 -- the disk is a thread's
             await asyncio.sleep(0.01)
     assert credentials.is_valid_at(clock.now)

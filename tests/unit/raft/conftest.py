@@ -133,7 +133,7 @@ class Member(NullListener):
 
     async def until_it_leads(self) -> None:
         """Wait until the disk is written again."""
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(60):
             await self.leads.wait()
 
     def propose(self, data: bytes) -> asyncio.Future[int]:

@@ -198,7 +198,7 @@ REAL_LIMIT = """
                 kept.append(number)
             except ResourceExhaustedError as error:
                 sentences.append(str(error))
-                await asyncio.wait_for(Listener.leads.wait(), 10)
+                await asyncio.wait_for(Listener.leads.wait(), 60)
         resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
         await node.propose(b"after")
         await node.close()

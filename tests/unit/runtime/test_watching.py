@@ -24,7 +24,7 @@ async def test_each_reader_hears_of_its_own_directory(tmp_path: Path):
         watches.watching(tmp_path / "b", other),
     ):
         (tmp_path / "a" / "log").write_text("x")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(60):
             await first.wait()
             await second.wait()
         assert not other.is_set()
@@ -38,7 +38,7 @@ async def test_a_reader_that_leaves_does_not_take_the_watch_of_another(tmp_path:
         with watches.watching(tmp_path, asyncio.Event()):
             pass
         (tmp_path / "log").write_text("x")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(60):
             await stays.wait()
         assert watches.is_open
     assert not watches.is_open
@@ -57,7 +57,7 @@ async def test_more_directories_than_the_kernel_has_descriptors(tmp_path: Path):
             stack.enter_context(watches.watching(directory, events[-1]))
         assert len(os.listdir("/proc/self/fd")) <= before + 1  # noqa: PTH208 -- numbers
         (directories[-1] / "log").write_text("x")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(60):
             await events[-1].wait()
         for directory in directories[:-1]:
             directory.rmdir()

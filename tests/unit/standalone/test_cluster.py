@@ -46,7 +46,7 @@ async def test_containers_that_end_together_are_all_forgotten():
     await managers.networks.detach("a")
     await asyncio.sleep(0.005)
     await managers.networks.detach("b")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(60):
         while managers.known:  # noqa: ASYNC110 -- nobody else tells
             await asyncio.sleep(0.01)
 

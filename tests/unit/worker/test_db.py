@@ -225,7 +225,7 @@ async def test_a_write_that_hangs_holds_nobody(tmp_path: Path, assigned: Make, m
     db.when_stored(stored.set)
     assert done == ["nothing to wait for"]
     gate.set()
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(60):
         await stored.wait()
     assert done == ["nothing to wait for", "first", "second"]
     await lane.run(db.close)

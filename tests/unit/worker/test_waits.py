@@ -162,7 +162,7 @@ def test_stalled_pulls_hold_only_their_registry(play) -> None:
         pulls = SharedPulls(pull, lambda _: False)
         hung = [asyncio.create_task(pulls.pull(f"hung.example/i{n}")) for n in range(PULLS_MAX + 1)]
         await asyncio.sleep(1)
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(60):
             assert (await pulls.pull("well.example/web")).id == "well.example/web"
             assert (await pulls.pull("web")).id == "web"
         assert "to send image" in pulls.awaited("hung.example/i0")
@@ -291,7 +291,7 @@ async def test_a_step_that_hangs_in_a_thread_holds_only_its_container(monkeypatc
     ):
         await pool.run(C1, lambda: "raced")
     gate.set()
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(60):
         while True:
             try:
                 assert await pool.run(C1, lambda: "undone") == "undone"

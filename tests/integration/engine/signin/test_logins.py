@@ -76,8 +76,8 @@ async def test_new_password_ends_other_sessions_only(web):
 async def test_new_password_has_one_line(web):
     """`context login` could not send any other. Blank lines after it are ignored."""
     create = ("swarm", "user", "create", "alice", "--password-stdin")
-    for data in ("", f"# for alice\n{PASSWORD}\n"):
-        assert "one line" in await web.run(*create, data=data, fails=True)
+    for data, message in (("", "is empty"), (f"# for alice\n{PASSWORD}\n", "one line")):
+        assert message in await web.run(*create, data=data, fails=True)
     await web.run(*create, data=f"\ufeff{PASSWORD}\r\n \r\n\r\n")
     await web.sign_in("alice")
 
