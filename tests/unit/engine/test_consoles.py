@@ -21,7 +21,6 @@ class _Gone:
 
 async def test_a_client_that_leaves_is_no_error() -> None:
     """Both directions of its connection end, and asyncio has nothing to complain of."""
-    gc.collect()  # What earlier tests have left is not this one's complaint.
     complaints: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, said: complaints.append(said))
     ended = []
