@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gotext.timestamps import rfc3339
+from manager.alerts.messages import format_time
 from manager.backups.problems import find_set_problems
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import View
@@ -11,13 +11,10 @@ from proto.backupwire import WireBackup, WireBackupSet, WireJob
 from proto.objects import BackupJob, BackupSet
 
 
-def _format_time(seconds: float | None) -> str:
-    return rfc3339(int(seconds)) if seconds else ""
-
-
 def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
     """Describe a set with its backups."""
     schedule = find_schedule(view, row)
+    next_at = None if schedule is None or awaits_takeover(view) else schedule.following(now)
     states = (
         ("awaiting restore", row.is_awaited),
         ("removed", not row.is_present),
@@ -26,13 +23,13 @@ def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
     backups = (
         WireBackup(
             id=entry.id,
-            taken_at=_format_time(entry.taken_at),
+            taken_at=format_time(entry.taken_at),
             method=entry.method,
             size=entry.size_bytes,
             added=entry.added_bytes,
             pause_seconds=round(entry.pause_seconds, 3),
             flaw=entry.flaw,
-            verified_at=_format_time(row.verified_at if row.verified_at >= entry.taken_at else 0),
+            verified_at=format_time(row.verified_at if row.verified_at >= entry.taken_at else 0),
         )
         for entry in reversed(row.entries)
     )
@@ -45,7 +42,7 @@ def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
         directory=row.directory,
         state=next((state for state, holds in states if holds), "scheduled"),
         method=read_policy(row).method if row.name else "state",
-        next_at="" if awaits_takeover(view) else _format_time(schedule and schedule.following(now)),
+        next_at=format_time(next_at or 0),
         problems=tuple(problem.summary for problem in find_set_problems(view, row, now)),
         backups=tuple(backups),
     )
@@ -63,5 +60,5 @@ def convert_job(job: BackupJob) -> WireJob:
         backup_id=job.entry_id,
         done=job.done_bytes,
         total=job.total_bytes,
-        created_at=_format_time(job.created_at),
+        created_at=format_time(job.created_at),
     )

@@ -3,7 +3,6 @@
 import contextlib
 import json
 import os
-import shutil
 import threading
 from pathlib import Path
 
@@ -32,8 +31,7 @@ class S3Target:
     url = f"s3://{BUCKET}/some/prod"
 
     def __init__(self, stack, directory):
-        if shutil.which("micromamba") is None:
-            pytest.skip("micromamba is needed to install SeaweedFS")
+        needs.program("micromamba")
         program = conda_program("weed", package="seaweedfs")
         self.port = stack.enter_context(running_seaweedfs(program, directory))
         self._client = stack.enter_context(contextlib.closing(s3_client(self.port)))
@@ -205,10 +203,9 @@ def test_backups_of_a_worker_expire_and_are_pruned_verified_and_restored(site):
     assert file.read_bytes() == contents[1]
 
 
+@pytest.mark.parametrize("site", [SFTPTarget], ids=["sftp"], indirect=True)
 def test_changed_host_key_stops_backups_until_it_is_named(site, tmp_path):
     """Setting the target again does not trust it."""
-    if not isinstance(site.target, SFTPTarget):
-        pytest.skip("only SSH has host keys")
     server = site.target.server
     site.wait_until_idle()
     server.stop()

@@ -50,9 +50,10 @@ def test_containers_have_the_mac_addresses_that_users_choose(shared_idle_node):
     node.docker("run", "-d", "--name", "two", *front, *SLEEP)
 
     def macs():
-        shown = [place(node, *one)["MacAddress"] for one in (("one", "bridge"), ("two", "front"))]
+        endpoints = ("one", "bridge"), ("two", "front")
+        shown = [place(node, *endpoint)["MacAddress"] for endpoint in endpoints]
         read = ("cat", "/sys/class/net/eth0/address")
-        real = [node.docker("exec", one, *read).stdout.strip() for one in ("one", "two")]
+        real = [node.docker("exec", name, *read).stdout.strip() for name in ("one", "two")]
         return {*shown, *real}
 
     assert macs() == {MAC}
@@ -210,9 +211,9 @@ def test_nothing_is_left_of_containers_that_ended_without_a_daemon(shared_idle_n
     node.docker("network", "create", "-d", "macvlan", *LAN, "lan")
     for network in ("bridge", "lan"):
         node.docker("run", "-d", "--name", network, "--network", network, *SLEEP)
-    pids = [str(node.api.containers.get(one).attrs["State"]["Pid"]) for one in ("bridge", "lan")]
+    pids = [str(node.api.containers.get(name).attrs["State"]["Pid"]) for name in ("bridge", "lan")]
     directories = [node.host.run / name for name in ("bridge", "netns")]
-    assert all(any(one.iterdir()) for one in directories)
+    assert all(any(directory.iterdir()) for directory in directories)
     node.host.kill_daemon()
     subprocess.run(node.host.enter(["kill", "-9", *pids]), check=True)
     node.start_daemon()
