@@ -220,8 +220,8 @@ class Manager:
 
     @property
     def is_alone(self) -> bool:
-        """Whether there is no other manager."""
-        return len(self.raft.membership.members) == 1 and not self.raft.is_newcomer
+        """Whether there is no other manager. A group of one may be another's, after a demotion."""
+        return [member.id for member in self.raft.membership.members] == [self.raft.member_id]
 
     @property
     def is_voter(self) -> bool:
