@@ -10,6 +10,8 @@ import difflib
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
+import msgspec
+
 from engine.convert.network import network_spec_of
 from engine.convert.service import service_spec_of, service_spec_to_json
 from engine.convert.stack import WireChange, WireDeployed, WireDeployment, WirePlan, WireService
@@ -38,6 +40,7 @@ from proto.stacks import STACK_OBJECTS_MAX
 from proto.text import printable
 from scheduler import Difference, difference_of
 from stack.difference import changes_of, lines_of
+from stack.wording import reword_object_changes, reword_service_changes
 
 T = TypeVar("T")
 
@@ -150,10 +153,15 @@ def _service_change(old: ServiceSpec, new: ServiceSpec) -> Iterable[WireChange]:
     contents = {
         name for file_id, number, name in references if before.get(file_id, number) != number
     }
-    details = list(lines_of(changes_of(service_spec_to_json(old), service_spec_to_json(new))))
+    changes = changes_of(service_spec_to_json(old), service_spec_to_json(new))
+    details = list(lines_of(reword_service_changes(changes)))
     replaces_tasks = difference_of(old, new) is Difference.TEMPLATE
     if details or contents or replaces_tasks:
         yield WireChange("service", new.name, "update", replaces_tasks, sorted(contents), details)
+
+
+def _describe_fields(old: msgspec.Struct, new: msgspec.Struct) -> list[str]:
+    return list(lines_of(reword_object_changes(changes_of(to_json(old), to_json(new)))))
 
 
 def _details(change: ObjectChange, old_view: View, new_view: View) -> list[str]:
@@ -162,13 +170,13 @@ def _details(change: ObjectChange, old_view: View, new_view: View) -> list[str]:
     if not isinstance(old, File) or not isinstance(new, File):
         assert old is not None
         assert new is not None
-        return list(lines_of(changes_of(to_json(old), to_json(new))))
-    lines = list(lines_of(changes_of(to_json(old.spec), to_json(new.spec))))
+        return _describe_fields(old, new)
+    lines = _describe_fields(old.spec, new.spec)
     if (old.id, old.content) == (new.id, new.content):
         return lines
     before = old_view.file_versions.get(file_version_id(old.id, old.content))
     after = new_view.file_versions.get(file_version_id(new.id, new.content))
-    lines.append("Data: content changed")
+    lines.append("content changed")
     if isinstance(new, Config) and before and after:
         lines += _text_difference(before.data, after.data)
     return lines

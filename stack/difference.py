@@ -13,7 +13,7 @@ from proto.text import quoted
 HIDDEN = frozenset({"Data"})
 """Fields whose content is not printed, as it may be secret."""
 
-_SETTINGS = frozenset({"Env", "Options"})
+_SETTINGS = frozenset({"Env", "Options", "environment", "options"})
 _CREDENTIAL = re.compile(
     r"(?:pass|passwd|password|secret|token|_key|credentials)=|://[^/:@\s]{0,99}:[^/@\s]{1,999}@",
     re.IGNORECASE,
@@ -36,6 +36,12 @@ _DEFAULTS: Mapping[tuple[str, ...], str] = {
 """Values that the API shows for fields that a spec leaves out."""
 
 Path = tuple[str, ...]
+
+
+class Unquoted(str):
+    """A number with its unit, which is printed as it is."""
+
+    __slots__ = ()
 
 
 def changes_of(former: Mapping[str, Any], wanted: Mapping[str, Any]) -> dict[Path, tuple[Any, Any]]:
@@ -111,4 +117,6 @@ def _name_of(item: Any, number: int) -> str:
 
 
 def _shown(value: Any) -> str:
+    if isinstance(value, Unquoted):
+        return value
     return quoted(value) if isinstance(value, str) else str(value).lower()

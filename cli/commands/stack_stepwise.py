@@ -26,6 +26,7 @@ from cli.transport import quoted
 from proto.choices import has_swap
 from stack.conversion import IMAGE_LABEL, NODE_NETWORKS, Conversion, Wanted
 from stack.difference import changes_of, lines_of, restarts_tasks
+from stack.wording import reword_service_changes
 
 
 class StepwiseDeployment:
@@ -140,7 +141,7 @@ class StepwiseDeployment:
                 else "its tasks will keep running"
             )
             yield f"service {name}: will be updated, {effect}"
-            yield from (f"  {line}" for line in lines_of(changes))
+            yield from (f"  {line}" for line in lines_of(reword_service_changes(changes)))
 
     def _existing(self, path: str) -> list[Any]:
         found: list[Any] = self._console.engine.get(path, stack_filter(self._stack))

@@ -58,7 +58,7 @@ class WireRollback(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
 class WireChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     """A change of one object. The action `run` is that of an unchanged job which runs again.
 
-    `Details` has a line for each changed field, and for a config the difference of its content.
+    `Details` has a line for each changed compose key, and for a config its changed lines.
     `NewContents` names the secrets and configs of a service whose contents change.
     """
 

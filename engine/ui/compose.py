@@ -50,20 +50,21 @@ async def _pin_images(request: web.Request, result: WireConverted) -> None:
     """Add digests and platforms as `stack deploy` does; a service without one keeps its image."""
     services = [] if result.deployment is None else result.deployment.services
     deadline = asyncio.get_running_loop().time() + RESOLVE_SECONDS_MAX
-    answers, absent = {}, set()
+    answers, reasons, absent = {}, {}, set()
     for index, service in enumerate(services):
         task, name = service.spec["TaskTemplate"], service.spec["Name"]
         image = task["ContainerSpec"]["Image"]
-        reference, reason = parse_reference(image), "its registry cannot be reached"
+        reference = parse_reference(image)
         if image not in answers and (reference.domain not in absent or not has_host(image)):
             try:
                 async with asyncio.timeout_at(deadline):
                     answers[image] = await described_image(request, image)
             except (SwarmError, TimeoutError) as error:
-                answers[image], reason = {}, reason_of(error)
+                answers[image], reasons[image] = {}, reason_of(error)
                 if isinstance(error, UnavailableError | TimeoutError):
                     absent.add(reference.domain)
         if not (found := answers.get(image)):
+            reason = reasons.get(image, "its registry cannot be reached")
             message = f"service {name}: the digest of {image} is not known: {reason}"
             line = result.lines.get(f"service {name}", 0)
             result.warnings.append(WireProblem("compose.yaml", line, 0, message))

@@ -71,7 +71,7 @@ def test_a_stack_is_rolled_back_with_its_config(cluster, tmp_path):
     cluster.swarm("m2", *deploy)
     assert cluster.swarm("m2", *deploy, "--dry-run").stdout == ""
     changes = cluster.swarm("m2", "stack", "diff", "shop").stdout
-    assert "config shop_app: updated\n  Data: content changed\n    -one\n    +two\n" in changes
+    assert "config shop_app: updated\n  content changed\n    -one\n    +two\n" in changes
     cluster.swarm("m2", "stack", "rollback", "--wait", "-q", "shop")
     assert (names(cluster, "services", "shop"), config_in(cluster, "shop_web")) == (
         ["shop_web"],

@@ -157,11 +157,11 @@ async def test_a_dry_run_has_the_plan_of_the_deployment(deploy, store):
     assert rows(store) == before
     assert planned == await plan_of(await deploy(*wanted, **objects))
     config, old, web = planned.changes
-    assert config.details == ["Data: content changed", "  -b", "  +c"]
+    assert config.details == ["content changed", "  -b", "  +c"]
     assert (old.name, old.action) == ("old", "remove")
     assert web.details == [
-        "Mode.Replicated.Replicas: 1 becomes 0",
-        'TaskTemplate.ContainerSpec.Image: "web:1" becomes "web:2"',
+        "deploy.replicas: 1 becomes 0",
+        'image: "web:1" becomes "web:2"',
     ]
     assert (web.replaces_tasks, web.new_contents) == (True, ["config app"])
 
