@@ -64,6 +64,7 @@ if TYPE_CHECKING:
     from manager.control import Control
     from manager.controllers.host import BackupLinks
     from manager.doctor.networks import NetworkDoctor
+    from proto.proxywire import WireRequest
     from worker.history.recorder import Recorder
 
 NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")
@@ -555,6 +556,9 @@ class HealthBackend(CoreBackend, Protocol):
 
     async def measure_disk(self) -> DiskUsage:
         """Measure what takes the space in the state directory; raises `OSError`."""
+
+    async def read_access_log(self) -> Sequence[WireRequest]:
+        """Return the last requests of this node's proxy, the newest first; raises `OSError`."""
 
     async def note_backup(self, omitted: str) -> None:
         """Remember for `check_node` why the last backup has no images; "" if all is well."""

@@ -99,6 +99,7 @@ if TYPE_CHECKING:
     from engine.taskapi.server import TaskApi
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
+    from proto.proxywire import WireRequest
 
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks
@@ -418,6 +419,10 @@ class SwarmNode:
     async def measure_disk(self) -> DiskUsage:
         """Measure what takes the space in the state directory."""
         return await self._parts.disk.measure()
+
+    async def read_access_log(self) -> Sequence[WireRequest]:
+        """Return the last requests in the access log of this node's proxy."""
+        return await self._parts.proxy.read_access_log()
 
     async def note_backup(self, omitted: str) -> None:
         """Remember why the last backup has no images."""

@@ -9,6 +9,7 @@ from proto.issuer import IssuerChange, IssuerInfo, WireCertificate
 PROXY_PATH = "/proxy/v1"
 ROUTES_PATH = "/proxy/v1/routes"
 DOMAINS_PATH = "/proxy/v1/domains"
+LOG_PATH = "/proxy/v1/log"
 
 
 class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -49,6 +50,22 @@ class WireProxy(_Wire, frozen=True, kw_only=True):
     issuer: IssuerInfo = IssuerInfo()
     nodes: tuple[WireProxyNode, ...] = ()
     forwarded_from: tuple[str, ...] = ()
+
+
+class WireRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """A request, with the members of its line in the access log."""
+
+    time: str
+    client: str
+    scheme: str
+    method: str
+    host: str
+    path: str
+    status: int
+    bytes: int
+    milliseconds: int
+    retries: str
+    termination: str
 
 
 class WireTraffic(_Wire, frozen=True, kw_only=True):

@@ -23,6 +23,7 @@ from proto.proxy import ProxyConfig, ProxyState, ProxyUpdate
 
 if TYPE_CHECKING:
     from proto.metrics import Family
+    from proto.proxywire import WireRequest
     from worker.proxy.meter import Report, TrafficMeter
     from worker.proxy.supervisor import Proxy
 
@@ -110,6 +111,12 @@ class NodeProxy:
         self._lock = asyncio.Lock()
         self._watching: asyncio.Task[None] | None = None
         self._reporting: asyncio.Task[None] | None = None
+
+    async def read_access_log(self) -> list[WireRequest]:
+        """Return the last requests in the access log, the newest first."""
+        from worker.proxy import accesslog  # noqa: PLC0415 -- only with a proxy
+
+        return await asyncio.to_thread(accesslog.read_tail, self._state_dir / accesslog.NAME)
 
     @property
     def status(self) -> ProxyStatus | None:

@@ -16,7 +16,7 @@ from manager.certificates.hosts import certificate_statuses
 from manager.control.service_changes import status_of
 from manager.dispatcher.mesh import is_serving
 from manager.proxy.reach import obstacle, proxy_state, service_obstacle
-from manager.proxy.table import Claim, RouteTable, proxy_settings, route_table
+from manager.proxy.table import Claim, RouteTable, format_url, proxy_settings, route_table
 from manager.store import View
 from proto.ids import ServiceID
 from proto.levels import PROXY_PORTS_LEVEL
@@ -27,12 +27,6 @@ from proto.traffic import RATE_SECONDS, Traffic
 
 _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"
 _NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"
-
-
-def _url(route: Route, settings: ProxySettings | None) -> str:
-    is_default = settings is None or settings.https_port == ProxySettings().https_port
-    port = "" if settings is None or is_default else f":{settings.https_port}"
-    return f"https://{route.host}{port}{route.path}"
 
 
 def _traffic_to_json(traffic: Traffic) -> WireTraffic:
@@ -102,7 +96,7 @@ def _rows(
             yield WireRoute(
                 host=route.host,
                 path=route.path,
-                url=_url(route, settings),
+                url=format_url(route, settings),
                 service_id=service.id,
                 service_name=service.spec.name,
                 port=route.port,

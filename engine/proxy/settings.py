@@ -1,4 +1,4 @@
-"""The handlers for the proxy's settings and for domains."""
+"""The handlers for the proxy's settings, its access log and domains."""
 
 from __future__ import annotations
 
@@ -6,14 +6,21 @@ from aiohttp import web
 
 from engine.gate.rights import rights_of
 from engine.gate.state import transact, view_of
-from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
+from engine.requests import (
+    attempt_of,
+    backend_of,
+    body_decoder,
+    flag,
+    health_backend_of,
+    json_response,
+)
 from manager.certificates.settings import issuer_info
 from manager.control import proxy
 from manager.proxy.reach import proxy_state
 from manager.proxy.table import proxy_settings
 from manager.store import View
 from proto.collections import is_within
-from proto.errors import NotFoundError
+from proto.errors import NotFoundError, RuntimeFailedError, reason_of
 from proto.objects import DomainAssignment, Node, ProxySettings
 from proto.proxywire import ProxySpec, WireDomain, WireProxy, WireProxyNode
 
@@ -64,6 +71,14 @@ async def disable(request: web.Request) -> web.StreamResponse:
     """Turn the proxy off."""
     await transact(request, proxy.disable)
     return web.Response(status=204)
+
+
+async def read_log(request: web.Request) -> web.StreamResponse:
+    """List the last requests that this node's proxy has logged."""
+    try:
+        return json_response(await health_backend_of(request).read_access_log())
+    except OSError as error:
+        raise RuntimeFailedError(f"cannot read the access log: {reason_of(error)}") from error
 
 
 async def list_domains(request: web.Request) -> web.StreamResponse:

@@ -9,17 +9,19 @@ from aiohttp import web
 
 from engine.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
-from engine.gate.targets import SWARM, listed
+from engine.gate.targets import DAEMON, SWARM, listed
 from engine.requests import body_decoder
 from proto.issuer import CA_PATH, CERTIFICATES_PATH, WireCertificate, WirePrivateCA
 from proto.late import LateName, call_late
 from proto.proxywire import (
     DOMAINS_PATH,
+    LOG_PATH,
     PROXY_PATH,
     ROUTES_PATH,
     ProxySpec,
     WireDomain,
     WireProxy,
+    WireRequest,
     WireRoute,
 )
 
@@ -58,6 +60,15 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         doc=Doc("Disable the HTTPS proxy.", status=204),
+    ),
+    Route(
+        *("GET", LOG_PATH, call_late(engine.proxy.settings.read_log), "proxy.inspect", DAEMON),
+        consistency=Consistency.LOCAL,
+        reaches_nodes=True,
+        doc=Doc(
+            "List the last requests in a node's access log, the newest first.",
+            response=list[WireRequest],
+        ),
     ),
     Route(
         *("GET", ROUTES_PATH, call_late(engine.proxy.listing.list_routes)),

@@ -14,6 +14,7 @@ from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
 from manager.control.service_changes import status_of
+from manager.proxy.table import format_url, proxy_settings
 from manager.store import View
 from proto.choices import is_stopped
 from proto.names import NAMESPACE_LABEL
@@ -27,6 +28,7 @@ from proto.objects import (
     Task,
     is_job,
 )
+from proto.routes import read_routes
 from proto.states import TaskState
 from proto.text import printable
 
@@ -43,7 +45,7 @@ class _Row(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
 
 
 class ServiceRow(_Row, frozen=True):
-    """A service, with the counts of `service ls`."""
+    """A service, with the counts of `service ls` and the URLs of its routes."""
 
     name: str
     image: str
@@ -61,6 +63,7 @@ class ServiceRow(_Row, frozen=True):
     update_state: str = ""
     update_message: str = ""
     ports: list[Any] = []
+    addresses: list[str] = []
 
 
 class TaskRow(_Row, frozen=True):
@@ -82,6 +85,7 @@ def service_row(view: View, service: Service) -> ServiceRow:
     """Describe a service."""
     spec, update = service.spec, service.update_status
     counts = service_status_to_json(service, status_of(view, service))
+    routes, _ = read_routes(spec.labels)
     return ServiceRow(
         i_d=service.id,
         name=spec.name,
@@ -100,6 +104,7 @@ def service_row(view: View, service: Service) -> ServiceRow:
         update_state="" if update is None else update.state,
         update_message="" if update is None else update.message,
         ports=[to_json(port) for port in service.endpoint.ports],
+        addresses=[format_url(route, proxy_settings(view)) for route in routes],
     )
 
 

@@ -39,6 +39,7 @@ from proto.objects import (
     Node,
     NodeState,
     Object,
+    ProxySettings,
     Reachability,
     Service,
     Task,
@@ -137,6 +138,8 @@ class _Feed:
                 # The tasks of a node that is down do not count as running.
                 on_node = view.tasks.find("node_id", row.id)
                 self._stale["service"].update(task.service_id for task in on_node)
+        elif isinstance(row, ProxySettings):  # Its port is a part of each address.
+            self._stale["service"].update(view.services.find_ids("routed", True))
         elif (place := place_of(view, row)) is None or self._visibility.shows(
             Resource(place[0], row.id, collection=place[1])
         ):
@@ -261,7 +264,7 @@ async def _has_noted(watch: Watch, feed: _Feed, deadline: float) -> bool:
 
 async def _lines(request: web.Request, feed: _Feed, until: float) -> AsyncGenerator[bytes]:
     loop, permissions = asyncio.get_running_loop(), _permissions(request)
-    async with request.app[BACKEND].watch(Node, Service, Task, *_ANNOUNCED) as watch:
+    async with request.app[BACKEND].watch(Node, Service, Task, ProxySettings, *_ANNOUNCED) as watch:
         status, tick_at, beat_at = feed.status(), 0.0, loop.time() + HEARTBEAT_SECONDS
         yield status
         for line in feed.snapshot():

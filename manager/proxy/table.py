@@ -88,6 +88,13 @@ def proxy_settings(view: View) -> ProxySettings | None:
     return view.table(ProxySettings).get(PROXY_SETTINGS_ID)
 
 
+def format_url(route: Route, settings: ProxySettings | None) -> str:
+    """Return the address at which clients reach a route."""
+    is_default = settings is None or settings.https_port == ProxySettings().https_port
+    port = "" if settings is None or is_default else f":{settings.https_port}"
+    return f"https://{route.host}{port}{route.path}"
+
+
 def route_table(view: View) -> RouteTable:
     """Return the routes of all services, whether or not the proxy is on."""
     routed = view.services.find("routed", True)

@@ -1,6 +1,9 @@
 """A lab whose managers serve the UI."""
 
+import subprocess
+
 from lab.image import make_web_archive
+from tests import needs
 from tests.ui.browser import ROOT
 
 PORT = 8443
@@ -42,3 +45,10 @@ class Site:
     def add_user(self, name, *, is_admin=False):
         """Create a user with `PASSWORD`."""
         self.post("/access/v1/users", {"Name": name, "Password": PASSWORD, "IsAdmin": is_admin})
+
+    def fetch(self, url, ca, host="m1"):
+        """Return the body of a route through a node's proxy, trusting only `ca`; "" on failure."""
+        command = ["nsenter", "-t", str(self.cluster.lab.switch().pid), "-n", needs.program("curl")]
+        command += ["-sf", "-m", "10", "--noproxy", "*", "--cacert", str(ca)]
+        command += ["--connect-to", f"::{self.cluster.host(host).address}:", url]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout

@@ -1,8 +1,11 @@
 """The page of HTTPS routes, with a real proxy."""
 
+import re
+
 import pytest
 from playwright.sync_api import expect
 
+from tests.integration.cluster.conftest import _eventually
 from tests.ui.test_pages import faults_of
 
 pytestmark = pytest.mark.integration
@@ -29,3 +32,47 @@ def test_routes_show_their_tasks_and_certificates(site, admin):
     expect(admin.main.locator("tr", has_text="team.example.com")).to_contain_text("/Shared")
     assert "team.example.com" in site.swarm("domain", "ls")
     assert faults_of(admin, "routes-in-use") == []
+
+
+def test_a_service_gets_an_address_in_forms(site, admin):
+    """The address is shown, found and served, and its requests are in the access log."""
+    site.swarm("proxy", "disable")
+    site.swarm("service", "create", "-d", "--name", "blog", "web:1")
+    admin.go("Routes")
+    assert (
+        admin.act("Enable proxy", {"Log each request": True}) == "swarm proxy enable --access-log"
+    )
+    expect(
+        admin.main.get_by_role("table", name="proxy nodes").get_by_text("Running")
+    ).to_have_count(2)
+    values = {"Service": "blog", "Host name": "https://old.test/", "Container port": "80"}
+    assert admin.act("Add route", values) == "swarm service update --route-add old.test:80 blog"
+    command = admin.act("Edit old.test", {"Host name": "blog.test", "Options": "hsts"})
+    assert command == "swarm service update --route-rm old.test --route-add blog.test:80,hsts blog"
+    assert site.get("/services/blog")["Spec"]["Labels"] == {"swarm.route": "blog.test:80,hsts"}
+    expect(admin.row("blog.test")).to_contain_text(re.compile("1 of 1.*cluster, expires"))
+    chain = site.get("/proxy/v1/certificates?host=blog.test")[0]["Chain"]
+    admin.act("Renew the certificate of blog.test")
+    _eventually(lambda: site.get("/proxy/v1/certificates?host=blog.test")[0]["Chain"] != chain)
+    with admin.page.expect_download() as download:
+        admin.button("Private CA").click()
+    ca = download.value.path()
+    _eventually(lambda: "hello" in site.fetch("https://blog.test/index.html", ca, "w1"))
+    faults = faults_of(admin, "routes-with-proxy")
+    admin.link("Access log of w1").click()
+    expect(admin.row("GET blog.test/index.html").first).to_contain_text("200")
+    faults += faults_of(admin, "access-log")
+
+    admin.go("Services")
+    expect(admin.link("blog.test")).to_have_attribute("href", "https://blog.test")
+    site.swarm("proxy", "enable", "--https-port", "444")
+    expect(admin.link("blog.test:444")).to_have_attribute("href", "https://blog.test:444")
+    admin.page.keyboard.press("Control+k")
+    admin.dialog.get_by_label("Name").fill("https://blog.test")
+    admin.page.keyboard.press("Enter")
+    admin.wait_for("blog")
+    admin.section("Settings")
+    expect(admin.main).to_contain_text("1 at a time, start-first")
+    admin.act("Remove blog.test")
+    expect(admin.main).to_contain_text("1 at a time, stop-first")
+    assert faults == []

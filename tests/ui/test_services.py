@@ -1,6 +1,7 @@
 """The pages of stacks and services: each button has its effect on the cluster."""
 
 import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -208,3 +209,41 @@ def test_a_plan_is_not_applied_after_somebody_elses_deployment(site, admin):
     admin.submit()
     container = site.get("/services/shared_web")["Spec"]["TaskTemplate"]["ContainerSpec"]
     assert container["Env"] == ["PW=a b"]
+
+
+def test_limits_and_ports_are_edited_in_forms(site, admin):
+    """The commands that the forms show have the same effect."""
+    for name in ("typed", "formed"):
+        start_service(site, admin, name, "--replicas", "0", "--limit-cpu", "2", "--publish", "81")
+    admin.section("Settings")
+    commands = [admin.act("Edit limits", {"CPU limit": "", "Memory limit": "64M"})]
+    expect(admin.main).to_contain_text("64 MiB")
+    commands.append(admin.act("Edit ports", {"Ports": "5353:53/udp host\n80"}))
+    for command in commands:
+        site.swarm(*shlex.split(command)[1:-1], "--detach", "typed")
+    formed, typed = (site.get(f"/services/{name}")["Spec"] for name in ("formed", "typed"))
+    assert formed["TaskTemplate"]["Resources"]["Limits"] == {"MemoryBytes": 64 << 20}
+    assert formed["TaskTemplate"]["Resources"] == typed["TaskTemplate"]["Resources"]
+    ports = [{p["TargetPort"]: p for p in s["EndpointSpec"]["Ports"]} for s in (formed, typed)]
+    assert ports[0] == ports[1]
+    assert sorted(ports[0]) == [53, 80]
+
+
+def test_a_failing_service_shows_its_last_lines(site, admin):
+    """The sequences of a link are not among them."""
+    script = r"printf 'no \033]8;;https://a.test\033\\database\033]8;;\033\\ here\n' >&2; exit 3"
+    start_service(site, admin, "exiting", command=("sh", "-c", script))
+    expect(admin.main.get_by_role("alert")).to_contain_text("non-zero exit (3)")
+    expect(admin.main.locator(".last-lines")).to_have_text("no database here")
+    site.swarm("service", "rm", "exiting")
+
+
+def test_a_terminal_without_websockets_blames_the_connection(site, admin):
+    """The browser's socket goes to a path that refuses the upgrade, as some proxies do."""
+    admin.page.add_init_script(
+        "WebSocket = class extends WebSocket {"
+        "constructor(url, protocols) { super(`wss://${location.host}/ui/`, protocols); } };"
+    )
+    start_service(site, admin, "unreached")
+    admin.section("Terminal")
+    expect(admin.main.get_by_role("alert")).to_contain_text("The connection failed")

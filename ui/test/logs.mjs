@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { LINES_MAX, merged, newerThan } from "../src/pages/logs/buffer";
-import { logParser } from "../src/pages/logs/parse";
+import { logParser, stripEscapes } from "../src/pages/logs/parse";
 
 const TIME = "2030-01-01T00:00:00.000000001Z";
 const RECORD = `${TIME} com.docker.swarm.node.id=n,com.docker.swarm.task.id=t1 \x1b[1mé b\r\n`;
@@ -37,4 +37,11 @@ test("the buffer keeps the newest lines in order", () => {
   );
   const repeated = [line(4), line(3, "b"), line(5, "b"), line(1, "c")];
   assert.deepEqual(repeated.filter(newerThan(lines)), [line(5, "b"), line(1, "c")]);
+});
+
+test("links, titles and character sets leave only their text", () => {
+  const link = (end) => `see \x1b]8;;https://a.test/x${end}the docs\x1b]8;;${end} now`;
+  assert.equal(stripEscapes(link("\x1b\\")), "see the docs now");
+  assert.equal(stripEscapes(link("\x07")), "see the docs now");
+  assert.equal(stripEscapes("\x1b]0;title\x07\x1b(B\x1b[mok ]8;;"), "ok ]8;;");
 });

@@ -1,4 +1,4 @@
-"""Opens the access log, which HAProxy writes by itself, and limits its size.
+"""Opens the access log, which HAProxy writes by itself, limits its size, and reads its end.
 
 A process of HAProxy clears `O_APPEND` at its first write. So all processes share one open file, and
 with it one position, also across restarts of the daemon.
@@ -13,16 +13,19 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
+import msgspec
 import structlog
 
 from proto import linux
 from proto.errors import reason_of
+from proto.proxywire import WireRequest
 from worker.runtime import procfs
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 NAME = "access.log"
 BYTES_MAX = 64 << 20
+TAIL_BYTES_MAX = 256 << 10
 
 
 def open_log(path: Path, writers: Sequence[int] = ()) -> int:
@@ -53,6 +56,22 @@ def _borrow_descriptor(pid: int, wanted: os.stat_result) -> int | None:
     finally:
         os.close(process)
     return None
+
+
+def read_tail(path: Path) -> list[WireRequest]:
+    """Return the requests at the end of a log, the newest first. This blocks."""
+    try:
+        with path.open("rb") as file:
+            file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES_MAX))
+            lines = file.read(TAIL_BYTES_MAX).split(b"\n")
+    except FileNotFoundError:
+        return []
+    requests = []
+    for line in reversed(lines):
+        # HAProxy's own messages are plain text, and the first and last line may be incomplete.
+        with contextlib.suppress(msgspec.DecodeError, UnicodeDecodeError):
+            requests.append(msgspec.json.decode(line, type=WireRequest))
+    return requests
 
 
 def rotate(path: Path, bytes_max: int = BYTES_MAX, writers: Sequence[int] = ()) -> None:

@@ -22,6 +22,7 @@ export interface Port {
   Protocol?: string;
   TargetPort?: number;
   PublishedPort?: number;
+  PublishMode?: string;
 }
 
 export interface NodeSpec {
@@ -64,6 +65,7 @@ export interface ServiceSpec {
     Networks?: { Target: string }[];
     ForceUpdate?: number;
   };
+  EndpointSpec?: { Ports?: Port[] };
   UpdateConfig?: { Parallelism?: number; Order?: string; FailureAction?: string };
 }
 
@@ -87,6 +89,8 @@ export interface ServiceRow {
   UpdateState?: string;
   UpdateMessage?: string;
   Ports?: Port[];
+  /** The URLs of its routes. */
+  Addresses?: string[];
   Collection?: string;
   Version: number;
   SpecVersion?: number;

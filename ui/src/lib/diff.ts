@@ -24,7 +24,8 @@ export function specDiff(before: object, after: object): string[] {
 
 /** Rewrites a line of a deployment's plan as removed and added lines, if it is in a known form. */
 export function planDiff(line: string): string[] {
-  const [, name, before, after] = /^([^\s:]+): ("[^"]*"|\S+) becomes (.+)$/.exec(line) ?? [];
+  const [, name, before, after] =
+    /^([^\s:]+): ("(?:[^"\\]|\\.)*"|\S+) becomes (.+)$/.exec(line) ?? [];
   if (name) return [`- ${name}: ${before}`, `+ ${name}: ${after}`];
   const [, value, verb] = /^([^\s:+-][^\s:]*: .+) is (added|removed)$/.exec(line) ?? [];
   return [value ? `${verb === "added" ? "+" : "-"} ${value}` : line.replace(/^ {2}(?=[+-])/, "")];

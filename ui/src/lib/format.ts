@@ -44,6 +44,11 @@ export function shortImage(image: string): string {
   return image.replace(/(:[^/:@]+)@sha256:[0-9a-f]+$/, "$1");
 }
 
+/** An address without its scheme, as people write it. */
+export function shortUrl(url: string): string {
+  return url.replace(/^https?:\/\/|\/$/g, "");
+}
+
 export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }

@@ -46,9 +46,17 @@ export function currentTasks(tasks: readonly TaskRow[]): TaskRow[] {
 
 /** The error that explains why a service lacks tasks, if one does. */
 export function serviceProblem(service: ServiceRow, tasks: readonly TaskRow[]): string | undefined {
+  return findProblemTask(service, tasks)?.Err;
+}
+
+/** The task that has that error. */
+export function findProblemTask(
+  service: ServiceRow,
+  tasks: readonly TaskRow[],
+): TaskRow | undefined {
   if (!isJob(service) && (service.Running ?? 0) >= (service.Desired ?? 0)) return undefined;
   const waiting = tasks.find((t) => t.Err && isActive(t) && isWanted(t) && !isRunning(t));
-  if (waiting) return waiting.Err;
+  if (waiting) return waiting;
   const slotOf = (task: TaskRow) => task.Slot ?? task.NodeID;
   const current = tasks.filter((task) => task.UpToDate);
   const isDone = (task: TaskRow) =>
@@ -56,7 +64,7 @@ export function serviceProblem(service: ServiceRow, tasks: readonly TaskRow[]): 
   const healthy = new Set(current.filter(isDone).map(slotOf));
   return current
     .filter((task) => task.Err && hasFailed(task) && !healthy.has(slotOf(task)))
-    .sort((a, b) => Date.parse(b.Timestamp) - Date.parse(a.Timestamp))[0]?.Err;
+    .sort((a, b) => Date.parse(b.Timestamp) - Date.parse(a.Timestamp))[0];
 }
 
 export function serviceStatus(service: ServiceRow, tasks: readonly TaskRow[]): Status {

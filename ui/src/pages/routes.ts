@@ -40,6 +40,10 @@ export const routes: readonly Route[] = [
   ...withTabs("/services/:name", ServicePage),
   ...withTabs("/tasks/:id", TaskPage),
   { path: "/routes", page: lazy(async () => (await import("./proxy/Routes")).Routes) },
+  {
+    path: "/routes/log/:node",
+    page: lazy(async () => (await import("./proxy/AccessLog")).AccessLog),
+  },
   { path: "/containers", page: Containers },
   ...withTabs("/containers/:node/:id", ContainerPage),
   { path: "/nodes", page: Nodes },

@@ -1,8 +1,9 @@
-// The dialog that finds a page, stack, service or node by its name.
+// The dialog that finds a page, stack, service or node by its name, and a service by its address.
 
-import { Boxes, Layers, type LucideIcon, Server } from "lucide-preact";
+import { Boxes, Globe, Layers, type LucideIcon, Server } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { closeDialog, Dialog, openDialog } from "@/components/Dialog";
+import { shortUrl } from "@/lib/format";
 import { matcher } from "@/lib/lists";
 import { nodeName, nodes, services, servicesByStack } from "@/live/store";
 import { navigate } from "@/router/location";
@@ -20,6 +21,9 @@ function targets(): Target[] {
     ...pages.map(({ label, icon, path }): Target => [label, "Page", icon, `/ui${path}`]),
     ...stacks.map((name): Target => [name, "Stack", Layers, href`/stacks/${name}`]),
     ...services.value.map(({ Name }): Target => [Name, "Service", Boxes, href`/services/${Name}`]),
+    ...services.value.flatMap(({ Name, Addresses = [] }) =>
+      Addresses.map((url): Target => [shortUrl(url), "Address", Globe, href`/services/${Name}`]),
+    ),
     ...nodes.value.map(({ ID }): Target => [nodeName(ID), "Node", Server, href`/nodes/${ID}`]),
   ];
 }
@@ -31,7 +35,7 @@ export function openPalette(): void {
 function Palette() {
   const [query, setQuery] = useState("");
   const [chosen, setChosen] = useState(0);
-  const matches = matcher(query);
+  const matches = matcher(shortUrl(query.trim()));
   const found = targets()
     .filter(([label, kind]) => matches(`${label} ${kind}`))
     .slice(0, RESULTS_MAX);
@@ -53,7 +57,7 @@ function Palette() {
         <input
           type="text"
           aria-label="Name"
-          placeholder="A page, stack, service or node"
+          placeholder="A page, stack, service, address or node"
           value={query}
           onKeyDown={onKeyDown}
           onInput={(event) => {
@@ -64,7 +68,7 @@ function Palette() {
         <div class="palette-results">
           {found.map(([label, kind, Icon, to], i) => (
             <a
-              key={to}
+              key={`${label} ${to}`}
               class="nav-link"
               href={to}
               aria-current={i === chosen || undefined}

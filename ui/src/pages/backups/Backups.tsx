@@ -13,7 +13,7 @@ import { adminOnly, denied } from "@/session/rights";
 import { backUp, backUpEverything, verify } from "./actions";
 import { cannotBackUp, useBackups } from "./data";
 import { Jobs } from "./Jobs";
-import { LastGood, Problems, SET_TARGET, statusOf, TargetNotices } from "./parts";
+import { LastGood, MissingVolumes, Problems, SET_TARGET, statusOf, TargetNotices } from "./parts";
 import { type BackupSet, findLastGood, isPresent, type Target } from "./types";
 
 export function Backups() {
@@ -42,6 +42,7 @@ export function Backups() {
     >
       {error && !sets.error && <Notice tone="warn">{capitalize(error)}</Notice>}
       <TargetNotices target={target.data} />
+      <MissingVolumes />
       {target.data?.URL && <TargetCard target={target.data} />}
       <Loaded of={sets}>{(rows) => <SetTable rows={rows} target={target.data} />}</Loaded>
       <Jobs jobs={jobs.data ?? []} sets={sets.data ?? []} />

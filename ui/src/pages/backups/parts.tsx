@@ -1,5 +1,6 @@
 // Parts that the list of volumes and the page of one volume share.
 
+import { useResource } from "@/api/resource";
 import type { Status } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
@@ -7,10 +8,14 @@ import { Command } from "@/components/Code";
 import { Notice } from "@/components/Notice";
 import { Time } from "@/components/Time";
 import { capitalize } from "@/lib/format";
+import { denied } from "@/session/rights";
+import { ALERTS, type Alert, POLL } from "../alerts/types";
 import { takeOver } from "./actions";
 import { type BackupSet, findLastGood, isPresent, type Target } from "./types";
 
 export const SET_TARGET = "swarm backup-target set URL --recipient backup.key.pub";
+
+const MISSING_SHOWN_MAX = 10;
 
 const TONES = {
   scheduled: "good",
@@ -32,6 +37,26 @@ export function LastGood({ set }: { set: BackupSet | null }) {
 
 export function Problems({ set }: { set: BackupSet | null | undefined }) {
   return set?.Problems.length ? <Notice tone="bad">{set.Problems.join("\n")}</Notice> : null;
+}
+
+/** The volumes that no node has reported, and which no list of backups therefore has. */
+export function MissingVolumes({ services }: { services?: readonly string[] }) {
+  const { data = [] } = useResource<Alert[]>(denied("alert.list") ? undefined : ALERTS, POLL);
+  const isWanted = (alert: Alert) =>
+    alert.Rule === "backup-missing" &&
+    (services?.some((name) => alert.Object === `service/${name}`) ?? true);
+  const alerts = data.filter(isWanted);
+  if (!alerts.length) return null;
+  const lines = alerts
+    .slice(0, MISSING_SHOWN_MAX)
+    .map(({ Summary, Advice }) => `${Summary}. ${Advice}`);
+  if (alerts.length > lines.length)
+    lines.push(`Alerts lists ${alerts.length - lines.length} more.`);
+  return (
+    <Notice tone="warn" title="Some volumes are not backed up">
+      {lines.join("\n")}
+    </Notice>
+  );
 }
 
 /** Tells an administrator why the cluster makes no backups. */

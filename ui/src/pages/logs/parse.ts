@@ -4,8 +4,11 @@ const HEADER_BYTES = 8;
 const LINE_CHARACTERS_MAX = 16_384;
 const PREFIX = /^(\d{4}-\S+Z) (\S*) /;
 const TASK_DETAIL = /com\.docker\.swarm\.task\.id=(\w+)/;
-// biome-ignore lint/suspicious/noControlCharactersInRegex: these are what it removes
-const ESCAPES = /\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0a-\x1f]/g;
+// Control sequences (colours), control strings (links, titles), other escapes, control characters.
+// Source: ECMA-48, sections 5.4 and 5.6.
+const ESCAPES =
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what it removes
+  /\x1b\[[0-?]*[ -/]*[@-~]|\x1b[\]PX^_][^\x07\x1b]*\x07?|\x1b[ -/]*[0-~]|[\x00-\x08\x0a-\x1f]/g;
 
 export interface LogLine {
   /** RFC 3339 with nine decimals, so that text order is time order. Empty for the server's errors. */
@@ -15,13 +18,17 @@ export interface LogLine {
   isError: boolean;
 }
 
+export function stripEscapes(text: string): string {
+  return text.replace(ESCAPES, "");
+}
+
 function lineOf(record: string, isError: boolean): LogLine {
   const [prefix = "", time = "", details = ""] = PREFIX.exec(record) ?? [];
   const text = record.slice(prefix.length, prefix.length + LINE_CHARACTERS_MAX);
   return {
     time,
     task: TASK_DETAIL.exec(details)?.[1] ?? "",
-    text: text.replace(ESCAPES, ""),
+    text: stripEscapes(text),
     isError,
   };
 }

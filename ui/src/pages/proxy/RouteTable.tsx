@@ -1,29 +1,25 @@
-// The HTTPS routes of all services or of one, with their certificates and recent traffic.
+// The HTTPS routes of all services or of some, with their certificates and recent traffic.
 
-import { Globe } from "lucide-preact";
+import { Globe, Pencil, Plus, RefreshCw } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { ServiceRow } from "@/api/types";
 import { type Status, StatusBadge } from "@/components/Badge";
+import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
 import { Loaded, Notice } from "@/components/Notice";
 import { type Column, Table } from "@/components/Table";
 import { capitalize, relativeTime } from "@/lib/format";
+import { servicesById } from "@/live/store";
 import { href } from "@/router/match";
+import { adminOnly, denied } from "@/session/rights";
+import { RemoveButton } from "../common";
+import { Address } from "./Address";
+import { addRoute, editRoute, removeRoute, renew } from "./actions";
+import type { Route } from "./types";
 
 const TRAFFIC_MS = 2000;
 const PROBLEMS_SHOWN_MAX = 5;
-
-interface Route {
-  Host: string;
-  Path: string;
-  URL: string;
-  ServiceID: string;
-  ServiceName: string;
-  HealthyTasks: number;
-  DesiredTasks: number;
-  Error: string;
-  Certificate?: { Issuer: string; State: string; ExpiresAt?: string | null; Error: string } | null;
-  Traffic: { RequestsPerSecond: number; ErrorRatio: number; LatencySeconds: number };
-}
+const QUERIED_MAX = 100;
 
 const nameOf = (route: Route) => route.Host + route.Path || "Invalid label";
 const keyOf = (route: Route) => `${route.ServiceID} ${nameOf(route)} ${route.Error}`;
@@ -48,7 +44,7 @@ function certificateOf({ Certificate: certificate }: Route): string {
 function trafficColumn(title: string, of: (route: Route) => number, unit: string): Column<Route> {
   return {
     title,
-    width: "90px",
+    width: "80px",
     optional: true,
     value: of,
     cell: (route) => (route.Traffic.RequestsPerSecond ? `${of(route).toFixed(1)}${unit}` : "–"),
@@ -59,17 +55,12 @@ const columns = (hasService: boolean): (Column<Route> | false)[] => [
   {
     title: "Route",
     value: nameOf,
-    cell: (route) =>
-      route.URL && !route.Host.startsWith("*") ? (
-        <a href={route.URL} target="_blank" rel="noreferrer">
-          {nameOf(route)}
-        </a>
-      ) : (
-        nameOf(route)
-      ),
+    cell: (route) => (route.URL ? <Address url={route.URL} /> : nameOf(route)),
   },
   hasService && {
     title: "Service",
+    width: "16%",
+    optional: true,
     value: (route) => route.ServiceName,
     cell: (route) => <a href={href`/services/${route.ServiceName}`}>{route.ServiceName}</a>,
   },
@@ -83,7 +74,51 @@ const columns = (hasService: boolean): (Column<Route> | false)[] => [
   trafficColumn("Rate", (route) => route.Traffic.RequestsPerSecond, "/s"),
   trafficColumn("Errors", (route) => 100 * route.Traffic.ErrorRatio, "%"),
   trafficColumn("Latency", (route) => 1000 * route.Traffic.LatencySeconds, " ms"),
+  { title: "Actions", width: "108px", cell: rowActions },
 ];
+
+function rowActions(route: Route) {
+  const service = servicesById.value?.get(route.ServiceID);
+  if (!service || !route.Host) return null;
+  const [name, reason] = [nameOf(route), denied("service.update", service)];
+  const look = { kind: "quiet", small: true } as const;
+  return (
+    <>
+      {!adminOnly() && route.Certificate && route.Certificate.Issuer !== "secret" && (
+        <Button
+          {...look}
+          icon={RefreshCw}
+          label={`Renew the certificate of ${name}`}
+          onClick={() => renew(route.Host)}
+        />
+      )}
+      <Button
+        {...look}
+        icon={Pencil}
+        label={`Edit ${name}`}
+        denied={reason}
+        onClick={() => editRoute(service, route)}
+      />
+      <RemoveButton name={name} denied={reason} onClick={() => removeRoute(service, name)} />
+    </>
+  );
+}
+
+export function AddRouteButton(props: { services: readonly ServiceRow[]; small?: boolean }) {
+  const usable = props.services.filter((service) => !denied("service.update", service));
+  const reason = denied("service.update", props.services[0]) ?? "There is no service yet.";
+  return (
+    <Button
+      small={props.small}
+      kind={props.small ? undefined : "primary"}
+      icon={Plus}
+      denied={!usable.length && reason}
+      onClick={() => addRoute(usable)}
+    >
+      Add route
+    </Button>
+  );
+}
 
 /** One notice for each different problem. */
 function Problems({ routes }: { routes: readonly Route[] }) {
@@ -108,33 +143,51 @@ function Problems({ routes }: { routes: readonly Route[] }) {
   );
 }
 
-export function RouteTable({ service }: { service?: string }) {
-  const routes = useResource<Route[]>("/proxy/v1/routes", {
-    query: { service },
+/** Without `services`, the routes of all. */
+export function RouteTable({
+  services,
+  title = "Routes",
+}: {
+  services?: readonly ServiceRow[];
+  title?: string;
+}) {
+  const routed = services?.filter((service) => service.Addresses || services.length === 1);
+  // The query has to fit into a request line.
+  const ids =
+    routed && routed.length <= QUERIED_MAX ? routed.map(({ ID }) => ID).join() : undefined;
+  const routes = useResource<Route[]>(ids === "" ? undefined : "/proxy/v1/routes", {
+    query: { service: ids },
     everyMs: TRAFFIC_MS,
   });
+  const wanted = routed && new Set(routed.map(({ ID }) => ID));
+  const data =
+    ids === "" ? [] : routes.data?.filter((route) => wanted?.has(route.ServiceID) ?? true);
+  const empty = services ? (
+    <p class="card-body muted">No HTTPS address yet. A route gives a service one.</p>
+  ) : (
+    <Empty
+      title="No routes yet"
+      icon={Globe}
+      command="swarm service update --route-add shop.example.com:8000 SERVICE"
+    >
+      A route sends the HTTPS requests for a host name to a port of a service's tasks. In a compose
+      file it is the label swarm.route under deploy.labels.
+    </Empty>
+  );
   return (
-    <Loaded of={routes}>
+    <Loaded of={{ ...routes, data }}>
       {(rows) => (
         <>
           <Problems routes={rows} />
           <Table
             noun="routes"
-            title={service && "Routes"}
-            prefix={service && "route-"}
+            title={services && title}
+            prefix={services && "route-"}
+            toolbar={services && <AddRouteButton small services={services} />}
             rows={rows}
             rowKey={keyOf}
-            columns={columns(!service)}
-            empty={
-              <Empty
-                title="No routes yet"
-                icon={Globe}
-                command="swarm service update --route-add shop.example.com:8000 SERVICE"
-              >
-                A route sends the HTTPS requests for a host name to a port of a service's tasks. In
-                a compose file it is the label swarm.route under deploy.labels.
-              </Empty>
-            }
+            columns={columns(services?.length !== 1)}
+            empty={empty}
           />
         </>
       )}

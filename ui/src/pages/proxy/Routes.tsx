@@ -9,9 +9,11 @@ import { Loaded } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { type Column, Table } from "@/components/Table";
 import { cli } from "@/lib/command";
+import { services } from "@/live/store";
 import { adminOnly } from "@/session/rights";
 import { RemoveButton } from "../common";
-import { RouteTable } from "./RouteTable";
+import { ProxyOffNotice, ProxyStatus, useProxy } from "./ProxyStatus";
+import { AddRouteButton, RouteTable } from "./RouteTable";
 
 const DOMAINS = "/proxy/v1/domains";
 
@@ -70,17 +72,23 @@ const COLUMNS: Column<Domain>[] = [
 
 export function Routes() {
   const domains = useResource<Domain[]>(DOMAINS, { on: ["domain"] });
+  const proxy = useProxy();
   return (
     <Page
       title="Routes"
       subtitle="HTTPS by host name. Traffic is that of the last 10 seconds, through all nodes."
       actions={
-        <Button icon={Plus} denied={adminOnly()} onClick={assign}>
-          Assign domain
-        </Button>
+        <>
+          <Button icon={Plus} denied={adminOnly()} onClick={assign}>
+            Assign domain
+          </Button>
+          <AddRouteButton services={services.value} />
+        </>
       }
     >
+      <ProxyOffNotice proxy={proxy.data} />
       <RouteTable />
+      {proxy.data?.Enabled && <ProxyStatus proxy={proxy.data} />}
       <Loaded of={domains}>
         {(rows) => (
           <Table

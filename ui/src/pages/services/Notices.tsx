@@ -4,14 +4,22 @@ import { Button } from "@/components/Button";
 import { Notice } from "@/components/Notice";
 import { capitalize } from "@/lib/format";
 import { groupBy } from "@/lib/lists";
-import { isUpdating, isWanted, serviceProblem, serviceStatus, updateProgress } from "@/live/status";
+import {
+  findProblemTask,
+  isUpdating,
+  isWanted,
+  serviceStatus,
+  updateProgress,
+} from "@/live/status";
 import { tasksOf } from "@/live/store";
+import { href } from "@/router/match";
 import { denied } from "@/session/rights";
+import { LastLines } from "../logs/LastLines";
 import { steerUpdate } from "./actions";
 
 const NODES_NAMED_MAX = 5;
 
-export function UpdateProgress({ service }: { service: ServiceRow }) {
+export function UpdateProgress({ service, isNamed }: { service: ServiceRow; isNamed?: boolean }) {
   if (!isUpdating(service)) return null;
   const isPaused = service.UpdateState?.endsWith("paused");
   const tasks = tasksOf(service);
@@ -19,7 +27,7 @@ export function UpdateProgress({ service }: { service: ServiceRow }) {
   return (
     <Notice
       tone={tone}
-      title={`${label}: ${updateProgress(service, tasks)}`}
+      title={`${label}${isNamed ? ` (${service.Name})` : ""}: ${updateProgress(service, tasks)}`}
       actions={
         <Button
           small
@@ -35,22 +43,26 @@ export function UpdateProgress({ service }: { service: ServiceRow }) {
   );
 }
 
-/** Says why tasks are missing, and for pending ones what each node has against them. */
-export function Problem({ service }: { service: ServiceRow }) {
+/** Says why tasks are missing: what each node has against a pending one, or a failed one's output. */
+export function Problem({ service, isNamed }: { service: ServiceRow; isNamed?: boolean }) {
   const tasks = tasksOf(service);
-  const problem = serviceProblem(service, tasks);
+  const task = findProblemTask(service, tasks);
+  const problem = task?.Err;
   const isPending = tasks.some((task) => task.State === "pending" && task.Err && isWanted(task));
   const { data = [] } = useResource<{ Name: string; Obstacle: string }[]>(
     isPending && !denied("service.explain", service) ? "/doctor/v1/placement" : undefined,
     { query: { service: service.ID }, version: problem },
   );
-  if (!problem) return null;
+  if (!task || !problem) return null;
   const obstacles = groupBy(
     data.filter((node) => node.Obstacle),
     (node) => node.Obstacle,
   );
   return (
-    <Notice tone={service.Running ? "warn" : "bad"} title={capitalize(problem)}>
+    <Notice
+      tone={service.Running ? "warn" : "bad"}
+      title={isNamed ? `${service.Name}: ${problem}` : capitalize(problem)}
+    >
       {[...obstacles].map(([obstacle, nodes]) => (
         <div key={obstacle}>
           {nodes.length > NODES_NAMED_MAX
@@ -59,6 +71,9 @@ export function Problem({ service }: { service: ServiceRow }) {
           : {obstacle}
         </div>
       ))}
+      {task.State === "failed" && !denied("service.logs", service) && (
+        <LastLines task={task.ID} allHref={href`/services/${service.Name}/logs`} />
+      )}
     </Notice>
   );
 }

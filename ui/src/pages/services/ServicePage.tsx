@@ -68,7 +68,7 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
           {Boolean(row.Running) && (
             <Usage scope={{ service: row.ID }} denied={denied("container.stats", row)} />
           )}
-          {hasRoutes && <RouteTable service={row.ID} />}
+          {hasRoutes && <RouteTable services={[row]} />}
           <TaskTable tasks={tasks} />
         </>
       )}

@@ -5,11 +5,12 @@ import { Meter, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Table } from "@/components/Table";
 import { Time } from "@/components/Time";
-import { shortImage } from "@/lib/format";
+import { shortImage, shortUrl } from "@/lib/format";
 import { isJob, portsText, serviceStatus } from "@/live/status";
 import { tasksOf } from "@/live/store";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
+import { AddressLinks } from "../proxy/Address";
 import { cannotScale, restart, scale } from "./actions";
 
 const statusOf = (service: ServiceRow) => serviceStatus(service, tasksOf(service));
@@ -43,13 +44,13 @@ export function ServiceTable(props: Props) {
         },
         {
           title: "Status",
-          width: "132px",
+          width: "152px",
           value: (service) => statusOf(service).label,
           cell: (service) => <StatusBadge status={statusOf(service)} />,
         },
         {
           title: "Tasks",
-          width: "15%",
+          width: "12%",
           value: (service) => service.Running ?? 0,
           cell: (service) =>
             isJob(service) ? (
@@ -64,7 +65,14 @@ export function ServiceTable(props: Props) {
           value: (service) => shortImage(service.Image),
           cell: (service) => <code>{shortImage(service.Image)}</code>,
         },
-        { title: "Ports", width: "12%", optional: true, value: ({ Ports }) => portsText(Ports) },
+        {
+          title: "Address",
+          optional: true,
+          value: ({ Addresses = [], Ports }) =>
+            [...Addresses.map(shortUrl), portsText(Ports)].filter(Boolean).join(", "),
+          cell: ({ Addresses, Ports }) =>
+            Addresses ? <AddressLinks urls={Addresses} /> : portsText(Ports),
+        },
         {
           title: "Updated",
           width: "124px",

@@ -1,11 +1,16 @@
+import { EthernetPort, Gauge, type LucideIcon } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import type { Resources, Service, ServiceRow } from "@/api/types";
 import { Labels } from "@/components/Badge";
+import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Time } from "@/components/Time";
 import { bytes, cpus } from "@/lib/format";
 import { portsText } from "@/live/status";
-import { href } from "@/router/match";
+import { href, path } from "@/router/match";
+import { denied } from "@/session/rights";
+import { RouteTable } from "../proxy/RouteTable";
+import { editLimits, editPorts } from "./forms";
 
 function amounts({ NanoCPUs, MemoryBytes }: Resources = {}): string {
   return [NanoCPUs && cpus(NanoCPUs), MemoryBytes && bytes(MemoryBytes)].filter(Boolean).join(", ");
@@ -27,7 +32,22 @@ function links(list: string, targets: (readonly [id: string, name: string])[] = 
 }
 
 export function Settings({ row, service }: { row: ServiceRow; service: Service }) {
-  const { TaskTemplate: task, UpdateConfig: update } = service.Spec;
+  const task = service.Spec.TaskTemplate;
+  // The default order depends on the rest of the spec, so the manager has to say it.
+  const update = useResource<Service>(path`/services/${service.ID}`, {
+    query: { insertDefaults: true },
+    version: service.Version.Index,
+  }).data?.Spec.UpdateConfig;
+  const editButton = (text: string, icon: LucideIcon, open: typeof editLimits) => (
+    <Button
+      small
+      icon={icon}
+      denied={denied("service.update", row)}
+      onClick={() => open(row, service.Spec)}
+    >
+      {text}
+    </Button>
+  );
   const container = task.ContainerSpec;
   const { data: networks } = useResource<{ Id: string; Name: string }[]>("/networks");
   const networkName = (id: string) => networks?.find(({ Id }) => Id === id)?.Name ?? id;
@@ -36,45 +56,50 @@ export function Settings({ row, service }: { row: ServiceRow; service: Service }
     (mount) => `${mount.Source || mount.Type} → ${mount.Target}${mount.ReadOnly ? " (ro)" : ""}`,
   );
   return (
-    <div class="columns">
-      <Card title="Container">
-        <Facts
-          of={{
-            Image: code([container.Image]),
-            Command: words.length > 0 && code([words.join(" ")]),
-            Environment: code(container.Env) || undefined,
-            Mounts: code(mounts) || undefined,
-            Secrets: links(
-              "secrets",
-              container.Secrets?.map((file) => [file.SecretID, file.SecretName]),
-            ),
-            Configs: links(
-              "configs",
-              container.Configs?.map((file) => [file.ConfigID, file.ConfigName]),
-            ),
-            Limits: amounts(task.Resources?.Limits) || "None",
-            Reservations: amounts(task.Resources?.Reservations) || "None",
-          }}
-        />
-      </Card>
-      <Card title="Service">
-        <Facts
-          of={{
-            ID: code([service.ID]),
-            Collection: service.Collection ?? "/",
-            Ports: portsText(row.Ports),
-            Networks: links(
-              "networks",
-              task.Networks?.map(({ Target }) => [Target, networkName(Target)]),
-            ),
-            Constraints: code(task.Placement?.Constraints) || undefined,
-            Updates: `${(update?.Parallelism ?? 1) || "All"} at a time, ${update?.Order ?? "stop-first"}; ${update?.FailureAction ?? "pause"} on failure`,
-            "Last update": row.UpdateMessage,
-            Labels: <Labels of={service.Spec.Labels} />,
-            Created: <Time at={service.CreatedAt} />,
-          }}
-        />
-      </Card>
-    </div>
+    <>
+      <RouteTable services={[row]} />
+      <div class="columns">
+        <Card title="Container" actions={editButton("Edit limits", Gauge, editLimits)}>
+          <Facts
+            of={{
+              Image: code([container.Image]),
+              Command: words.length > 0 && code([words.join(" ")]),
+              Environment: code(container.Env) || undefined,
+              Mounts: code(mounts) || undefined,
+              Secrets: links(
+                "secrets",
+                container.Secrets?.map((file) => [file.SecretID, file.SecretName]),
+              ),
+              Configs: links(
+                "configs",
+                container.Configs?.map((file) => [file.ConfigID, file.ConfigName]),
+              ),
+              Limits: amounts(task.Resources?.Limits) || "None",
+              Reservations: amounts(task.Resources?.Reservations) || "None",
+            }}
+          />
+        </Card>
+        <Card title="Service" actions={editButton("Edit ports", EthernetPort, editPorts)}>
+          <Facts
+            of={{
+              ID: code([service.ID]),
+              Collection: service.Collection ?? "/",
+              Ports: portsText(row.Ports),
+              Networks: links(
+                "networks",
+                task.Networks?.map(({ Target }) => [Target, networkName(Target)]),
+              ),
+              Constraints: code(task.Placement?.Constraints) || undefined,
+              Updates:
+                update &&
+                `${update.Parallelism || "All"} at a time, ${update.Order ?? "stop-first"}; ${update.FailureAction ?? "pause"} on failure`,
+              "Last update": row.UpdateMessage,
+              Labels: <Labels of={service.Spec.Labels} />,
+              Created: <Time at={service.CreatedAt} />,
+            }}
+          />
+        </Card>
+      </div>
+    </>
   );
 }

@@ -15,7 +15,11 @@ import { denied } from "@/session/rights";
 import { edited, envChange, restarted, scaled, started, stopped } from "./specs";
 
 /** Applies a change to the current spec, so that it undoes nobody else's. */
-async function update(row: ServiceRow, change: (spec: ServiceSpec) => ServiceSpec, query?: Query) {
+export async function update(
+  row: ServiceRow,
+  change: (spec: ServiceSpec) => ServiceSpec,
+  query?: Query,
+) {
   const { Spec, Version } = await get<Service>(path`/services/${row.ID}`);
   const { Warnings } = await post<{ Warnings?: string[] }>(
     path`/services/${row.ID}/update`,

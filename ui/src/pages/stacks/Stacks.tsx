@@ -7,11 +7,13 @@ import { Loading } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { Table } from "@/components/Table";
 import { Time } from "@/components/Time";
+import { shortUrl } from "@/lib/format";
 import { sum } from "@/lib/lists";
 import { isJob, serviceStatus, worstStatus } from "@/live/status";
 import { servicesById, servicesByStack, tasksOf } from "@/live/store";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
+import { AddressLinks } from "../proxy/Address";
 import { Replicas } from "../services/ServiceTable";
 
 export function summaryOf(name: string, services: readonly ServiceRow[]) {
@@ -20,6 +22,7 @@ export function summaryOf(name: string, services: readonly ServiceRow[]) {
     name,
     status: worstStatus(services.map((service) => serviceStatus(service, tasksOf(service)))),
     services: services.length,
+    addresses: [...new Set(services.flatMap((service) => service.Addresses ?? []))],
     running: sum(lasting, (service) => service.Running),
     desired: sum(lasting, (service) => service.Desired),
     collections: [...new Set(services.map((service) => service.Collection || "/"))].join(", "),
@@ -59,18 +62,29 @@ export function Stacks() {
           },
           {
             title: "Status",
-            width: "140px",
+            width: "152px",
             value: (stack) => stack.status.label,
             cell: (stack) => <StatusBadge status={stack.status} />,
           },
-          { title: "Services", width: "12%", optional: true, value: (stack) => stack.services },
+          {
+            title: "Address",
+            optional: true,
+            value: (stack) => stack.addresses.map(shortUrl).join(", "),
+            cell: (stack) => <AddressLinks urls={stack.addresses} />,
+          },
+          { title: "Services", width: "90px", optional: true, value: (stack) => stack.services },
           {
             title: "Tasks",
-            width: "18%",
+            width: "14%",
             value: (stack) => stack.running,
             cell: (stack) => <Replicas running={stack.running} desired={stack.desired} />,
           },
-          { title: "Collection", optional: true, value: (stack) => stack.collections },
+          {
+            title: "Collection",
+            width: "14%",
+            optional: true,
+            value: (stack) => stack.collections,
+          },
           {
             title: "Updated",
             width: "140px",

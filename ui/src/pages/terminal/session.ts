@@ -6,6 +6,10 @@ import { csrfToken, get, post, withQuery } from "@/api/client";
 import { path } from "@/router/match";
 import { withConstructedStyles } from "./styles";
 
+// The manager starts the shell only after it has accepted the WebSocket.
+const NO_CONNECTION =
+  "The connection failed. A terminal needs a WebSocket to the manager: check that every proxy and firewall on the way lets it pass.";
+
 interface Target {
   container: string;
   node: string | undefined;
@@ -63,7 +67,7 @@ export async function runShell(
   socket.onmessage = ({ data }) => terminal.write(new Uint8Array(data));
   await new Promise((resolve, reject) => {
     socket.onopen = resolve;
-    socket.onclose = () => reject(new Error(`${shell} could not be started in this container.`));
+    socket.onclose = () => reject(new Error(NO_CONNECTION));
   });
   const isOpen = () => socket.readyState === WebSocket.OPEN;
   terminal.onData((text) => isOpen() && socket.send(new TextEncoder().encode(text)));

@@ -72,25 +72,37 @@ const COLUMNS: Column<AuditRecord>[] = [
     value: (record) => record.Time,
     cell: ({ Time }) => <time dateTime={Time}>{CLOCK.format(new Date(Time))}</time>,
   },
-  { title: "User", value: (record) => record.User ?? "" },
+  {
+    title: "User",
+    value: (record) => record.User ?? "",
+    cell: ({ User, Time }) => (
+      <>
+        {User}
+        <small class="second-line">{CLOCK.format(new Date(Time))}</small>
+      </>
+    ),
+  },
   {
     title: "Action",
-    width: "150px",
+    width: "136px",
     value: (record) => record.Action,
     cell: (record) => (
-      <button
-        type="button"
-        class="cell-link"
-        onClick={() => openDialog(<RecordDialog record={record} />)}
-      >
-        {record.Action}
-      </button>
+      <>
+        <button
+          type="button"
+          class="cell-link"
+          onClick={() => openDialog(<RecordDialog record={record} />)}
+        >
+          {record.Action}
+        </button>
+        <small class="second-line">{objectOf(record)}</small>
+      </>
     ),
   },
   { title: "Object", width: "24%", optional: true, value: objectOf },
   {
     title: "Result",
-    width: "100px",
+    width: "88px",
     value: (record) => record.Result,
     cell: (record) => <Badge tone={toneOf(record)}>{record.Result}</Badge>,
   },

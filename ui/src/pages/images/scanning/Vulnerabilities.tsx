@@ -5,7 +5,7 @@ import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
 import { Empty } from "@/components/Empty";
 import { Segments, SelectFilter } from "@/components/Filters";
-import { Loaded } from "@/components/Notice";
+import { Loaded, Loading } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { type Column, Table } from "@/components/Table";
 import { cli } from "@/lib/command";
@@ -13,13 +13,13 @@ import { plural } from "@/lib/format";
 import { navigate, queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
-import { denied } from "@/session/rights";
+import { adminOnly, denied } from "@/session/rights";
 import { allowFetching } from "../image/request";
 import { ImageLinks, ServiceLinks } from "../parts";
 import { Advisories } from "./Advisories";
 import { findingColumns, SEVERITY_FILTER, STATE_FILTER } from "./columns";
 import { Dismissals } from "./Dismissals";
-import { useReport } from "./data";
+import { useDatabase, useReport } from "./data";
 import { isAtLeast, merged, packageKey } from "./findings";
 import { DatabaseNotice, NotCovered } from "./notices";
 import { SeveritySummary } from "./Severity";
@@ -115,6 +115,32 @@ function Findings() {
   return <Loaded of={useReport(query)}>{(report) => <FindingList report={report} />}</Loaded>;
 }
 
+/** Without advisories there are no findings to ask for. That is how every cluster starts. */
+function FindingsIfAny() {
+  const { data: database, error } = useDatabase();
+  if (!database) return error ? <Findings /> : <Loading />;
+  if (database.AgeSeconds !== null) return <Findings />;
+  return (
+    <Card flush>
+      <Empty
+        icon={ScanSearch}
+        title="No advisories yet"
+        command={adminOnly() ? undefined : "swarm vulndb update"}
+        action={
+          !adminOnly() && (
+            <Button kind="primary" href="/ui/vulnerabilities/-/advisories">
+              Update advisories
+            </Button>
+          )
+        }
+      >
+        Images are checked for vulnerabilities once an administrator has downloaded or uploaded the
+        advisories. {database.Error && `The last download failed: ${database.Error}`}
+      </Empty>
+    </Card>
+  );
+}
+
 export function Vulnerabilities({ params: { tab } }: PageProps) {
   return (
     <Page
@@ -130,7 +156,13 @@ export function Vulnerabilities({ params: { tab } }: PageProps) {
         ["Advisories", "/ui/vulnerabilities/-/advisories"],
       ]}
     >
-      {tab === "dismissals" ? <Dismissals /> : tab === "advisories" ? <Advisories /> : <Findings />}
+      {tab === "dismissals" ? (
+        <Dismissals />
+      ) : tab === "advisories" ? (
+        <Advisories />
+      ) : (
+        <FindingsIfAny />
+      )}
     </Page>
   );
 }

@@ -1,0 +1,116 @@
+// The dialogs that change a service's routes.
+
+import { post } from "@/api/client";
+import type { ServiceRow } from "@/api/types";
+import { openAction } from "@/components/action";
+import type { FieldSpec } from "@/components/Field";
+import { filledIn } from "@/components/initial";
+import { cli, flag } from "@/lib/command";
+import { update } from "../services/actions";
+import { StackNotice } from "../services/forms";
+import { changeRoutes, checkRoute, formatRoute, ROUTE_LABEL, routeName } from "./labels";
+import { PROXY, type Route } from "./types";
+
+type Values = Record<"address" | "port" | "options", string>;
+
+const FIELDS: Record<keyof Values, FieldSpec> = {
+  address: {
+    label: "Host name",
+    placeholder: "shop.example.com",
+    hint: "Its DNS records must point at the nodes. A path may follow, as in example.com/api.",
+    required: true,
+  },
+  port: { label: "Container port", kind: "number", placeholder: "8000", required: true },
+  options: {
+    label: "Options",
+    kind: "lines",
+    hint: "One on each line, such as hsts, compress, sticky, rate=100/s, allow=10.0.0.0/8 or redirect=example.com.",
+  },
+};
+
+const textOf = ({ address, port, options }: Values) =>
+  formatRoute(address || "HOST", port || "PORT", options);
+
+function previewOf(service: ServiceRow | undefined, values: Values) {
+  const lines = ["deploy:", "  labels:", `    ${ROUTE_LABEL}: ${JSON.stringify(textOf(values))}`];
+  return service && <StackNotice service={service} lines={lines} />;
+}
+
+async function saveRoute(service: ServiceRow, values: Values, remove?: string): Promise<string> {
+  const add = checkRoute(values.address, values.port, values.options);
+  await update(service, (spec) => ({
+    ...spec,
+    Labels: changeRoutes(spec.Labels, { add, remove }),
+  }));
+  return `${routeName(add)} leads to ${service.Name}.`;
+}
+
+export function addRoute(services: readonly ServiceRow[]): void {
+  const find = (name: string) => services.find(({ Name }) => Name === name);
+  openAction({
+    title: "Add a route",
+    verb: "Add",
+    description: "The service gets an HTTPS address and a certificate. No task restarts.",
+    fields: {
+      service: { label: "Service", options: services.map(({ Name }) => [Name, Name] as const) },
+      ...FIELDS,
+    },
+    preview: (values) => previewOf(find(values.service), values),
+    command: (values) => cli("service update", flag("route-add", textOf(values)), values.service),
+    run: async (values) => {
+      const service = find(values.service);
+      return service && saveRoute(service, values);
+    },
+  });
+}
+
+export function editRoute(service: ServiceRow, route: Route): void {
+  const name = route.Host + route.Path;
+  const initial = { address: name, port: `${route.Port}`, options: route.Options.join("\n") };
+  openAction({
+    title: `Edit the route ${name}`,
+    verb: "Save",
+    fields: filledIn(FIELDS, initial),
+    preview: (values) => previewOf(service, values),
+    command: (values) =>
+      cli(
+        "service update",
+        routeName(textOf(values)) !== name && flag("route-rm", name),
+        flag("route-add", textOf(values)),
+        service.Name,
+      ),
+    run: (values) => saveRoute(service, values, name),
+  });
+}
+
+export function removeRoute(service: ServiceRow, name: string): void {
+  openAction({
+    title: `Remove the route ${name}`,
+    verb: "Remove",
+    danger: true,
+    affects: [`Service ${service.Name}, which then gets no requests for ${name}`],
+    preview: () => <StackNotice service={service} />,
+    command: () => cli("service update", flag("route-rm", name), service.Name),
+    run: async () => {
+      await update(service, (spec) => ({
+        ...spec,
+        Labels: changeRoutes(spec.Labels, { remove: name }),
+      }));
+      return `Removed ${name}.`;
+    },
+  });
+}
+
+export function renew(host: string): void {
+  openAction({
+    title: `Renew the certificate of ${host}`,
+    verb: "Renew",
+    description:
+      "Certificates renew by themselves. This orders a new one now, or repeats a failed order.",
+    command: () => cli("certificate renew", host),
+    run: async () => {
+      await post(`${PROXY}/certificates/renew`, undefined, { query: { host } });
+      return `Renewing the certificate of ${host}.`;
+    },
+  });
+}

@@ -1,0 +1,52 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { addRouteLabel, listServices } from "../src/pages/applications/composetext";
+
+const add = (service) =>
+  addRouteLabel(`services:\n  db: {image: db}\n  web:${service}`, "web", "a.test:80").split(
+    "  web:",
+  )[1];
+const LABEL = 'swarm.route: "a.test:80"';
+
+test("a route joins whatever the service has", () => {
+  const cases = [
+    [
+      " # ours\n    image: w\n",
+      ` # ours\n    deploy:\n      labels:\n        ${LABEL}\n    image: w\n`,
+    ],
+    [
+      "\n    deploy:\n     replicas: 2",
+      `\n    deploy:\n     labels:\n       ${LABEL}\n     replicas: 2`,
+    ],
+    [
+      "\n    deploy:\n      labels:\n      - a=b",
+      '\n    deploy:\n      labels:\n      - "swarm.route=a.test:80"\n      - a=b',
+    ],
+    [" {image: w}", ` {deploy: {labels: {${LABEL}}}, image: w}`],
+    [" {deploy: {labels: [a]}}", ' {deploy: {labels: ["swarm.route=a.test:80", a]}}'],
+    [
+      " {deploy: {labels: {swarm.route: b}}}",
+      ' {deploy: {labels: {swarm.route.main: "a.test:80", swarm.route: b}}}',
+    ],
+  ];
+  for (const [before, after] of cases) assert.equal(add(before), after);
+});
+
+test("a route is not added where it would change other settings", () => {
+  for (const service of [
+    " *base",
+    " &base {image: w}",
+    "\n    <<: *base",
+    " {deploy: *shared}",
+    "",
+  ])
+    assert.throws(() => add(service), /under deploy.labels/);
+});
+
+test("the services of an unfinished file are listed", () => {
+  assert.deepEqual(listServices('# x\n---\nservices:\n  "a": {}\n  b:\n    image: [\n'), [
+    "a",
+    "b",
+  ]);
+  assert.deepEqual(listServices(""), []);
+});
