@@ -218,5 +218,5 @@ def test_a_dry_run_tells_of_a_new_version_of_an_image(cluster, image, rootfs, tm
     said = host.exec(*deploy, "--dry-run", "moved", check=False).stdout
 
     assert "service moved_web: will be updated, its tasks will be replaced" in said
-    assert "ContainerSpec.Image" in said
+    assert "  image: " in said
     cluster.docker("m1", "stack", "rm", "moved")
