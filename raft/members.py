@@ -64,6 +64,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
         is_voter: whether the member is a voter; otherwise it is a learner.
         is_leader: whether the member leads, as far as this one knows.
         is_reachable: whether this member has heard from it lately. Only the leader hears from all.
+        heard_at: when it has last heard from it, in monotonic seconds; None if that is not known.
     """
 
     member_id: RaftID
@@ -72,6 +73,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     is_voter: bool
     is_leader: bool
     is_reachable: bool
+    heard_at: float | None = None
 
 
 class Members(Shipping):
@@ -122,6 +124,7 @@ class Members(Shipping):
                 is_leader=member.id == core.leader,
                 is_reachable=member.id == self._me.id
                 or self._heard.get(member.id, horizon) > horizon,
+                heard_at=self._heard.get(member.id),
             )
             for member in core.membership.members
         ]

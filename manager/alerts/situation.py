@@ -19,12 +19,14 @@ class Facts(NamedTuple):
         unreachable: those of them that it does not hear.
         locked: the managers that wait for the unlock key.
         advisories: by service name, the IDs of its critical vulnerabilities; None until known.
+        silent: the unreachable managers that it does not even hear now and then.
     """
 
     voters: frozenset[NodeID] = frozenset()
     unreachable: frozenset[NodeID] = frozenset()
     locked: frozenset[NodeID] = frozenset()
     advisories: Mapping[str, tuple[str, ...]] | None = None
+    silent: frozenset[NodeID] = frozenset()
 
 
 class Situation:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -26,6 +27,7 @@ class Standing(NamedTuple):
     Attributes:
         has_lost_quorum: whether it hears too few managers, or no change is committed anyway.
         disk_error: why its log takes no entries.
+        is_leader: whether it leads in vain. One that was just elected may be ending the outage.
     """
 
     node_id: NodeID
@@ -41,6 +43,7 @@ class Progress:
         """Begin at `now`, in monotonic seconds."""
         self._applied = 0
         self._moved_at = now
+        self._proposed_at = math.inf
 
     def observe(self, now: float, *, has_leader: bool, applied: int, proposed: int) -> bool:
         """Tell whether there has been no leader, or no commit of its proposals, for some time.
@@ -52,8 +55,14 @@ class Progress:
             proposed: the index of the last entry in its log if it leads; otherwise 0.
         """
         if applied != self._applied or (has_leader and proposed <= applied):
-            self._applied, self._moved_at = applied, now
+            self._applied, self._moved_at, self._proposed_at = applied, now, math.inf
+        if proposed > applied:
+            self._proposed_at = min(self._proposed_at, now)
         return now - self._moved_at >= STALL_SECONDS
+
+    def has_led_in_vain(self, now: float) -> bool:
+        """Tell whether this manager led some time ago, and nothing has been committed since."""
+        return now - self._proposed_at >= STALL_SECONDS
 
 
 def find_local_problems(view: View, facts: Facts, standing: Standing) -> Iterator[Condition]:
@@ -104,5 +113,5 @@ def _describe_lost_quorum(view: View, facts: Facts, standing: Standing, name: st
         hold_seconds=choose_hold(is_planned=bool(others) and all(map(is_in_maintenance, others))),
         # One of the managers that hear each other sends it. Those with a leader notice nothing.
         is_muted=not standing.is_leader
-        and standing.node_id != min(heard, default=standing.node_id),
+        and standing.node_id != min(facts.voters - facts.silent, default=standing.node_id),
     )

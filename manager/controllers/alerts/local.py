@@ -106,6 +106,7 @@ class _LocalAlerter:
         )
         is_lost = now - self._lost_at < LAPSE_SECONDS or (is_raised and not leader)
         is_full = now - self._full_at < LAPSE_SECONDS
+        is_leader = is_leader and self._progress.has_led_in_vain(now)
         return Standing(self._node_id, is_lost, self._disk_error if is_full else "", is_leader)
 
     async def _judge(self) -> None:

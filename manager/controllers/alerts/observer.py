@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import TYPE_CHECKING
 
 from manager.alerts.situation import Facts
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
 
 HEARD_SECONDS = 5.0
 """A manager counts as reachable for this long, since candidates write to each other rarely."""
+SILENT_SECONDS = 20.0
+"""One that cannot write is heard more rarely. This is below the hold of a lost quorum."""
 PROBE_SECONDS = 3.0
 
 
@@ -35,7 +38,7 @@ class Observer:
         self._heard_at = {
             NodeID(row.node_id): now
             if row.is_reachable
-            else self._heard_at.get(NodeID(row.node_id), now)
+            else max(self._heard_at.get(NodeID(row.node_id), now), row.heard_at or -math.inf)
             for row in self._manager.raft.status()
             if row.is_voter
         }
@@ -46,7 +49,14 @@ class Observer:
             for node_id in unreachable - self._probing:
                 self._probing.add(node_id)
                 self._group.create_task(self._probe(node_id))
-        return Facts(frozenset(self._heard_at), frozenset(unreachable), frozenset(self._locked))
+        return Facts(
+            frozenset(self._heard_at),
+            frozenset(unreachable),
+            frozenset(self._locked),
+            silent=frozenset(
+                key for key in unreachable if now - self._heard_at[key] > SILENT_SECONDS
+            ),
+        )
 
     async def _probe(self, node_id: NodeID) -> None:
         if await self._manager.is_locked(node_id):

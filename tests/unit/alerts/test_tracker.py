@@ -2,6 +2,7 @@
 
 import random
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,9 +11,11 @@ from manager.alerts.conditions import Condition
 from manager.alerts.metrics import build_alert_family
 from manager.alerts.rules.local import Progress, Standing, find_local_problems
 from manager.alerts.silences import add_silence, find_orphans, remove_silence
+from manager.controllers.alerts.observer import Observer
 from manager.store import Transaction
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import Absence, Alert, AlertChannel, Departure, Node, NodeState
+from raft.node import MemberStatus
 from tests.unit.alerts.conftest import replace
 
 FIRING, RESOLVED = "firing node-down node/w1", "resolved node-down node/w1"
@@ -145,6 +148,44 @@ def test_one_of_the_remaining_managers_reports_a_lost_quorum(story):
     assert unknown.hold_seconds == 30
     story.change(Node, "m3", absence=Absence(departure=Departure.SHUTDOWN))
     assert judge("m1") == (False, 600)
+
+
+def test_managers_that_hear_each_other_at_times_agree_on_the_sender(story):
+    """The other one sends it only once the first has been silent for long."""
+
+    def is_muted(*silent):
+        facts = story.facts._replace(unreachable=frozenset({"m1", "m3"}), silent=frozenset(silent))
+        (found,) = find_local_problems(story.view, facts, Standing("m2", has_lost_quorum=True))
+        return found.is_muted
+
+    assert [is_muted("m3"), is_muted("m1", "m3")] == [True, False]
+
+
+def test_a_manager_that_is_heard_between_observations_is_not_silent():
+    """The log calls it reachable for a second only. A dead one is silent before the hold ends."""
+    manager, clock, found = Mock(), Mock(), []
+    manager.store.view().cluster = None
+    observer = Observer(manager, None, clock)
+    for now in range(100, 132, 2):
+        clock.monotonic.return_value = now
+        manager.raft.status.return_value = [
+            MemberStatus(1, "dead", "", True, False, False, heard_at=90),
+            MemberStatus(2, "full", "", True, False, False, heard_at=now // 10 * 10 - 1.5),
+        ]
+        found.append(observer.observe().silent)
+    assert found == [set()] * 11 + [{"dead"}] * 5
+
+
+def test_the_leader_that_ends_an_outage_has_not_led_in_vain():
+    """Otherwise it would send the alert that another manager has sent."""
+    progress = Progress(0)
+    assert progress.observe(60, has_leader=True, applied=0, proposed=1)
+    assert not progress.has_led_in_vain(60)
+    progress.observe(62, has_leader=False, applied=0, proposed=0)
+    progress.observe(64, has_leader=True, applied=0, proposed=2)
+    assert progress.has_led_in_vain(64)
+    progress.observe(66, has_leader=True, applied=2, proposed=3)
+    assert not progress.has_led_in_vain(66)
 
 
 def test_managers_that_respond_but_cannot_write_are_no_quorum(story):
