@@ -17,6 +17,7 @@ from engine.remote.client import open_socket
 from engine.remote.messages import encode_request, parse_status
 from engine.requests import STREAMS, backup_backend_of, body_bytes
 from engine.takeover import Answered, detached
+from nodeport.relay.api import enlarge_buffer
 from pki.identity import Credentials
 from proto.backupwire import NODE_PATH
 from proto.errors import DeniedError, UnavailableError
@@ -78,6 +79,7 @@ class NodeLinks:
         async with open_socket(await manager.connector.connect_node(node_id), first) as own:
             if parse_status(await _read_head(own)) != HTTPStatus.OK:
                 raise UnavailableError("the node has not accepted the connection for a backup")
+            enlarge_buffer(own)
             yield own
 
     @contextlib.asynccontextmanager
@@ -118,6 +120,7 @@ async def serve_leader(request: web.Request) -> web.StreamResponse:
     with request.app[STREAMS].held():
         async with detached(request) as (own, _):
             with own, contextlib.suppress(ConnectionError):
+                enlarge_buffer(own)
                 await asyncio.get_running_loop().sock_sendall(own, _HEAD)
                 await backup_backend_of(request).backup_links.serve(own)
     return Answered()

@@ -55,7 +55,7 @@ class RequestFilter:
         self._held = bytearray()
         self._block = bytearray()
 
-    def feed(self, data: bytes) -> Iterator[Piece]:
+    def feed(self, data: bytes | memoryview) -> Iterator[Piece]:
         """Yield what may be passed on. Headers are held until they are complete and allowed.
 
         Raises:

@@ -11,9 +11,18 @@ from proto.ids import NodeID
 CONNECTIONS_MAX = 250
 """How many connections a node may have with one manager; HTTP/2 allows 256 streams."""
 
+BULK_PIECE_BYTES = 384 * 1024
+"""The largest piece of a bulk transfer; the kernel's default limit lets a socket hold one."""
+
 Accept = Callable[[socket.socket], Awaitable[Callable[[], None]]]
 """Serves a node's Engine API on a connected socket. The result ends the request that is being
 answered, with everything that it has begun."""
+
+
+def enlarge_buffer(own: socket.socket) -> None:
+    """Let a local socket hold a whole piece of a bulk transfer. TCP sizes its buffers itself."""
+    if own.family == socket.AF_UNIX:
+        own.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BULK_PIECE_BYTES)
 
 
 class NodeConnection(Protocol):

@@ -9,6 +9,9 @@ gigabytes.
 So the stream is always read, even while the socket takes nothing: behind the data may be the
 message that this side may send more. A program that writes as much as it reads, like cat, would
 otherwise stand still.
+
+A message of gRPC costs as much as copying hundreds of kilobytes. So a side that takes data fast
+raises its limit, and both then send fewer and larger pieces. Earlier versions take these as well.
 """
 
 from __future__ import annotations
@@ -17,8 +20,10 @@ import asyncio
 import contextlib
 import select
 import socket
+from collections import deque
 from typing import Protocol
 
+from nodeport.relay.api import BULK_PIECE_BYTES, enlarge_buffer
 from proto.errors import UnavailableError
 from proto.v1 import relay_pb2 as pb
 
@@ -26,6 +31,14 @@ PIECE_BYTES = 64 * 1024
 AHEAD_BYTES_MAX = 512 * 1024
 """How much of one connection may be under way, or wait for a slow reader. With a round trip of
 10 ms this allows 50 MiB/s."""
+
+BULK_AHEAD_BYTES_MAX = 2 * 1024 * 1024
+"""The limit for a bulk transfer. On a slow link so much would delay the channel's pings."""
+BULK_BYTES_PER_SECOND_MIN = 2 * 1024 * 1024
+BULK_SURPLUS_BYTES = 8 * 1024 * 1024
+"""A connection is a bulk transfer while its reader is so far ahead of that rate."""
+GATHER_SECONDS = 0.002
+"""The pause after a small piece of a bulk transfer, in which the next one fills."""
 
 KEPT_BYTES_MAX = 4 * 1024 * 1024
 """How much is read from a side that does not count, while the socket takes nothing."""
@@ -36,6 +49,8 @@ does not tell."""
 
 CLOSE_SECONDS_MAX = 30.0
 """How long the other side may take to close a connection that this side has closed."""
+
+_JOINED_BYTES_MAX = 4096
 
 
 class PieceStream(Protocol):
@@ -56,15 +71,14 @@ def is_closed(own: socket.socket) -> bool:
 
 
 class _Line:
-    """One connection on the stream: orders what is sent, and counts what was taken.
-
-    Attributes:
-        arrived: what has come for the socket.
-    """
+    """One connection on the stream: orders what is sent, and counts what was taken."""
 
     def __init__(self, stream: PieceStream, begun: bytes, ahead_bytes_max: int) -> None:
-        self.arrived = asyncio.StreamReader()
-        self.arrived.feed_data(begun)
+        self._arrived = deque([begun] if begun else ())  # An empty piece is the end.
+        self._has_arrived = asyncio.Event()
+        self._own_bytes_max = AHEAD_BYTES_MAX
+        self._surplus_bytes = 0.0
+        self._told_at = asyncio.get_running_loop().time()
         self._stream = stream
         self._writing = asyncio.Lock()
         self._is_closed = False
@@ -77,11 +91,32 @@ class _Line:
         self._is_read_on = asyncio.Event()
         self._is_read_on.set()
 
-    async def write(self, piece: pb.RelayPiece) -> None:
-        """Send a piece."""
+    @property
+    def is_bulk(self) -> bool:
+        """Whether either side has raised its limit."""
+        return max(self._own_bytes_max, self._ahead_bytes_max) >= BULK_AHEAD_BYTES_MAX
+
+    async def take(self) -> bytes:
+        """Return the next data for the socket; nothing at the end."""
+        while not self._arrived:
+            self._has_arrived.clear()
+            await self._has_arrived.wait()
+        return self._arrived.popleft()
+
+    def _keep(self, data: bytes) -> None:
+        if data and self._arrived and len(self._arrived[-1]) + len(data) <= _JOINED_BYTES_MAX:
+            self._arrived[-1] += data  # Millions of tiny pieces would take far more memory.
+        else:
+            self._arrived.append(data)
+        self._kept_bytes += len(data)
+        self._has_arrived.set()
+        self._set_room()
+
+    async def write(self, piece: pb.RelayPiece, data_bytes: int = 0) -> None:
+        """Send a piece. The caller gives the size of its data, since reading that copies it."""
         async with self._writing:
             self._is_closed = piece.is_closed
-            self._ahead_bytes += len(piece.data)
+            self._ahead_bytes += data_bytes
             self._set_room()
             await self._stream.write(piece)
 
@@ -95,18 +130,16 @@ class _Line:
         try:
             while True:
                 piece = await self._read()
-                if piece.data and not is_last:
-                    self._kept_bytes += len(piece.data)
-                    self._set_room()
-                    self.arrived.feed_data(piece.data)
-                if piece.is_last:
+                if not is_last and (data := piece.data):
+                    self._keep(data)
+                if piece.is_last and not is_last:
                     is_last = True
-                    self.arrived.feed_eof()
+                    self._keep(b"")
                 if piece.is_closed:
                     return
                 await self._is_read_on.wait()
         finally:
-            self.arrived.feed_eof()
+            self._keep(b"")
 
     async def _read(self) -> pb.RelayPiece:
         """Return the next piece; note what it says of earlier ones.
@@ -131,12 +164,22 @@ class _Line:
         self._kept_bytes -= count
         self._set_room()
         # One that does not count may not read now either, and would hold this side up.
-        if not self._ahead_bytes_max or self._taken_bytes < AHEAD_BYTES_MAX // 4:
+        if not self._ahead_bytes_max or self._taken_bytes < self._own_bytes_max // 4:
             return
         async with self._writing:
             if not self._is_closed:
                 taken, self._taken_bytes = self._taken_bytes, 0
-                await self._stream.write(pb.RelayPiece(taken_bytes=taken))
+                self._adapt_limit(taken, asyncio.get_running_loop().time())
+                await self._stream.write(
+                    pb.RelayPiece(taken_bytes=taken, ahead_bytes_max=self._own_bytes_max)
+                )
+
+    def _adapt_limit(self, taken: int, now: float) -> None:
+        surplus = self._surplus_bytes - (now - self._told_at) * BULK_BYTES_PER_SECOND_MIN
+        self._surplus_bytes = min(max(surplus + taken, 0.0), 2 * BULK_SURPLUS_BYTES)
+        self._told_at = now
+        is_fast = self._surplus_bytes >= BULK_SURPLUS_BYTES
+        self._own_bytes_max = BULK_AHEAD_BYTES_MAX if is_fast else AHEAD_BYTES_MAX
 
     async def until_room(self) -> None:
         """Wait until more may be sent."""
@@ -200,8 +243,10 @@ async def _send(line: _Line, own: socket.socket, over: asyncio.Event, *, has_tol
     if not has_told:
         await line.write(pb.RelayPiece(ahead_bytes_max=AHEAD_BYTES_MAX))
     with contextlib.suppress(ConnectionError):
-        while data := await loop.sock_recv(own, PIECE_BYTES):
-            await line.write(pb.RelayPiece(data=data))
+        while data := await loop.sock_recv(own, BULK_PIECE_BYTES if line.is_bulk else PIECE_BYTES):
+            await line.write(pb.RelayPiece(data=data), len(data))
+            if line.is_bulk and len(data) < BULK_PIECE_BYTES // 2:
+                await asyncio.sleep(GATHER_SECONDS)
             await line.until_room()
     if not is_closed(own):
         await line.write(pb.RelayPiece(is_last=True))
@@ -220,9 +265,11 @@ async def _receive(line: _Line, own: socket.socket) -> None:
     loop, is_open = asyncio.get_running_loop(), True
     reading = asyncio.create_task(line.until_closed())
     try:
-        while data := await line.arrived.read(PIECE_BYTES):
+        while data := await line.take():
             if is_open:
                 try:
+                    if len(data) > PIECE_BYTES:
+                        enlarge_buffer(own)
                     await loop.sock_sendall(own, data)
                 except OSError:
                     is_open = False

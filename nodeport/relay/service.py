@@ -59,7 +59,7 @@ class OfferedConnection:
     async def read(self) -> object:
         """Return the next piece from the node, or something else at the end of the stream."""
         piece = await self._context.read()
-        if isinstance(piece, pb.RelayPiece) and piece.data:
+        if not self._has_answered and isinstance(piece, pb.RelayPiece) and piece.data:
             self._has_answered = True
             on_answer, self._on_answer = self._on_answer, None
             if on_answer is not None:

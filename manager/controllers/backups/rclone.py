@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
 import os
 import re
 import socket
@@ -27,13 +28,14 @@ from proto.errors import PreconditionError, ProviderError
 from proto.objects import BackupTarget
 from proto.waiting import cancel_tasks, until_first
 from worker.backups.changes import sync_volume
-from worker.backups.restic import PIECE_BYTES, ErrorLines, find_missing_program
+from worker.backups.restic import ErrorLines, find_missing_program
 from worker.children import end_tool, start_tool
 
 RECORDS, REPOSITORIES = "records", "repositories"
 COMMAND_SECONDS_MAX = 1800.0
 ERRORS_MAX = 5
 """After so many errors of the target a run is given up; restic would retry for a long time."""
+_BUFFER_BYTES = 1 << 20
 _NOT_FOUND = (3, 4)
 _OPTIONS = (
     *("--config", "", "--retries", "1", "--low-level-retries", "3"),
@@ -175,6 +177,7 @@ class Storage:
                 await self._watch_errors(process)
                 return
             assert process.stdin is not None
+            _enlarge_pipe(process.stdin)
             passing = _pass_requests(client, process.stdin, RequestFilter(access), confirm)
             await until_first(self._watch_errors(process), passing)
 
@@ -220,7 +223,14 @@ async def _end_serving(serving: asyncio.Task[None]) -> None:
         serving.result()
 
 
-async def _receive(client: socket.socket) -> bytes:
+def _enlarge_pipe(sink: asyncio.StreamWriter) -> None:
+    """Let a piece pass in one write, unless the machine's limit is lower or rclone has ended."""
+    if not sink.is_closing():
+        with contextlib.suppress(PermissionError):
+            fcntl.fcntl(sink.get_extra_info("pipe"), fcntl.F_SETPIPE_SZ, _BUFFER_BYTES)
+
+
+async def _receive(client: socket.socket, buffer: memoryview) -> memoryview:
     """Read from a socket that blocks, without blocking."""
     loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(client, is_readable.set)
@@ -228,7 +238,7 @@ async def _receive(client: socket.socket) -> bytes:
         await is_readable.wait()
     finally:
         loop.remove_reader(client)
-    return client.recv(PIECE_BYTES, socket.MSG_DONTWAIT)
+    return buffer[: client.recv_into(buffer, 0, socket.MSG_DONTWAIT)]
 
 
 async def _pass_requests(
@@ -237,8 +247,9 @@ async def _pass_requests(
     requests: RequestFilter,
     confirm: Callable[[], Awaitable[object]],
 ) -> None:
+    buffer = memoryview(bytearray(_BUFFER_BYTES))  # `sink.write` copies what it keeps.
     with contextlib.suppress(ConnectionError):
-        while data := await _receive(client):
+        while data := await _receive(client, buffer):
             for piece in requests.feed(data):
                 if piece.deletes:
                     await confirm()

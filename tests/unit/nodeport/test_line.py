@@ -1,6 +1,7 @@
 """One connection over a stream between a manager and a node."""
 
 import asyncio
+import random
 import socket
 
 import pytest
@@ -110,3 +111,34 @@ async def test_what_was_taken_is_told_to_those_who_count():
         taken = sum(piece.taken_bytes for piece in stream.sent)
         assert taken == (8 * line.PIECE_BYTES if counts else 0)
         assert stream.sent[0].ahead_bytes_max == line.AHEAD_BYTES_MAX
+
+
+@pytest.mark.parametrize("is_fast", [True, False])
+async def test_only_a_fast_transfer_gets_a_higher_limit_and_larger_pieces(monkeypatch, is_fast):
+    """The data arrives unchanged either way, also tiny pieces that were joined."""
+    monkeypatch.setattr(line, "BULK_BYTES_PER_SECOND_MIN", 0 if is_fast else 1e18)
+    loop, stream, rng = asyncio.get_running_loop(), Counting(), random.Random(1)
+    pieces = [rng.randbytes(size) for size in (1, 2, 4000, 300_000) * 32]
+    client, own = socket.socketpair()
+    own.setblocking(False)
+    client.setblocking(False)
+    with own, client:
+        for data in pieces:
+            stream.pieces.put_nowait(pb.RelayPiece(data=data))
+        stream.pieces.put_nowait(pb.RelayPiece(is_last=True))
+        carrying = asyncio.create_task(line.carry(stream, own, ahead_bytes_max=1 << 19))
+        received = bytearray()
+        while data := await loop.sock_recv(client, 1 << 20):
+            received += data
+        for size in (1, 100_000):  # The first is taken by a read that had begun before.
+            sent = stream.bytes_sent
+            client.sendall(bytes(size))
+            await stream.until(sent + size)
+        stream.pieces.put_nowait(pb.RelayPiece(is_closed=True))
+        await carrying
+    assert received == b"".join(pieces)
+    limit = max(piece.ahead_bytes_max for piece in stream.sent)
+    assert limit == (line.BULK_AHEAD_BYTES_MAX if is_fast else line.AHEAD_BYTES_MAX)
+    assert max(len(piece.data) for piece in stream.sent) == (
+        100_000 if is_fast else line.PIECE_BYTES
+    )
