@@ -596,6 +596,9 @@ class BackupBackend(CoreBackend, Protocol):
     def backup_links(self) -> BackupLinks:
         """The connections between the leader's backups and the volumes of nodes."""
 
+    async def check_restore(self, request: RestoreRequest) -> None:
+        """Raise `ConflictError` if a manager of the cluster in a backup still responds."""
+
 
 class Backend(
     BackupBackend,

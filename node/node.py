@@ -27,6 +27,7 @@ from engine.backend import (
     JoinRequest,
     LocalNodeState,
     NodeInfo,
+    RestoreRequest,
 )
 from manager.store import Watch
 from node import events as on
@@ -541,6 +542,12 @@ class SwarmNode:
     def backup_links(self) -> BackupLinks:
         """This node's part in backups to a target."""
         return self._parts.backup_links()
+
+    async def check_restore(self, request: RestoreRequest) -> None:
+        """Raise `ConflictError` if a manager of the cluster in a backup still responds."""
+        from node.restoring import refuse_living  # noqa: PLC0415 -- a worker never loads it
+
+        await refuse_living(request)
 
     @property
     def volumes(self) -> VolumeStore:

@@ -6,6 +6,7 @@ import msgspec
 from typing_extensions import override
 
 TARGET_PATH = "/backups/v1/target"
+STATUS_PATH = "/backups/v1/status"
 VOLUMES_PATH = "/backups/v1/volumes"
 JOBS_PATH = "/backups/v1/jobs"
 RECOVERY_PATH = "/backups/v1/recovery"
@@ -82,6 +83,13 @@ class WireBackupSet(_Wire, frozen=True, kw_only=True):
     backups: tuple[WireBackup, ...]
 
 
+class WireBackupStatus(_Wire, frozen=True, kw_only=True):
+    """What every user of backups may know of the target; `IsRestored` is as in its description."""
+
+    has_target: bool
+    is_restored: bool
+
+
 class WireTarget(_Wire, frozen=True, kw_only=True):
     """The target without its credentials; `URL` is "" if there is none.
 
@@ -128,7 +136,8 @@ class VolumeChoice(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     """Names a volume, and one of its backups by the beginning of its ID.
 
     For a restore, `Before` chooses the last good backup until then, in seconds since the epoch;
-    `To` names another volume to fill; and `Node` is also where that happens.
+    `To` names another volume to fill; and `Node` is also where that happens. If that
+    volume exists, `Force` is needed.
     """
 
     name: str
@@ -136,6 +145,7 @@ class VolumeChoice(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     backup_id: str = msgspec.field(default="", name="BackupID")
     before: float = 0.0
     to: str = ""
+    force: bool = False
 
 
 class RecoveryKeys(_Wire, frozen=True, kw_only=True):
@@ -148,12 +158,14 @@ class RecoverySpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     """Restores a cluster from a target. `Key` is that of its records, in hexadecimal.
 
     `KeepNodes` names former nodes that still have their volumes. With `Trial`, the original
-    cluster may still run. The other fields are as in `POST /backup/v1/restore`.
+    cluster may still run. With `Probe`, a dry run warns if it does, which can take seconds. The
+    other fields are as in `POST /backup/v1/restore`.
     """
 
     access: TargetAccess
     key: str
     dry_run: bool = False
+    probe: bool = False
     trial: bool = False
     keep_nodes: tuple[str, ...] = ()
     ignore: tuple[str, ...] = ()

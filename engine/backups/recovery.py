@@ -15,6 +15,7 @@ from engine.convert.wire import WireInit, decoded
 from engine.requests import (
     CLOCK,
     backend_of,
+    backup_backend_of,
     body_decoder,
     image_backend_of,
     json_response,
@@ -91,6 +92,16 @@ async def recover(request: web.Request) -> web.StreamResponse:
         view, labels, plan = await asyncio.to_thread(
             plan_recovery, backup.view, records, target, spec.keep_nodes, hostname, now
         )
+        restored = RestoreRequest(
+            *(view, backup.credentials, frozenset(spec.ignore)),
+            former=None if spec.trial else backup.view,
+            labels=labels,
+        )
+        if spec.dry_run and spec.probe:
+            try:
+                await backup_backend_of(request).check_restore(restored)
+            except ConflictError as error:
+                warnings.append(f"the restore would stop: {error.message}")
         steps = plan.steps if spec.trial else (_PROBE_STEP, *plan.steps)
         plans.append(replace(plan, steps=steps, warnings=(*plan.warnings, *warnings)))
         if spec.dry_run:
@@ -100,11 +111,7 @@ async def recover(request: web.Request) -> web.StreamResponse:
             advertise_addr=wire.advertise_addr,
             data_path_addr=wire.data_path_addr,
             availability=wire.availability,
-            restored=RestoreRequest(
-                *(view, backup.credentials, frozenset(spec.ignore)),
-                former=None if spec.trial else backup.view,
-                labels=labels,
-            ),
+            restored=restored,
         )
         async with reader.restored_blobs():
             await to_the_end(request, membership_backend_of(request).swarm_init(init))

@@ -16,6 +16,7 @@ from proto.backupwire import (
     JOBS_PATH,
     NODE_PATH,
     RECOVERY_PATH,
+    STATUS_PATH,
     TARGET_PATH,
     VOLUMES_PATH,
     Coverage,
@@ -26,6 +27,7 @@ from proto.backupwire import (
     TargetSpec,
     VolumeChoice,
     WireBackupSet,
+    WireBackupStatus,
     WireJob,
     WireTarget,
 )
@@ -97,6 +99,12 @@ ROUTES = (
     _configure(
         *("POST", "/verify", engine.backups.target.verify),
         Doc("Queue the verification of all backups.", response=Coverage),
+    ),
+    Route(
+        *("GET", STATUS_PATH, call_late(engine.backups.volumes.get_status)),
+        *("backup.list", listed("backup")),
+        consistency=Consistency.FRESH,
+        doc=Doc("Tell whether the cluster makes backups.", response=WireBackupStatus),
     ),
     Route(
         *("GET", VOLUMES_PATH, call_late(engine.backups.volumes.list_sets)),

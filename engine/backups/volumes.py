@@ -21,14 +21,23 @@ from engine.requests import (
 )
 from manager.backups import requests
 from manager.backups.jobs import require_target
-from manager.controllers.backups.inventory import update_all_sets
+from manager.controllers.backups.inventory import update_all_sets, update_sets
 from manager.store import Transaction
-from proto.backupwire import VolumeChoice
-from proto.errors import NotFoundError, PreconditionError
+from manager.store.backups import awaits_takeover, get_target
+from proto.backupwire import VolumeChoice, WireBackupStatus
+from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, Node
 from proto.objects.backups import BACKUP
 from worker.backups.messages import VolumeFacts
+
+
+async def get_status(request: web.Request) -> web.StreamResponse:
+    """Tell whether the cluster makes backups."""
+    view = view_of(request)
+    return json_response(
+        WireBackupStatus(has_target=get_target(view) is not None, is_restored=awaits_takeover(view))
+    )
 
 
 async def list_sets(request: web.Request) -> web.StreamResponse:
@@ -91,10 +100,30 @@ async def back_up(request: web.Request) -> web.StreamResponse:
         raise
 
 
+async def _refuse_existing(request: web.Request, choice: VolumeChoice, named: Node | None) -> None:
+    """Raise `ConflictError` if `To` names another volume that the restore would replace."""
+    links, rights = backup_backend_of(request).backup_links, rights_of(request)
+    view = links.store().view()
+    if attempt_of(request).object_id in view.table(BackupJob):
+        return  # The first attempt has queued it, and may have created the volume.
+    row, _, node = requests.plan_restore(view, rights, choice, named)
+    if choice.to == row.name:
+        return
+    for facts in (await update_sets(links.store(), links, node)).volumes:
+        if facts.name == choice.to and rights.allows("backup.restore", facts.collection):
+            restart = " and restart its tasks" if facts.users else ""
+            raise ConflictError(
+                f"volume {choice.to} exists on {node.name}, so this would replace its content"
+                f"{restart}: choose another name, or add --force"
+            )
+
+
 async def restore(request: web.Request) -> web.StreamResponse:
     """Queue a restore."""
     choice = await body_decoder(VolumeChoice)(request)
     node = _find_node(request, choice)
+    if choice.to and not choice.force:
+        await _refuse_existing(request, choice, node)
     return await _queue(
         request,
         lambda tx, job_id: requests.request_restore(tx, rights_of(request), choice, node, job_id),

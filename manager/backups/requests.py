@@ -112,28 +112,37 @@ def request_restore(
     tx: Transaction, rights: Rights, choice: VolumeChoice, node: Node | None, job_id: str
 ) -> BackupJob:
     """Queue a restore; `node` is the one that `choice` names, if it is in the cluster."""
-    require_target(tx, RESTORE)
-    row, entry = _choose_backup(tx, rights, choice, node)
+    row, entry, node = plan_restore(tx, rights, choice, node)
+    name = choice.to or row.name
+    job = BackupJob(id=job_id, kind=RESTORE, entry_id=entry.id, node_id=node.id, name=name)
+    return _queue_for(tx, rights, "backup.restore", row, job)
+
+
+def plan_restore(
+    view: View, rights: Rights, choice: VolumeChoice, node: Node | None
+) -> tuple[BackupSet, BackupEntry, Node]:
+    """Return the backup and the destination of a restore that the user may ask for."""
+    require_target(view, RESTORE)
+    row, entry = _choose_backup(view, rights, choice, node)
     name = choice.to or row.name
     check_volume_name(name)
     rights.require("backup.restore", row.collection, f"volume {row.name}")
     if choice.to:
         rights.require("volume.create", row.collection)
-    node = node or _choose_destination(tx, row)
+    node = node or _choose_destination(view, row)
     if node.id != row.node_id and not rights.may_schedule(node):
         raise denial(rights.name, SCHEDULE, "that node")
     if node.status.state is NodeState.DOWN:
         raise PreconditionError(
             f"node {node.name} is down: if it is gone for good, name another one with --node"
         )
-    own = tx.nodes.get(row.node_id)
+    own = view.nodes.get(row.node_id)
     is_reachable = own is not None and own.status.state is not NodeState.DOWN
     if name == row.name and row.is_present and is_reachable and node.id != row.node_id:
         raise ConflictError(
             f"{row.title} still exists: restore it there, or make another volume with --to"
         )
-    job = BackupJob(id=job_id, kind=RESTORE, entry_id=entry.id, node_id=node.id, name=name)
-    return _queue_for(tx, rights, "backup.restore", row, job)
+    return row, entry, node
 
 
 def _choose_backup(

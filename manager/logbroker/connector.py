@@ -131,7 +131,8 @@ class Connector:
                 return await arrival
         except TimeoutError:
             reason = obstacle or "it did not connect to this manager when requested"
-            raise UnavailableError(f"cannot reach node {node_id}: {reason}") from None
+            name = "the node" if node_id in reason else f"node {node_id}"
+            raise UnavailableError(f"cannot reach {name}: {reason}") from None
         finally:
             self._subscriber.unsubscribe(request.id)
             if arrival in known.waiting:

@@ -53,7 +53,8 @@ def restore_from_target(console: Console, flags: Flags) -> None:
         "DataPathAddr": flags.text("data-path-addr"),
         "Availability": availability(flags) or "",
     }
-    plan = console.engine.post(RECOVERY_PATH, {**spec, "DryRun": True})
+    dry_run = {"DryRun": True, "Probe": flags.is_on("dry-run")}
+    plan = console.engine.post(RECOVERY_PATH, spec | dry_run)
     console.line("The state is restored already; resuming." if plan["IsResumed"] else "Plan:")
     for number, step in enumerate(plan["Steps"], 1):
         console.line(f"  {number}. {step}")

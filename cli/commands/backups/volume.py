@@ -14,7 +14,7 @@ from cli.program import Console, Spec
 from cli.views import Listing, Row
 from gotext.durations import since_to_instant
 from gotext.units import human_size
-from proto.backupwire import VOLUMES_PATH
+from proto.backupwire import STATUS_PATH, VOLUMES_PATH
 from proto.errors import InvalidError
 from proto.text import quoted
 
@@ -63,6 +63,11 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
         for row in console.engine.get(VOLUMES_PATH, {"name": name})
         if row["Node"] == node or row["NodeID"].startswith(node)
     ]
+    if not console.engine.get(STATUS_PATH)["HasTarget"]:
+        console.warn(
+            "WARNING: nothing is backed up, since the cluster has no backup target: an "
+            "administrator sets one with swarm backup-target set"
+        )
     if name is None:
         common.show(console, flags, _SETS, [_convert_set(console, row) for row in sets])
     elif not sets or not name:
@@ -113,7 +118,7 @@ def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
         return
     before = max(_parse_moment(flags["at"], console.now), 1.0) if "at" in flags else 0.0
     body = _choose_backup(flags, name) | {"Before": before, "To": flags.text("to")}
-    _start(console, flags, "restore", body)
+    _start(console, flags, "restore", body | {"Force": flags.is_on("force")})
 
 
 def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -135,6 +140,7 @@ RESTORE = Spec(
         Flag("at", "string", "Use the last good backup until an age (2h) or a time (default: now)"),
         Flag("cancel", "", "End a restore that runs or waits"),
         DETACH,
+        Flag("force", "", "Let --to replace the content of a volume that exists", "f"),
         _ID,
         Flag("node", "string", "The volume's node, or another one if that is gone"),
         Flag("to", "string", "Fill the volume with this name, and leave the original alone"),

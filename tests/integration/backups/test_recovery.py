@@ -44,6 +44,7 @@ def test_one_command_restores_everything_and_a_trial_is_harmless(cluster, tmp_pa
     wait_for((content / "starts").exists, "the first start")
     (content / "note").write_text("kept")
     (content / "starts").unlink()
+    assert "has no backup target" in cluster.swarm("m1", "volume", "backups").stderr
     assert "volume db on w1 (pause)" in set_directory_target(cluster, tmp_path)
     cluster.swarm("m1", "backup-target", "run")
 
@@ -68,8 +69,9 @@ def test_one_command_restores_everything_and_a_trial_is_harmless(cluster, tmp_pa
         "--identity",
         str(tmp_path / "key"),
     )
-    plan = cluster.swarm("w2", *restore, "--dry-run").stdout
-    assert "when a node meets the constraints of service db" in plan
+    plan = cluster.swarm("w2", *restore, "--dry-run")
+    assert "when a node meets the constraints of service db" in plan.stdout
+    assert "would stop: a manager of this cluster is still responding (m1 at" in plan.stderr
     assert "add --trial" in cluster.swarm("w2", *restore, check=False).stderr
     assert cluster.state("w2") == "inactive"
     waiting = cluster.swarm("w2", *restore, "--trial", check=False)

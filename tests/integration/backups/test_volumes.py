@@ -211,6 +211,12 @@ def test_member_backs_up_and_restores_only_volumes_of_their_collection(site):
     assert list(find_content(cluster, "w1", "foreign").iterdir()) == []
     assert (find_content(cluster, "w1", "own-copy") / "note").read_text() == "own"
     assert cluster.api("w1", "GET", "/volumes/own-copy")["Collection"] == "/Shared/shop"
+    status, text = post("/backups/v1/volumes/restore", Name="own", To="own-copy")
+    assert (status, "own-copy exists on w1" in text) == (409, True)
+    forced = cluster.swarm("m1", "volume", "restore", "own", "--to", "own-copy", "--force")
+    assert "the former content is in volume own-copy-before-" in forced.stdout
+    shown = Bundle(folder).ask(cluster.host("m1"), "GET", "/backups/v1/status")[1]
+    assert json.loads(shown) == {"HasTarget": True, "IsRestored": False}
     listed = Bundle(folder).ask(cluster.host("m1"), "GET", "/backups/v1/volumes")[1]
     assert [row["Name"] for row in json.loads(listed)] == ["own"]
 
