@@ -17,6 +17,7 @@ nav:
   - User guide:
       - services.md
       - stacks.md
+      - variables.md
       - networking.md
       - proxy.md
       - forward-auth.md

@@ -18,6 +18,7 @@ import click
 from cli import (
     alerttables,
     backuptables,
+    gittables,
     proxytables,
     repotables,
     scanningtables,
@@ -521,6 +522,7 @@ TABLES: dict[str, dict[str, Entry]] = {
 for _more in (
     alerttables,
     backuptables,
+    gittables,
     proxytables,
     repotables,
     scanningtables,

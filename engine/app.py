@@ -17,6 +17,7 @@ from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
 from engine.freshness import Freshness, Patience
 from engine.gate.entrances import SocketPeers
 from engine.gate.policy import Policy
+from engine.git import table as git
 from engine.history import table as history
 from engine.journal import JOURNAL, Journal, keep_journal
 from engine.lists import WRITTEN, WrittenServices
@@ -118,6 +119,7 @@ _TABLES = (
     networks.ROUTES,
     files.ROUTES,
     stacks.ROUTES,
+    git.ROUTES,
     build.ROUTES,
     others.ROUTES,
     audit.ROUTES,

@@ -83,6 +83,8 @@ async def deployment_of(stack: str, wire: WireDeployment) -> Deployment:
         services=await converted("service", wire.services, _wanted_service),
         compose_files=wire.compose_files,
         prunes=wire.prune,
+        variables=tuple(sorted(set(wire.variables))[:STACK_OBJECTS_MAX]),
+        secret_variables=wire.secret_variables,
     )
     refuse(stack, problems)
     return deployment

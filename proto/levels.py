@@ -102,6 +102,9 @@ HISTORY_LEVEL = 11
 BACKUPS_LEVEL = 12
 """From this level on a cluster can have a backup target, and a node backs up its volumes."""
 
+GIT_LEVEL = 13
+"""From this level on stacks have variables and follow git, and services poll their tags."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -186,6 +189,14 @@ LEVELS: Mapping[int, FeatureLevel] = {
     12: FeatureLevel(
         additions=(
             *("BackupTarget", "BackupKeys", "BackupSet", "BackupEntry", "VolumeUser", "BackupJob"),
+        ),
+        worker_level_min=1,
+    ),
+    13: FeatureLevel(
+        additions=(
+            # Stack variables, stacks from git, and polled tags.
+            *("StackVariables", "StackRevision.variables", "StackSource", "SourceSpec"),
+            *("GitCredentials", "GitDeployment", "PolledTag"),
         ),
         worker_level_min=1,
     ),

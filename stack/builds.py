@@ -134,6 +134,13 @@ def _secret(manifest: Manifest, use: Mapping[str, str], settings: LoadSettings) 
     if definition is None:
         raise InvalidError(undefined("secrets", use["source"]))
     if "environment" in definition:
+        if settings.variables.is_secret(name := definition["environment"]):
+            if name not in settings.secret_values:
+                raise InvalidError(
+                    f"the build secret {use['source']} needs the secret variable {name}, which "
+                    "only deployments from git can read: set it in the shell"
+                )
+            return {"value": settings.secret_values[name]}
         return {"value": settings.variables[definition["environment"]]}
     if "file" not in definition:
         raise InvalidError(f"the build secret {use['source']} needs a file or a variable")

@@ -12,6 +12,7 @@ from proto.errors import InvalidError
 from proto.stacks import DEPLOYMENT_BYTES_MAX
 from proto.text import system_reason
 from stack.conversion import NODE_NETWORKS, Body, Conversion, Wanted
+from stack.variables import Variables
 
 SECTIONS = ("secrets", "configs")
 
@@ -80,12 +81,28 @@ def objects_of(
     }
     for section in SECTIONS:
         files = conversion.files(section)
-        contents = contents_of(section, files, variables, read, DEPLOYMENT_BYTES_MAX)
+        fed = _find_secret_variables(files, variables)
+        own = {key: file for key, file in files.items() if file[0].name not in fed}
+        if fed:
+            body["SecretVariables"] = fed
+        contents = contents_of(section, own, variables, read, DEPLOYMENT_BYTES_MAX)
         body[section.title()] = [
             spec | {"Data": base64.b64encode(contents.get(spec["Name"], b"")).decode()}
             for spec in _distinct(wanted.body for wanted, _ in files.values() if wanted.body)
         ]
     return body, specs
+
+
+def _find_secret_variables(
+    files: Mapping[str, tuple[Wanted, dict[str, Any]]], variables: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the secret variables by the names of the secrets that the leader fills with them."""
+    return {
+        wanted.name: item["environment"]
+        for wanted, item in files.values()
+        if wanted.body and "environment" in item
+        if isinstance(variables, Variables) and variables.is_secret(item["environment"])
+    }
 
 
 def _distinct(specs: Iterable[Body]) -> list[Body]:

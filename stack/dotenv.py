@@ -32,19 +32,22 @@ _LINE = re.compile(r"[^\n]*")
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
-def read_dotenv(text: str, environment: Mapping[str, str], path: str) -> dict[str, str]:
+def read_dotenv(
+    text: str, environment: Mapping[str, str], path: str, stored: Mapping[str, str] = {}
+) -> dict[str, str]:
     """Return the variables of a file.
 
     Args:
         text: the content of the file.
         environment: what values may refer to, beside the variables above them; it overrides these.
         path: the name of the file, for messages. They never contain a value, as it may be secret.
+        stored: what values may refer to as well; the file overrides these.
 
     Raises:
         InvalidError: a line is malformed.
     """
     found: dict[str, str] = {}
-    known = Variables(environment, found)
+    known = Variables(environment, found, stored)
     text = text.removeprefix("\ufeff").replace("\r\n", "\n")
     at = _end(_SKIPPED.match(text))
     while at < len(text):
@@ -70,9 +73,11 @@ class OptionalDotenv(Mapping[str, str]):
         environment: Mapping[str, str],
         path: str,
         warn: Callable[[str], None],
+        stored: Mapping[str, str] = {},
     ) -> None:
         """Create it; `read` returns the text, with surrogates for invalid bytes."""
         self._read = read
+        self._stored = stored
         self._environment = environment
         self._path = path
         self._warn = warn
@@ -90,7 +95,7 @@ class OptionalDotenv(Mapping[str, str]):
             self._warn(f"{self._path} is skipped: {system_reason(error)}")
             return {}
         found: dict[str, str] = {}
-        known = Variables(self._environment, found)
+        known = Variables(self._environment, found, self._stored)
         skipped, line, counted = [], 1, 0
         at = _end(_SKIPPED.match(text))
         while at < len(text):

@@ -27,7 +27,7 @@ from stack.overrides import Effect, Override, Overrides, losses, service_losses,
 from stack.reading import Reader, Spot, anything, fields, text, unknown_key
 from stack.report import LimitError, LoadError, Report
 from stack.servicefiles import labels_in, variables_in
-from stack.variables import ExpressionError, Variables, expand_all
+from stack.variables import ExpressionError, SecretVariableError, Variables, expand_all
 
 Manifest = dict[str, Any]
 
@@ -69,6 +69,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         note_compose_file: is told the name and the text of each compose file that is read.
         warn: is told each warning.
         builds_all: whether services with `build` are built even if they have an image.
+        secret_values: those of the secret variables, for build secrets; only the leader has them.
     """
 
     directory: str
@@ -81,6 +82,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     note_compose_file: Callable[[str, str], None] = lambda _name, _text: None
     warn: Callable[[str], None] = lambda _message: None
     builds_all: bool = False
+    secret_values: Mapping[str, str] = {}
 
 
 class _Services(NamedTuple):
@@ -487,7 +489,7 @@ class _Loader:
             item["external"] = True
             item.setdefault("name", name)
         elif section in {"secrets", "configs"}:
-            self._settle_file(item, spot)
+            self._settle_file(section, item, spot)
 
     def _check_external(self, section: str, item: dict[str, Any], spot: Spot) -> None:
         for key in ("driver", "driver_opts", "labels"):
@@ -497,12 +499,16 @@ class _Loader:
         if unused:
             spot.warn(f"is external, so these keys are ignored: {', '.join(unused)}")
 
-    def _settle_file(self, item: dict[str, Any], spot: Spot) -> None:
+    def _settle_file(self, section: str, item: dict[str, Any], spot: Spot) -> None:
         sources = [key for key in ("file", "content", "environment", "driver") if key in item]
         if len(sources) > 1:
             raise spot.wrong(f"has {' and '.join(sources)}, which are mutually exclusive")
-        if "environment" in item and self._settings.variables.get(item["environment"]) is None:
-            raise spot.wrong(f"uses the variable {quoted(item['environment'])}, which is not set")
+        name, variables = item.get("environment"), self._settings.variables
+        if name is not None and variables.is_secret(name):
+            if section != "secrets":
+                raise spot.wrong(f"cannot be read: {SecretVariableError(name).message}")
+        elif name is not None and variables.get(name) is None:
+            raise spot.wrong(f"uses the variable {quoted(name)}, which is not set")
         if not sources or sources == ["file"]:
             path = item.get("file", "")
             if path.startswith("~/"):

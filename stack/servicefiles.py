@@ -10,7 +10,7 @@ from stack.dotenv import read_dotenv
 from stack.envfile import env_lines
 from stack.reading import Spot
 from stack.report import LimitError
-from stack.variables import Variables
+from stack.variables import SecretVariableError, Variables
 
 NAMES_SHOWN_MAX = 5
 # What Docker Compose would remove from a value or replace in it.
@@ -39,7 +39,7 @@ def variables_in(
     spot.add_values(text.count("\n"))
     try:
         lines = env_lines(text.removeprefix("\ufeff"), variables, path)
-    except LimitError:
+    except (LimitError, SecretVariableError):
         raise
     except InvalidError:
         return read_dotenv(text, variables, path)

@@ -49,6 +49,17 @@ class ExpansionLimitError(ExpressionError, LimitError):
     """Variables add too much text."""
 
 
+class SecretVariableError(ExpressionError):
+    """A secret variable of the stack was looked up; only the leader has its value."""
+
+    def __init__(self, name: str) -> None:
+        """Name the variable, and say how it can be used."""
+        super().__init__(
+            f"the variable {name} is secret, so it can only feed a secret: define one with "
+            f"`environment: {name}`, and read it from /run/secrets"
+        )
+
+
 class Variables(Mapping[str, str]):
     """The variables that compose files may use; those of the environment override those of files.
 
@@ -57,6 +68,7 @@ class Variables(Mapping[str, str]):
     Attributes:
         used: the names of those that were taken from files.
         unset: the names of those that expressions use without a default, and that are not set.
+        found: the names that were looked up and have a value; `missing` has the others.
     """
 
     def __init__(self, environment: Mapping[str, str], *files: Mapping[str, str]) -> None:
@@ -66,11 +78,14 @@ class Variables(Mapping[str, str]):
         self._added = [0]
         self.used: set[str] = set()
         self.unset: set[str] = set()
+        self.found: set[str] = set()
+        self.missing: set[str] = set()
 
     def with_file(self, file: Mapping[str, str]) -> Variables:
         """Return these variables with those of another file; their uses are counted together."""
         found = Variables(self._environment, *self._files, file)
         found._added, found.used, found.unset = self._added, self.used, self.unset
+        found.found, found.missing = self.found, self.missing
         return found
 
     @override
@@ -79,10 +94,25 @@ class Variables(Mapping[str, str]):
         if value is None:
             value = next(file[name] for file in (*self._files, {name: None}) if name in file)
             if value is None:
+                self.missing.add(name)
                 raise KeyError(name)
             self.used.add(name)
+        self.found.add(name)
         self.add(len(value))
         return value
+
+    def find_file(self, name: str) -> Mapping[str, str] | None:
+        """Return the first of the files that has a name."""
+        return next((file for file in self._files if name in file), None)
+
+    def is_secret(self, name: str) -> bool:
+        """Tell whether a name stands for a secret variable of the stack, which counts as a use."""
+        try:
+            self.get(name)
+        except SecretVariableError:
+            self.found.add(name)
+            return True
+        return False
 
     @override
     def __iter__(self) -> Iterator[str]:

@@ -82,7 +82,7 @@ def _deploy(
     console: Console, flags: Flags, stack: str, inputs: Inputs
 ) -> tuple[str, Mapping[str, str]]:
     """Deploy once; return the stack's name, and its services as `await_stack` takes them."""
-    loaded = load_stack(console, flags, inputs)
+    loaded = load_stack(console, flags, inputs, stack)
     if not stack and "name" not in loaded.manifest:
         raise CommandError("the stack has no name: give it as an argument, or set name in the file")
     stack = stack or checked_name(loaded.manifest["name"])

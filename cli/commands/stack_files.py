@@ -6,26 +6,29 @@ import codecs
 import math
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.commands.stack_inputs import Inputs
 from cli.commands.stack_objects import checked_name
-from cli.contentfile import given_text, read_content, read_text
+from cli.commands.stack_variables import ClusterVariables
+from cli.contentfile import STDIN, given_text, read_content, read_text
 from cli.errors import CommandError
 from cli.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
 from proto.hostaccess import ALLOWABLE
+from proto.stacks import check_stack_name
 from stack.conversion import Conversion, Wanted
 from stack.deployment import contents_of
+from stack.document import read_document
 from stack.dotenv import OptionalDotenv, read_dotenv
 from stack.loading import DOT_ENV, LoadSettings, Manifest, load
 from stack.names import undefined_names
-from stack.report import LoadError
-from stack.variables import Variables
+from stack.report import LoadError, Report
+from stack.variables import Variables, expand
 from stack.warnings import warnings_of
 
 if TYPE_CHECKING:
@@ -45,19 +48,39 @@ class LoadedStack(NamedTuple):
     variables: Variables
     texts: Mapping[str, str]
     settings: LoadSettings | None = None
+    stored: ClusterVariables | None = None
 
 
-def _variables(console: Console, flags: Flags, directory: str, inputs: Inputs) -> Variables:
-    """Return the environment with the file of --env-file, or with `.env` if there is one."""
+def _variables(
+    console: Console, flags: Flags, directory: str, inputs: Inputs, stored: Mapping[str, str]
+) -> Variables:
+    """Return the environment, then the file of --env-file or `.env`, then the stack's own."""
     wanted = flags.text("env-file")
     if wanted == "none":
-        return Variables(os.environ)
+        return Variables(os.environ, stored)
     inputs.add_file(wanted or str(Path(directory) / DOT_ENV))
     if wanted:
-        return Variables(os.environ, read_dotenv(given_text(wanted), os.environ, wanted))
+        return Variables(
+            os.environ, read_dotenv(given_text(wanted), os.environ, wanted, stored), stored
+        )
     path = str(Path(directory) / DOT_ENV)
     read = partial(read_text, path, "surrogateescape")
-    return Variables(os.environ, OptionalDotenv(read, os.environ, path, cache(_warner(console))))
+    dotenv = OptionalDotenv(read, os.environ, path, cache(_warner(console)), stored)
+    return Variables(os.environ, dotenv, stored)
+
+
+def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -> str:
+    """Return the key `name` of some files; "" if it is missing or invalid, which a load reports."""
+    try:
+        documents = [read_document(text, path, Report()).value for path, text in files]
+        names = [
+            found["name"] for found in documents if isinstance(found, dict) and "name" in found
+        ]
+        name = expand(str(names[-1]), variables) if names else ""
+        check_stack_name(name)
+    except InvalidError:
+        return ""
+    return name
 
 
 def _warner(console: Console) -> Callable[[str], None]:
@@ -94,8 +117,12 @@ def working_directory() -> str:
         raise CommandError("the current directory was removed") from None
 
 
-def load_stack(console: Console, flags: Flags, inputs: Inputs | None = None) -> LoadedStack:
+def load_stack(
+    console: Console, flags: Flags, inputs: Inputs | None = None, stack: str | None = None
+) -> LoadedStack:
     """Read the files of a stack, and print the warnings about them; `inputs` is told of each file.
+
+    With `stack`, the cluster's variables of it count too; "" stands for the name in the files.
 
     Raises:
         SwarmError: the message has all errors.
@@ -111,7 +138,15 @@ def load_stack(console: Console, flags: Flags, inputs: Inputs | None = None) -> 
         noted.add_file(path)
     first = Path(paths[0])
     directory = str((first if first.is_absolute() else Path(working_directory(), first)).parent)
-    variables = _variables(console, flags, directory, noted)
+    files = [(path, given_text(path)) for path in paths]
+
+    def find_name() -> str:
+        if stack != "" or flags.text("env-file") == STDIN:
+            return stack or ""
+        return _find_name(files, _variables(console, flags, directory, noted, {}))
+
+    stored = ClusterVariables(console, find_name)
+    variables = _variables(console, flags, directory, noted, stored)
     texts: dict[str, str] = {}
     settings = LoadSettings(
         directory=directory,
@@ -126,7 +161,7 @@ def load_stack(console: Console, flags: Flags, inputs: Inputs | None = None) -> 
         builds_all=flags.is_on("build") or flags.is_on("watch"),
     )
     try:
-        manifest = load([(path, given_text(path)) for path in paths], settings)
+        manifest = load(files, settings)
     except LoadError as error:
         names = (
             f"service {name}: {reason}"
@@ -135,13 +170,22 @@ def load_stack(console: Console, flags: Flags, inputs: Inputs | None = None) -> 
         )
         raise CommandError("\n".join([error.message, *names])) from None
     if variables.used:
-        source = flags.text("env-file") or DOT_ENV
-        console.warn(f"Variables from {source}: {', '.join(sorted(variables.used))}\n")
+        _report_variables(console, variables, stored, flags.text("env-file") or DOT_ENV)
     for section in ("secrets", "configs"):
         for item in manifest.get(section, {}).values():
             if "file" in item:
                 noted.add_file(item["file"])
-    return LoadedStack(manifest, variables, texts, settings)
+    return LoadedStack(manifest, variables, texts, settings, stored)
+
+
+def _report_variables(
+    console: Console, variables: Variables, stored: ClusterVariables, file: str
+) -> None:
+    """Say which variables have not come from the shell."""
+    own = {name for name in variables.used if variables.find_file(name) is stored}
+    for source, names in ((file, variables.used - own), ("the stack", own)):
+        if names:
+            console.warn(f"Variables from {source}: {', '.join(sorted(names))}\n")
 
 
 def with_builds(stack: str, loaded: LoadedStack) -> tuple[LoadedStack, Mapping[str, ServiceBuild]]:

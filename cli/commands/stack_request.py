@@ -18,6 +18,7 @@ from proto.storenames import store_name
 from stack.conversion import Body, Conversion
 from stack.deployment import SECTIONS as SECTIONS  # noqa: PLC0414 -- exported
 from stack.deployment import check_size, objects_of
+from stack.stored import describe_lacking
 
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
 KEPT_VERSION_WARNING = """\
@@ -60,6 +61,15 @@ def deployment_request(
     except InvalidError as error:
         raise CommandError(error.message) from None
     body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune")}
+    variables = loaded.variables
+    if (
+        (variables.found or variables.missing)
+        and loaded.stored is not None
+        and loaded.stored.answer
+    ):
+        body["Variables"] = sorted(variables.found)
+        for line in describe_lacking(variables, loaded.stored.answer["LastUsed"]):
+            console.warn(f"warning: {line}")
     body["Services"], unresolved = _services(console, flags, stack, specs, build())
     try:
         check_size(stack, body)

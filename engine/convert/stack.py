@@ -28,7 +28,11 @@ class WireService(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
 
 
 class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
-    """A whole stack. Each spec needs the label com.docker.stack.namespace with the stack's name."""
+    """A whole stack. Each spec needs the label com.docker.stack.namespace with the stack's name.
+
+    `Variables` names those for which the files had values. `SecretVariables` maps the names of
+    secrets to the stack's secret variables, whose values become their data.
+    """
 
     networks: list[Spec] = []
     external_networks: list[str] = []
@@ -37,6 +41,8 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     services: list[WireService] = []
     compose_files: dict[str, str] = {}
     prune: bool = False
+    variables: list[str] = []
+    secret_variables: dict[str, str] = {}
 
     @override
     def __repr__(self) -> str:

@@ -208,7 +208,9 @@ def check_new_content(view: View, file_id: str) -> None:
     rights = rights_in(view)
     for service in () if rights.is_admin else view.services:
         for spec in _coming_specs(service):
-            if file_id in contents_of(spec) and (action := _lacking(view, rights, spec.task)):
+            if file_id in contents_of(spec) and (
+                action := find_lacking_action(view, rights, spec.task)
+            ):
                 who = f"service {quoted(spec.name)}" if view.shows(service) else "another service"
                 raise denial(
                     rights.name,
@@ -226,7 +228,7 @@ def _coming_specs(service: Service) -> Iterator[ServiceSpec]:
         yield service.previous_spec
 
 
-def _lacking(view: View, rights: Rights, task: TaskSpec) -> str:
+def find_lacking_action(view: View, rights: Rights, task: TaskSpec) -> str:
     """Return an action that a template's containers have and the caller lacks; "" if none."""
     ownership = ownership_of(task)
     reaches_host = CLUSTER_OBJECTS.violations(replace(task, log_driver=None))

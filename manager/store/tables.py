@@ -54,6 +54,7 @@ from proto.objects import (
     ExpiredName,
     File,
     FileVersion,
+    GitDeployment,
     Grant,
     Group,
     IdentityProvider,
@@ -66,6 +67,7 @@ from proto.objects import (
     Node,
     NodeRole,
     Object,
+    PolledTag,
     PrivateCA,
     ProxySettings,
     ProxyTargets,
@@ -79,6 +81,8 @@ from proto.objects import (
     ServiceSpec,
     ServiceSpecVersion,
     StackRevision,
+    StackSource,
+    StackVariables,
     StorageSettings,
     Task,
     TrustPolicy,
@@ -500,6 +504,14 @@ BACKUP_SETS = TableSpec(
 BACKUP_JOBS = TableSpec(
     54, "backup_jobs", "backup job", BackupJob, (Index("set_id", lambda job: (job.set_id,)),)
 )
+STACK_VARIABLES = TableSpec(60, "stack_variables", "stack variables", StackVariables)
+STACK_SOURCES = TableSpec(
+    61, "stack_sources", "stack source", StackSource, (Index("parent", lambda row: (row.parent,)),)
+)
+GIT_DEPLOYMENTS = TableSpec(
+    62, "git_deployments", "deployment", GitDeployment, (Index("stack", lambda row: (row.stack,)),)
+)
+POLLED_TAGS = TableSpec(63, "polled_tags", "polled tag", PolledTag)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -515,6 +527,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(ALERTS, ALERT_CHANNELS, ALERT_SILENCES, ALERT_SETTINGS, BACKUP_STATUSES),
     EXPIRED_NAMES,
     *(BACKUP_TARGETS, BACKUP_KEYS, BACKUP_SETS, BACKUP_JOBS),
+    *(STACK_VARIABLES, STACK_SOURCES, GIT_DEPLOYMENTS, POLLED_TAGS),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

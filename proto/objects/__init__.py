@@ -73,6 +73,15 @@ from proto.objects.files import (
     file_version_id,
     with_contents,
 )
+from proto.objects.git import (
+    GitCredentials,
+    GitDeployment,
+    PolledTag,
+    SourceSpec,
+    StackSource,
+    StackVariables,
+    variables_id,
+)
 from proto.objects.images import ClusterImage, ExpiredName, ImageBlob, ImageTag
 from proto.objects.network import (
     ATTACHMENTS_BYTES_MAX,
@@ -243,6 +252,8 @@ __all__ = [
     "FileTarget",
     "FileVersion",
     "GenericResource",
+    "GitCredentials",
+    "GitDeployment",
     "GlobalJobMode",
     "GlobalMode",
     "Grant",
@@ -282,6 +293,7 @@ __all__ = [
     "Ownership",
     "Placement",
     "Platform",
+    "PolledTag",
     "PortBinding",
     "PortConfig",
     "PortMode",
@@ -316,7 +328,10 @@ __all__ = [
     "ServiceMode",
     "ServiceSpec",
     "ServiceSpecVersion",
+    "SourceSpec",
     "StackRevision",
+    "StackSource",
+    "StackVariables",
     "StandaloneSpec",
     "StorageSettings",
     "Stored",
@@ -345,6 +360,7 @@ __all__ = [
     "ownership_of",
     "root_certificates_pem",
     "spec_version_id",
+    "variables_id",
     "with_contents",
     "with_ownership",
 ]

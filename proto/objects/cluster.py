@@ -29,6 +29,7 @@ from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCerti
 from proto.objects.clients import ClientCertificate
 from proto.objects.disk import DiskStatus
 from proto.objects.files import Config, FileVersion, Secret
+from proto.objects.git import GitDeployment, PolledTag, StackSource, StackVariables
 from proto.objects.images import ClusterImage, ExpiredName, ImageTag
 from proto.objects.network import (
     DATA_PATH_PORT,
@@ -657,6 +658,10 @@ Object = (
     | FileVersion
     | ClientCertificate
     | StackRevision
+    | StackVariables
+    | StackSource
+    | GitDeployment
+    | PolledTag
     | ClusterImage
     | ImageTag
     | ExpiredName

@@ -21,6 +21,7 @@ class StackRevision(Stored, frozen=True):
             contents of secrets or configs.
         has_failed: whether the update of a service to it was rolled back, or paused by failures.
         images: the digests of its images in the cluster's store, which are therefore kept.
+        variables: the names of the variables for which its files had values.
     """
 
     id: str
@@ -38,3 +39,4 @@ class StackRevision(Stored, frozen=True):
     data: bytes = b""
     has_failed: bool = False
     images: tuple[str, ...] = ()
+    variables: tuple[str, ...] = ()

@@ -16,7 +16,7 @@ PAGES = (
     *("stacks", "networking", "secrets", "volumes", "images", "placement"),
     *("build", "containers", "cli", "monitoring", "audit", "troubleshooting", "cluster-images"),
     *("other-nodes", "access", "sign-in", "web", "signing", "registry", "proxy", "ci"),
-    *("traefik", "alerts", "disk-space", "history", "backups"),
+    *("traefik", "alerts", "disk-space", "history", "backups", "variables"),
 )
 
 

@@ -37,6 +37,8 @@ from proto.objects import (
     Node,
     NodeSpec,
     Quota,
+    StackSource,
+    StackVariables,
     TrustPolicy,
 )
 from proto.subjects import COLLECTIONS_MAX, check_description
@@ -127,6 +129,10 @@ def _contents(view: View, path: str) -> list[str]:
     counts["image policies"] = sum(row.collection == path for row in view.table(TrustPolicy))
     counts["domains"] = sum(row.collection == path for row in view.table(DomainAssignment))
     counts["alert channels"] = sum(row.collection == path for row in view.table(AlertChannel))
+    counts["stacks with variables"] = sum(
+        row.collection == path for row in view.table(StackVariables)
+    )
+    counts["followed stacks"] = sum(row.collection == path for row in view.table(StackSource))
     counts["volumes with backups"] = sum(
         row.collection == path and bool(row.entries) for row in view.table(BackupSet)
     )

@@ -27,6 +27,7 @@ from manager.control.stacks.revisions import (
 )
 from manager.control.stacks.specs import SpecChecks
 from manager.control.stacks.state import StackState, decode_state, state_of
+from manager.control.stacks.variables import fill_secrets
 from manager.store import Store, Transaction, View
 from manager.store.revisions import has_objects, revisions_of
 from proto.errors import NotImplementedYetError, PreconditionError
@@ -148,7 +149,7 @@ class StackControl:
                 await self._networks.wait_for_removals(network)
         return await self._run(
             deployment.stack,
-            lambda _: deployment,
+            lambda head: fill_secrets(head, deployment),
             checks,
             origin,
             action="stack.deploy",

@@ -41,6 +41,8 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
         restores: the number of the revision that this is made from; 0 if it is no rollback. Its
             specs were accepted once, so they are not validated again, and jobs do not run again.
         warnings: what is to be said to the user in any case.
+        variables: the names of the variables for which the compose files had values.
+        secret_variables: the stack's secret variables, by the names of the secrets that get them.
     """
 
     stack: str
@@ -53,6 +55,8 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     prunes: bool = False
     restores: int = 0
     warnings: tuple[str, ...] = ()
+    variables: tuple[str, ...] = ()
+    secret_variables: Mapping[str, str] = {}
 
 
 def check_deployment(deployment: Deployment) -> None:

@@ -27,6 +27,7 @@ from manager.store import Transaction, View
 from manager.store.revisions import revisions_of
 from proto.errors import PreconditionError
 from proto.ids import ConfigID, SecretID
+from proto.levels import GIT_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
@@ -48,10 +49,11 @@ replace = msgspec.structs.replace
 
 
 class Origin(NamedTuple):
-    """Who has asked for a deployment, and the ID that all attempts at the request have."""
+    """Who asks for a deployment, the ID of all attempts at the request, and what it deploys."""
 
     user: str = ""
     request_id: str = ""
+    description: str = "deployment"
 
 
 def record_found(tx: Transaction, stack: str, found: StackState, before: View) -> None:
@@ -124,13 +126,16 @@ def record(
         for revision in revisions_of(tx, stack):
             tx.delete(StackRevision, revision.id)
         return 0
+    variables = deployment.variables if tx.feature_level >= GIT_LEVEL else ()
     is_same = newest is not None and not any(changes_between(before, after))
     if newest and is_same and decode_state(newest.data).compose_files == state.compose_files:
         if tx.change_count:  # A job runs again, and must not once more if the request is retried.
-            tx.update(replace(newest, request_id=origin.request_id))
+            newest = replace(newest, request_id=origin.request_id)
+        tx.update(replace(newest, variables=variables))
         return newest.number
-    description = f"rollback to {deployment.restores}" if deployment.restores else "deployment"
-    return _add(tx, stack, state, before, description, origin=origin)
+    description = f"rollback to {deployment.restores}" if deployment.restores else ""
+    description = description or origin.description
+    return _add(tx, stack, state, before, description, origin=origin, variables=variables)
 
 
 def _add(
@@ -141,6 +146,7 @@ def _add(
     description: str,
     *,
     origin: Origin,
+    variables: tuple[str, ...] = (),
 ) -> int:
     revisions = revisions_of(tx, stack)
     number = revisions[0].number + 1 if revisions else 1
@@ -157,6 +163,7 @@ def _add(
             file_versions=state.file_versions(),
             data=encode_state(state),
             images=state.images(),
+            variables=variables,
         )
     )
     return number
@@ -255,6 +262,7 @@ def restoring(
         prunes=True,
         restores=revision.number,
         warnings=tuple(warnings),
+        variables=revision.variables,
     )
 
 

@@ -1,0 +1,1 @@
+"""The commands for stack variables, and for stacks that follow git."""

@@ -1,0 +1,29 @@
+"""The entries of the commands for stack variables and git in the table of `cli.main`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cli.program import Entry, declare_command
+from proto.late import LateName
+
+if TYPE_CHECKING:
+    import cli.commands.git.env
+else:
+    cli = LateName("cli")
+
+_LIST = declare_command(cli.commands.git.env.LIST, "List the variables of a stack")
+_REMOVE = declare_command(cli.commands.git.env.REMOVE, "Remove variables of a stack")
+
+TABLES: dict[str, dict[str, Entry]] = {
+    "stack": {
+        "env": Entry("", "stack env", "Manage the variables that are kept with a stack"),
+    },
+    "stack env": {
+        "ls": _LIST,
+        "list": _LIST._replace(hidden=True),
+        "rm": _REMOVE,
+        "remove": _REMOVE._replace(hidden=True),
+        "set": declare_command(cli.commands.git.env.SET, "Set variables of a stack"),
+    },
+}

@@ -1,0 +1,1 @@
+"""The API for stack variables, and for stacks that follow git."""

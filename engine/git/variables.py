@@ -1,0 +1,58 @@
+"""The handlers for the variables of a stack."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from engine.gate.state import transact
+from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
+from manager.control.stacks.variables import change_variables, read_variables
+from proto.errors import NotImplementedYetError
+from proto.gitwire import VariablesChange, WireVariable, WireVariables
+from proto.levels import GIT_LEVEL
+from proto.stacks import check_stack_name
+
+
+def get_stack_name(request: web.Request) -> str:
+    """Return the stack of a request.
+
+    Raises:
+        InvalidError: its name is invalid.
+        NotImplementedYetError: the cluster cannot store variables and sources yet.
+    """
+    check_stack_name(request.match_info["name"])
+    if (level := backend_of(request).control().feature_level) < GIT_LEVEL:
+        raise NotImplementedYetError(
+            f"stack variables and stacks from git require feature level {GIT_LEVEL}, but the "
+            f"cluster has level {level}: finish the upgrade first; swarm doctor lists the nodes "
+            "that still need it"
+        )
+    return request.match_info["name"]
+
+
+async def list_variables(request: web.Request) -> web.StreamResponse:
+    """List the variables, without the values of the secret ones."""
+    view, for_previews = backend_of(request).control().view(), flag(request, "previews")
+    known = read_variables(view, get_stack_name(request), for_previews=for_previews)
+    variables = [WireVariable(name=name, value=value) for name, value in known.values.items()]
+    variables += (WireVariable(name=name, secret=True) for name in known.secrets)
+    return json_response(
+        WireVariables(
+            collection=known.collection,
+            variables=sorted(variables, key=lambda variable: variable.name),
+            last_used=list(known.last_used),
+        )
+    )
+
+
+async def change(request: web.Request) -> web.StreamResponse:
+    """Set and remove variables."""
+    stack, asked = get_stack_name(request), await body_decoder(VariablesChange)(request)
+    for_previews, is_repeat = flag(request, "previews"), attempt_of(request).is_repeat
+    await transact(
+        request,
+        lambda tx: change_variables(
+            tx, stack, asked, for_previews=for_previews, is_repeat=is_repeat
+        ),
+    )
+    return await list_variables(request)

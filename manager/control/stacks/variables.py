@@ -1,0 +1,193 @@
+"""The variables that are kept with a stack. Pure apart from the transaction.
+
+They are found by the collection and the name, so a stack of the same name elsewhere gets none.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from manager.access.caller import caller_of, rights_in
+from manager.access.places import checked_collection, stack_collections
+from manager.control.admission import (
+    check_deployment_place,
+    knows_stack,
+    note_use,
+    require_on_stack,
+)
+from manager.control.stacks.holders import require_service_rights, require_source_rights
+from manager.control.stacks.request import Deployment, refuse
+from manager.store import Transaction, View
+from manager.store.revisions import revisions_of
+from manager.store.sources import get_source, list_previews
+from proto.collections import ROOT, parse_collection
+from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
+from proto.gitwire import VariablesChange
+from proto.objects import StackVariables, variables_id
+from proto.text import printable
+
+VARIABLES_MAX = 500
+VARIABLES_BYTES_MAX = 512 * 1024
+"""The size of the names and values of one stack."""
+STACKS_MAX = 5_000
+"""How many stacks may have variables."""
+STACKS_COLLECTION = "/Stacks"
+"""An administrator's new stack from git gets a collection below this one."""
+
+_NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]{0,254}")
+replace = msgspec.structs.replace
+
+
+class KnownVariables(NamedTuple):
+    """What a caller may know of a stack's variables.
+
+    Attributes:
+        secrets: the names of the secret ones.
+        last_used: the names for which the last deployment had values, from any source.
+    """
+
+    collection: str = ""
+    values: Mapping[str, str] = {}
+    secrets: tuple[str, ...] = ()
+    last_used: tuple[str, ...] = ()
+
+
+def get_variables(
+    view: View, collection: str, stack: str, *, for_previews: bool = False
+) -> StackVariables:
+    """Return the stored variables, or a row without any."""
+    row_id = variables_id(collection, stack, for_previews=for_previews)
+    return view.table(StackVariables).get(row_id) or StackVariables(row_id, collection=collection)
+
+
+def find_collection(view: View, stack: str) -> str:
+    """Return the collection whose variables the caller's deployment gets; "" if it has none."""
+    caller, rows = caller_of(view), view.table(StackVariables)
+    if caller is not None and caller.requested:
+        return parse_collection(caller.requested)
+    places = stack_collections(view, stack) or (rights_in(view).default_collection,)
+    if places == (ROOT,):  # The stack may have followed git before.
+        places = (ROOT, f"{STACKS_COLLECTION}/{stack}")
+    return next((path for path in places if variables_id(path, stack) in rows), places[0])
+
+
+def read_variables(view: View, stack: str, *, for_previews: bool = False) -> KnownVariables:
+    """Return the variables of a stack; none if the caller may not see it."""
+    collection = find_collection(view, stack) if knows_stack(view, stack) else ""
+    if not collection or not rights_in(view).knows("stack", collection):
+        return KnownVariables()
+    row = get_variables(view, collection, stack, for_previews=for_previews)
+    revisions = () if for_previews else revisions_of(view, stack)
+    last_used = revisions[0].variables if revisions else ()
+    return KnownVariables(collection, row.values, tuple(sorted(row.secrets)), last_used)
+
+
+def change_variables(
+    tx: Transaction,
+    stack: str,
+    change: VariablesChange,
+    *,
+    for_previews: bool = False,
+    is_repeat: bool = False,
+) -> None:
+    """Set and remove variables. They decide what runs, so that takes all of the stack's rights.
+
+    Raises:
+        SwarmError: a permission is missing, a name is invalid or unknown, or a limit is exceeded.
+    """
+    rights = rights_in(tx)
+    require_on_stack(tx, stack, "stack.deploy")
+    check_deployment_place(tx, stack)
+    collection = checked_collection(tx, rights, find_collection(tx, stack), "stack.deploy")
+    if any(variable.secret for variable in change.set):
+        rights.require("secret.create", collection)
+    require_service_rights(tx, stack)
+    if (source := get_source(tx, stack)) is not None:
+        require_source_rights(tx, source)
+    row = get_variables(tx, collection, stack, for_previews=for_previews)
+    for name in () if is_repeat else change.remove:
+        if name not in row.values and name not in row.secrets:
+            _check_name(name)
+            raise NotFoundError("variable", name, f"stack {stack} has no variable {name}")
+    note_use(tx, collection)
+    tx.allow_parts()
+    store_variables(tx, _apply(row, change))
+    for preview in list_previews(tx, stack) if for_previews else ():
+        store_variables(tx, _apply(get_variables(tx, preview.collection, preview.id), change))
+
+
+def _check_name(name: str) -> None:
+    if not _NAME.fullmatch(name):  # It is not quoted, since it may be a misplaced password.
+        raise InvalidError(
+            "invalid variable name: use up to 255 letters, digits and '_', and no digit first"
+        )
+
+
+def _apply(row: StackVariables, change: VariablesChange) -> StackVariables:
+    values, secrets = dict(row.values), dict(row.secrets)
+    for name in change.remove:
+        values.pop(name, None)
+        secrets.pop(name, None)
+    for variable in change.set:
+        _check_name(variable.name)
+        if variable.secret and not variable.value:
+            raise InvalidError(f"the secret variable {variable.name} is empty")
+        if not variable.secret and variable.name in secrets:
+            raise InvalidError(
+                f"the variable {variable.name} is secret: set it as a secret, or remove it first"
+            )
+        values.pop(variable.name, None)
+        (secrets if variable.secret else values)[variable.name] = variable.value
+    both = values | secrets
+    size = sum(len(f"{name}{value}".encode()) for name, value in both.items())
+    if len(both) > VARIABLES_MAX or size > VARIABLES_BYTES_MAX:
+        raise InvalidError(
+            f"a stack can have {VARIABLES_MAX} variables, with {VARIABLES_BYTES_MAX // 1024} KiB "
+            "in all"
+        )
+    return replace(row, values=values, secrets=secrets)
+
+
+def store_variables(tx: Transaction, row: StackVariables) -> None:
+    """Store a row of `get_variables`; one without variables is deleted."""
+    rows = tx.table(StackVariables)
+    if not row.values and not row.secrets:
+        if row.id in rows:
+            tx.delete(StackVariables, row.id)
+    elif row.id in rows:
+        tx.update(row)
+    elif len(rows) >= STACKS_MAX:
+        raise ResourceExhaustedError(f"{STACKS_MAX} stacks have variables, which is the limit")
+    else:
+        tx.create(row)
+
+
+def fill_secrets(view: View, deployment: Deployment) -> Deployment:
+    """Give secrets the values of the secret variables that they name.
+
+    Raises:
+        DeniedError: the caller may not use the secrets of the variables' collection.
+        InvalidError: there is no such variable.
+    """
+    wanted, stack = deployment.secret_variables, deployment.stack
+    if not wanted:
+        return deployment
+    collection = find_collection(view, stack)
+    rights_in(view).require("secret.use", collection or ROOT)
+    values = get_variables(view, collection, stack).secrets
+    problems = [
+        f"secret {printable(name, 100)}: the stack has no secret variable "
+        f"{printable(variable, 100)} in collection {collection}"
+        for name, variable in sorted(wanted.items())
+        if variable not in values
+    ]
+    refuse(stack, problems)
+    secrets = tuple(
+        replace(spec, data=values[wanted[spec.name]].encode()) if spec.name in wanted else spec
+        for spec in deployment.secrets
+    )
+    return replace(deployment, secrets=secrets)

@@ -1,0 +1,59 @@
+"""What other features ask about, and do to, a stack that follows git. Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from manager.store.tables import View
+from proto.gitwire import CANCELLED, RUNNING
+from proto.objects import GitDeployment, StackSource
+
+if TYPE_CHECKING:
+    from manager.store.transaction import Transaction  # A worker never loads it.
+
+CREDENTIAL_KIND = "git"
+"""A credential `git:ID` names a deployment, or the preview that is being removed."""
+
+replace = msgspec.structs.replace
+
+
+def get_source(view: View, stack: str) -> StackSource | None:
+    """Return what a stack follows; None if it follows nothing."""
+    return view.table(StackSource).get(stack)
+
+
+def list_previews(view: View, stack: str) -> list[StackSource]:
+    """Return the previews of a stack, by name."""
+    return sorted(view.table(StackSource).find("parent", stack), key=lambda row: row.id)
+
+
+def list_deployments(view: View, stack: str) -> list[GitDeployment]:
+    """Return the deployments of a stack's commits, the newest first."""
+    return sorted(view.table(GitDeployment).find("stack", stack), key=lambda row: -row.number)
+
+
+def find_git_account(view: View, row_id: str) -> str:
+    """Return the ID of the account that a credential of `CREDENTIAL_KIND` has now; "" if none."""
+    deployment = view.table(GitDeployment).get(row_id)
+    source = get_source(view, row_id if deployment is None else deployment.stack)
+    if source is None:
+        return ""
+    is_valid = source.ending_since if deployment is None else deployment.state != CANCELLED
+    return source.account_id if is_valid else ""
+
+
+def cancel_deployment(tx: Transaction, stack: str, reason: str) -> None:
+    """Cancel the deployment of a commit if one is running, so that it changes nothing."""
+    for row in list_deployments(tx, stack):
+        if row.state == RUNNING:
+            tx.update(replace(row, state=CANCELLED, error=reason, finished_at=tx.now))
+
+
+def stop_if_removed(tx: Transaction, stack: str) -> None:
+    """Stop following once a user has removed the last service of a deployed stack."""
+    source = get_source(tx, stack)
+    if source is not None and source.revision and not tx.services.count("stack", stack):
+        cancel_deployment(tx, stack, "the stack was removed")
+        tx.update(replace(source, is_stopped=True, pending="", revision=0, fingerprint=""))

@@ -1,0 +1,212 @@
+"""The JSON and the limits of stack variables and of stacks that follow git. Pure.
+
+Times are in RFC 3339, and "" if there is none.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from typing_extensions import override
+
+SOURCES_PATH = "/git/v1/stacks"
+WEBHOOK_PATH = "/.well-known/swarm/git/"
+"""With a stack's name, the path of its webhook: on the API port, and on each host of the proxy."""
+SIGNATURE_HEADERS = ("X-Hub-Signature-256", "X-Gitea-Signature", "X-Gitlab-Token")
+WEBHOOK_BYTES_MAX = 2 * 1024 * 1024
+HOST_VARIABLE = "STACK_HOST"
+
+INTERVAL_SECONDS, INTERVAL_SECONDS_MIN, INTERVAL_SECONDS_MAX = 60.0, 1.0, 86_400.0
+PREVIEWS, PREVIEWS_MAX = 5, 50
+PREVIEW_SECONDS, PREVIEW_SECONDS_MAX = 7 * 86_400.0, 365 * 86_400.0
+
+RUNNING, DEPLOYED, UNCHANGED = "running", "deployed", "unchanged"
+FAILED, CANCELLED = "failed", "cancelled"
+"""The states of a deployment."""
+PUSH, RETRY, FOLLOW, REDEPLOY = "push", "retry", "follow", "redeploy"
+"""Its causes. The last two are a user's, and deploy even what has not changed."""
+
+
+class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    pass
+
+
+class WireVariable(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A variable. The value of a secret one is never returned."""
+
+    name: str
+    value: str = ""
+    secret: bool = False
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the value."""
+        return "WireVariable()"
+
+
+class VariablesChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Variables to set, and the names of those to remove."""
+
+    set: list[WireVariable] = []
+    remove: list[str] = []
+
+
+class WireVariables(_Wire, frozen=True, kw_only=True):
+    """The variables of a stack. `LastUsed` names those for which its last deployment had values."""
+
+    collection: str
+    variables: list[WireVariable]
+    last_used: list[str]
+
+
+class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What a stack follows; a field that is absent stays as it is.
+
+    Without `Branch` and `Tag` it is the default branch. `Files` are compose files in `Directory`.
+    If these have no route, `Host` is routed to `Port` of `Service`. `Previews` is a pattern of
+    branches, whose stacks get hosts below `PreviewDomain`, and expire `PreviewSeconds` after their
+    last commit. `Account` names a service account; by default one is created.
+    """
+
+    url: str | None = msgspec.field(default=None, name="URL")
+    branch: str | None = None
+    tag: str | None = None
+    directory: str | None = None
+    files: tuple[str, ...] | None = None
+    interval_seconds: float | None = None
+    token: str | None = None
+    known_hosts: str | None = None
+    account: str | None = None
+    host: str | None = None
+    port: int | None = None
+    service: str | None = None
+    previews: str | None = None
+    preview_domain: str | None = None
+    previews_max: int | None = None
+    preview_seconds: float | None = None
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the token."""
+        return "FollowChange()"
+
+
+class WireGitDeployment(_Wire, frozen=True, kw_only=True):
+    """A deployment of a commit: `running`, `deployed`, `unchanged`, `failed` or `cancelled`."""
+
+    id: int = msgspec.field(name="ID")
+    commit: str
+    author: str
+    subject: str
+    cause: str
+    state: str
+    error: str
+    revision: int
+    rollout_failed: bool
+    started_at: str
+    finished_at: str
+
+
+class WireGitLog(WireGitDeployment, frozen=True, kw_only=True):
+    """A deployment with the end of its log, before which came `LogOffset` characters."""
+
+    log: str
+    log_offset: int
+
+
+class WirePreview(_Wire, frozen=True, kw_only=True):
+    """A preview. `State` is that of its last deployment, or `removing`."""
+
+    stack: str
+    branch: str
+    host: str
+    expires_at: str
+    state: str
+
+
+class WireSource(_Wire, frozen=True, kw_only=True):
+    """A stack that follows git: `following`, `stopped`, `removing` or `awaiting-takeover`.
+
+    `Pending` means that a requested deployment waits for the next poll, and `Error` why the last
+    poll has failed. `Drift` has the changes since `Revision`, which has `Commit`.
+    """
+
+    stack: str
+    collection: str
+    account: str
+    url: str = msgspec.field(name="URL")
+    branch: str
+    tag: str
+    directory: str
+    files: tuple[str, ...]
+    interval_seconds: float
+    host: str
+    port: int
+    service: str
+    has_token: bool
+    deploy_key: str
+    host_keys: list[str]
+    webhook_url: str = msgspec.field(name="WebhookURL")
+    webhook_secret: str = ""
+    state: str
+    pending: bool
+    error: str
+    failing_since: str
+    commit: str
+    revision: int
+    last_deployment: WireGitDeployment | None
+    has_drift: bool = False
+    drift: list[dict[str, Any]] = []
+    previews: str
+    preview_domain: str
+    previews_max: int
+    preview_seconds: float
+    preview_stacks: list[WirePreview]
+    waiting_branches: tuple[str, ...]
+    parent: str
+    warnings: list[str] = []
+
+
+class CommitResult(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The hash of a commit's deployment, and the digests of its builds by their inputs' hashes."""
+
+    fingerprint: str = ""
+    images: dict[str, str] = {}
+
+
+class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
+    """What the leader gives the process that deploys a checkout, or removes a preview.
+
+    Attributes:
+        root: the absolute path of the checkout; "" removes the stack.
+        production_hosts: for a preview, those of its parent, the main one first.
+        last: the result of the last deployment; empty if everything is to be deployed again.
+    """
+
+    stack: str
+    collection: str
+    socket: str
+    root: str = ""
+    directory: str = ""
+    files: tuple[str, ...] = ()
+    host: str = ""
+    port: int = 0
+    service: str = ""
+    values: dict[str, str] = {}
+    secrets: dict[str, str] = {}
+    is_preview: bool = False
+    production_hosts: tuple[str, ...] = ()
+    last: CommitResult = CommitResult()
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the variables."""
+        return f"CommitJob({self.stack!r})"
+
+
+class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
+    """What that process answers: an error, or the result if there was nothing to deploy."""
+
+    error: str = ""
+    unchanged: CommitResult | None = None

@@ -1,0 +1,164 @@
+"""Stack variables, and what the cluster follows. As in `spec.py`, fields are only appended."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from typing_extensions import override
+
+from proto.gitwire import INTERVAL_SECONDS, PREVIEW_SECONDS, PREVIEWS, RUNNING
+from proto.objects.spec import Stored
+
+
+class StackVariables(Stored, frozen=True):
+    """The variables of a stack in one collection, or those for its previews; see `variables_id`."""
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    collection: str = "/"
+    values: Mapping[str, str] = {}
+    secrets: Mapping[str, str] = {}
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the values."""
+        return f"StackVariables({self.id!r})"
+
+
+def variables_id(collection: str, stack: str, *, for_previews: bool = False) -> str:
+    """Return the ID of a `StackVariables`."""
+    return f"{collection} {stack}{' previews' if for_previews else ''}"
+
+
+class SourceSpec(Stored, frozen=True):
+    """What a stack follows. `proto.gitwire.FollowChange` describes the fields."""
+
+    url: str = ""
+    branch: str = ""
+    tag: str = ""
+    directory: str = ""
+    files: tuple[str, ...] = ()
+    interval_seconds: float = INTERVAL_SECONDS
+    host: str = ""
+    port: int = 0
+    service: str = ""
+    previews: str = ""
+    preview_domain: str = ""
+    previews_max: int = PREVIEWS
+    preview_seconds: float = PREVIEW_SECONDS
+
+
+class GitCredentials(Stored, frozen=True):
+    """The keys of one repository's address; `known_hosts` is in OpenSSH's format."""
+
+    token: str = ""
+    private_key: str = ""
+    public_key: str = ""
+    known_hosts: str = ""
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the keys."""
+        return "GitCredentials()"
+
+
+class StackSource(Stored, frozen=True):
+    """A stack that follows a git repository. The ID is the stack's name.
+
+    Attributes:
+        account_id: the service account that deploys; `owns_account` if it was created for this.
+        parent: for a preview, the stack whose repository and credentials it uses.
+        assigns_hosts: whether the next deployment gets the hosts that nobody has.
+        is_stopped: whether its services were removed by hand.
+        ending_since: when the removal of a preview began; otherwise 0.
+        wakes: counts the requests for a poll.
+        pending: the cause of a deployment that is due even without a new commit.
+        commit: the newest one for which a deployment was started, at `pushed_at`.
+        retries: how often that was started again because it could not be fetched.
+        deployed_commit: the newest one that was deployed, as `revision`, or has changed nothing.
+        fingerprint: the hash of that deployment.
+        images: the digests of its builds, by the hash of their inputs.
+        error: why the last poll has failed, as all have since `failing_since`.
+        expired: the branches whose previews were removed, with their commits at that time.
+        waiting: the branches that have no preview because of the limit, or a taken name.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    spec: SourceSpec = SourceSpec()
+    collection: str = "/"
+    account_id: str = ""
+    owns_account: bool = False
+    credentials: GitCredentials = GitCredentials()
+    webhook_secret: str = ""
+    parent: str = ""
+    assigns_hosts: bool = False
+    is_stopped: bool = False
+    ending_since: float = 0.0
+    wakes: int = 0
+    pending: str = ""
+    commit: str = ""
+    pushed_at: float = 0.0
+    retries: int = 0
+    deployed_commit: str = ""
+    revision: int = 0
+    fingerprint: str = ""
+    images: Mapping[str, str] = {}
+    error: str = ""
+    failing_since: float = 0.0
+    expired: Mapping[str, str] = {}
+    waiting: tuple[str, ...] = ()
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the webhook's secret."""
+        return f"StackSource({self.id!r})"
+
+
+class GitDeployment(Stored, frozen=True):
+    """One attempt to deploy a commit.
+
+    Attributes:
+        cause, state: words of `proto.gitwire`.
+        log: the end of its output, compressed; `log_offset` characters came before that.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    stack: str = ""
+    number: int = 0
+    commit: str = ""
+    author: str = ""
+    subject: str = ""
+    cause: str = ""
+    state: str = RUNNING
+    error: str = ""
+    revision: int = 0
+    finished_at: float = 0.0
+    log: bytes = b""
+    log_offset: int = 0
+
+
+class PolledTag(Stored, frozen=True):
+    """What a registry has last said of a service's tag. The ID is that of the service.
+
+    Attributes:
+        image: the name and the tag.
+        digest: the newest one that the service was given. None is given twice, so rollbacks stay.
+        error: why the last poll or update has failed, as all have since `failing_since`.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    image: str = ""
+    digest: str = ""
+    error: str = ""
+    failing_since: float = 0.0
