@@ -18,6 +18,7 @@ nav:
       - services.md
       - stacks.md
       - variables.md
+      - git.md
       - networking.md
       - proxy.md
       - forward-auth.md

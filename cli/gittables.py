@@ -8,7 +8,9 @@ from cli.program import Entry, declare_command
 from proto.late import LateName
 
 if TYPE_CHECKING:
+    import cli.commands.git.deployments
     import cli.commands.git.env
+    import cli.commands.git.follow
 else:
     cli = LateName("cli")
 
@@ -18,6 +20,21 @@ _REMOVE = declare_command(cli.commands.git.env.REMOVE, "Remove variables of a st
 TABLES: dict[str, dict[str, Entry]] = {
     "stack": {
         "env": Entry("", "stack env", "Manage the variables that are kept with a stack"),
+        "follow": declare_command(
+            cli.commands.git.follow.FOLLOW, "Deploy each commit of a git branch or tag"
+        ),
+        "unfollow": declare_command(
+            cli.commands.git.follow.UNFOLLOW, "Stop deploying a stack from git"
+        ),
+        "redeploy": declare_command(
+            cli.commands.git.follow.REDEPLOY, "Build and deploy the newest commit again"
+        ),
+        "source": declare_command(
+            cli.commands.git.follow.SOURCE, "Show what stacks follow, with previews and drift"
+        ),
+        "deployments": declare_command(
+            cli.commands.git.deployments.LIST, "List the deployments of a stack's commits"
+        ),
     },
     "stack env": {
         "ls": _LIST,

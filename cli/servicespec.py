@@ -38,6 +38,7 @@ from proto.choices import (
     STRATEGY,
     TIME_ZONE,
     UPDATE_ON_PUSH,
+    UPDATE_POLL,
     UPDATE_TIMEOUT,
     Choice,
     Count,
@@ -329,6 +330,7 @@ _CHOICES: Mapping[str, Choice | Count | HostAddress | Period | SignalName] = {
     "publish-source": CLIENT_SOURCE,
     "schedule-deadline": STARTING_DEADLINE,
     "schedule-overlap": OVERLAP,
+    "update-poll": UPDATE_POLL,
     "update-timeout": UPDATE_TIMEOUT,
 }
 

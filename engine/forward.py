@@ -40,6 +40,7 @@ from engine.peers import Peers
 from engine.requests import ATTEMPT, CALLER, RNG, Attempt, backend_of, body_bytes
 from engine.trust.hooks import has_policies
 from proto.errors import LockedError, NotLeaderError, ResourceExhaustedError, UnavailableError
+from proto.gitwire import SIGNATURE_HEADERS
 from proto.ids import NodeID, new_id
 from proto.json_text import JsonError, decode_json
 from proto.managers import ManagerPeer
@@ -60,7 +61,7 @@ SELF = "self"
 JOIN_PREFIX = "/join/"
 
 _REVIEWED = ("service.create", "service.update", "stack.deploy", "stack.rollback")
-_SENT_HEADERS = ("Content-Type", "X-Registry-Auth")
+_SENT_HEADERS = ("Content-Type", "X-Registry-Auth", *SIGNATURE_HEADERS)
 _PASSED_HEADERS = ("Content-Type", "Warning")
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

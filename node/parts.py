@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import random
+import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -52,6 +54,7 @@ from worker.summary import ContainerSummary
 if TYPE_CHECKING:
     from aiohttp import web
 
+    import cli.git.main
     import engine.build.main
     from manager.controllers import host
     from manager.controllers.images.service import ClusterImages
@@ -61,7 +64,7 @@ if TYPE_CHECKING:
     from node.portwatch import PortWatch
     from node.taskapi import TaskCalls
 else:
-    engine = LateName("engine")
+    cli, engine = LateName("cli"), LateName("engine")
 
 
 class Parts:
@@ -149,6 +152,7 @@ class Parts:
             self.link.switch.describe_now,
             self._published_ports,
             self.link.switch.report_traffic,
+            relay_webhooks=self._relay_webhooks,
         )
         cleaner = DiskCleaner(
             self,
@@ -301,6 +305,23 @@ class Parts:
             assert self.make_app is not None
             self._task_calls = TaskCalls(self, self.view, self.make_app, self._rng)
         return self._task_calls
+
+    async def _relay_webhooks(self, path: Path) -> None:
+        from node.webhooks import relay_webhooks  # noqa: PLC0415 -- only when a stack follows git
+
+        def list_managers() -> Sequence[ManagerPeer]:
+            manager = self.managing.manager
+            return manager.peers() if manager else self.link.remotes.peers()
+
+        await relay_webhooks(path, list_managers, self.certificate.source, self._rng)
+
+    def find_deployer(self) -> str:
+        """Return the module of the process that deploys a commit, which is a client."""
+        return find_module(cli.git.main.main)
+
+    async def serve_account(self, account_id: str, credential: str, client: socket.socket) -> None:
+        """Serve the API on a connection, whose caller is a service account."""
+        await self.task_calls().serve_account(account_id, credential, client)
 
     def watch_ports(self, containers: Iterable[ContainerSummary]) -> None:
         """Let standalone containers give way to services, if some of these are a team's."""

@@ -11,6 +11,7 @@ from collections.abc import Callable
 import structlog
 from aiohttp import web
 
+from engine.principal import Principal
 from engine.taskapi.server import TaskApi
 from engine.taskapi.tunnel import Tunnel, refuse
 from manager.controllers.host import NodeParts
@@ -60,6 +61,13 @@ class TaskCalls:
         except SwarmError as error:
             log.debug("task_connection_refused", task_id=task_id, reason=error.message)
             await refuse(client, error)
+
+    async def serve_account(self, account_id: str, credential: str, client: socket.socket) -> None:
+        """Serve a connection of this manager's own child; the gate checks the credential."""
+        view = self._view()
+        account = None if view is None else view.accounts.get(account_id)
+        name = account_id if account is None else account.name
+        await self.api().serve(Principal("user", account_id, name, credential, credential), client)
 
     async def _tunnel(self, task_id: TaskID, client: socket.socket) -> None:
         reasons = []

@@ -296,7 +296,13 @@ UPDATE_TIMEOUT = Period(
     86_400.0,
     "time an updated task may take to reach the running state; 0 means no limit",
 )
-PERIODS = (DRAIN_DELAY, DRAIN_TIMEOUT, STARTING_DEADLINE, UPDATE_TIMEOUT)
+UPDATE_POLL = Period(
+    "swarm.update.poll",
+    0.0,
+    604_800.0,
+    "time between checks whether the image's tag has moved in its registry; 0 means never",
+)
+PERIODS = (DRAIN_DELAY, DRAIN_TIMEOUT, STARTING_DEADLINE, UPDATE_TIMEOUT, UPDATE_POLL)
 UPDATE_ON_PUSH = Choice(
     "swarm.update.on-push",
     ("false", "true"),

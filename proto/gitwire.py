@@ -13,6 +13,7 @@ from typing_extensions import override
 SOURCES_PATH = "/git/v1/stacks"
 WEBHOOK_PATH = "/.well-known/swarm/git/"
 """With a stack's name, the path of its webhook: on the API port, and on each host of the proxy."""
+WEBHOOK_PATTERN = WEBHOOK_PATH.replace(".", "[.]") + "[A-Za-z0-9][A-Za-z0-9_.-]*"
 SIGNATURE_HEADERS = ("X-Hub-Signature-256", "X-Gitea-Signature", "X-Gitlab-Token")
 WEBHOOK_BYTES_MAX = 2 * 1024 * 1024
 HOST_VARIABLE = "STACK_HOST"
@@ -180,6 +181,7 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         root: the absolute path of the checkout; "" removes the stack.
+        adds_route: whether `host` is routed if the files have no route.
         production_hosts: for a preview, those of its parent, the main one first.
         last: the result of the last deployment; empty if everything is to be deployed again.
     """
@@ -191,6 +193,7 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
     directory: str = ""
     files: tuple[str, ...] = ()
     host: str = ""
+    adds_route: bool = False
     port: int = 0
     service: str = ""
     values: dict[str, str] = {}

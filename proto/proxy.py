@@ -27,6 +27,7 @@ class ProxyConfig(msgspec.Struct, frozen=True, kw_only=True):
         trusted: the networks of load balancers that use the PROXY protocol, in CIDR notation.
         acme_thumbprint: of the ACME account's key, for HTTP-01; "" without an account.
         forwarded_from: the networks whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+        has_webhooks: whether a stack follows git, so that webhooks are passed to the managers.
     """
 
     http_port: int = 80
@@ -35,6 +36,7 @@ class ProxyConfig(msgspec.Struct, frozen=True, kw_only=True):
     has_access_log: bool = False
     acme_thumbprint: str = ""
     forwarded_from: tuple[str, ...] = ()
+    has_webhooks: bool = False
 
 
 class Backend(msgspec.Struct, frozen=True, kw_only=True):

@@ -94,7 +94,7 @@ class ApiSockets:
         if task_id in self._listeners:
             return
         try:
-            listening = _bound(self._directory / task_id)
+            listening = bind_socket(self._directory / task_id)
         except OSError as error:
             raise RuntimeFailedError(
                 f"cannot create the task's API socket in {self._directory}: {reason_of(error)}"
@@ -133,8 +133,8 @@ def _delete(path: Path) -> None:
         log.warning("api_socket_not_removed", task_id=path.name, error=reason_of(error))
 
 
-def _bound(path: Path) -> socket.socket:
-    """Create a listening socket for every user of a container."""
+def bind_socket(path: Path, mode: int = 0o666) -> socket.socket:
+    """Create a listening socket, by default for every user of a container."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     with contextlib.ExitStack() as until_ready:
@@ -145,7 +145,7 @@ def _bound(path: Path) -> socket.socket:
             listening.bind(f"/proc/self/fd/{directory}/{path.name}")
         finally:
             os.close(directory)
-        path.chmod(0o666)
+        path.chmod(mode)
         listening.listen(_BACKLOG)
         listening.setblocking(False)
         until_ready.pop_all()

@@ -8,18 +8,19 @@ sent the state again.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
 
-from proto.errors import SwarmError
+from proto.errors import SwarmError, reason_of
 from proto.ids import TaskID
 from proto.networks import NetworkUpdate
 from proto.objects import ProxyStatus
 from proto.proxy import ProxyConfig, ProxyState, ProxyUpdate
+from proto.waiting import cancel_tasks
 
 if TYPE_CHECKING:
     from proto.metrics import Family
@@ -82,6 +83,8 @@ class NodeProxy:
         report: Callable[[], Awaitable[None]],
         published: Callable[[], Mapping[int, str]] = dict,
         report_traffic: Report | None = None,
+        *,
+        relay_webhooks: Callable[[Path], Coroutine[object, object, None]] | None = None,
     ) -> None:
         """Start nothing.
 
@@ -91,7 +94,10 @@ class NodeProxy:
             report: sends `status` to the managers.
             published: returns the TCP ports that containers publish, with their names.
             report_traffic: sends the proxy's counts to the managers; without it none are read.
+            relay_webhooks: serves a socket for the webhooks of git servers, until cancelled.
         """
+        self._relay_webhooks = relay_webhooks
+        self._relaying: asyncio.Task[None] | None = None
         self._report_traffic = report_traffic
         self._meter: TrafficMeter | None = None
         self._metering: asyncio.Task[None] | None = None
@@ -177,6 +183,7 @@ class NodeProxy:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await self._stop_meter()
+        await self._stop_relay()
         self._forget()
         if proxy is not None:
             await proxy.close()
@@ -210,7 +217,30 @@ class NodeProxy:
             )
             state = msgspec.structs.replace(state, config=kept)
         self._config = state.config
+        if state.config.has_webhooks:
+            self._start_relay()
+        else:
+            await self._stop_relay()
         await proxy.apply(state)
+
+    def _start_relay(self) -> None:
+        from worker.proxy import config, launch  # noqa: PLC0415 -- only with a proxy
+
+        async def relay() -> None:
+            if self._relay_webhooks is not None:
+                try:
+                    path = launch.create_chroot(self._run_dir) / config.WEBHOOK_SOCKET
+                    await self._relay_webhooks(path)
+                except OSError as error:  # The next update tries again.
+                    log.warning("webhook_socket_failed", error=reason_of(error))
+
+        if self._relaying is None or self._relaying.done():
+            self._relaying = asyncio.create_task(relay())
+
+    async def _stop_relay(self) -> None:
+        relaying, self._relaying = self._relaying, None
+        if relaying is not None:
+            await cancel_tasks([relaying])
 
     async def _retry(self) -> None:
         while self._conflict:
@@ -248,6 +278,7 @@ class NodeProxy:
     async def _stop(self) -> None:
         self._forget()
         await self._stop_meter()
+        await self._stop_relay()
         if (proxy := self.proxy) is not None:
             await proxy.apply(None)
             self.proxy = None

@@ -268,6 +268,9 @@ COMMON: tuple[Flag, ...] = (
         "Canary steps of an update, each monitored before the next, such as 1,pause,10%,10m,50%",
     ),
     Flag(
+        "update-poll", "duration", "Check the image's tag this often, and update when it has moved"
+    ),
+    Flag(
         "update-timeout",
         "duration",
         "Time after which an updated task that is not running counts as failed (default 10m)",

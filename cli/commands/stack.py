@@ -6,17 +6,20 @@ Reading takes 80 ms to load, which neither `stack ls` nor the completion of a na
 from __future__ import annotations
 
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.commands.stack_objects import checked_name, remove_one, stack_filter
-from cli.errors import CommandError
+from cli.errors import CommandError, DaemonError
 from cli.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.transport import filters
+from cli.transport import filters, quoted
 from proto.errors import SwarmError
 from proto.names import NAMESPACE_LABEL
+
+_NOT_FOLLOWED = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
 
 
 class _EmptyStackError(CommandError):
@@ -95,11 +98,12 @@ def _tasks(console: Console, flags: Flags, arguments: list[str]) -> None:
 def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
     def remove(stack: str) -> None:
         query = stack_filter(checked_name(stack))
+        was_followed = _unfollow(console, stack)
         found = {
             noun: console.engine.get(f"/{noun}s", query)
             for noun in ("service", "secret", "config", "network")
         }
-        if not any(found.values()):
+        if not any(found.values()) and not was_followed:
             raise CommandError(f"nothing found in stack: {stack}")
         errors: list[SwarmError] = []
         for noun, objects in found.items():
@@ -114,6 +118,20 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
             common.await_end(console, stack_filter(stack), f"its containers of {stack}")
 
     common.each(arguments, remove)
+
+
+def _unfollow(console: Console, stack: str) -> bool:
+    """Stop following git, if a stack does. Without the right to, its last service ends that."""
+    path = f"/stacks/v1/{quoted(stack)}/follow"
+    try:
+        console.engine.get(path)
+        console.engine.delete(path)
+    except DaemonError as error:
+        if error.status not in _NOT_FOLLOWED:
+            raise
+        return False
+    console.line(f"Stack {stack} no longer follows its repository")
+    return True
 
 
 def _name_of(one: Mapping[str, Any]) -> str:

@@ -40,7 +40,7 @@ def build_images(
     for name, build in builds.items():
         # A dry run moves no name, except on the building node for a build that needs it.
         tags = build.tags if not is_dry_run or name in needed else ()
-        options = _options(build)._replace(tags=tags, local=is_dry_run, collection=collection)
+        options = convert_build(build)._replace(tags=tags, local=is_dry_run, collection=collection)
         try:
             inputs.add_build(options)
             prepared[name] = Build(console.engine, options)
@@ -67,7 +67,8 @@ def _collection_of(console: Console, stack: str) -> str:
     return found.pop() if len(found) == 1 else ""
 
 
-def _options(build: ServiceBuild) -> BuildOptions:
+def convert_build(build: ServiceBuild) -> BuildOptions:
+    """Return the options of a service's build, without its names."""
     settings = build.settings
     context, dockerfile = settings["context"], settings.get("dockerfile", "")
     if dockerfile and not is_remote(context):

@@ -87,20 +87,26 @@ def _warner(console: Console) -> Callable[[str], None]:
     return lambda message: console.warn(f"warning: {message}")
 
 
+def find_default_files(exists: Callable[[str], bool]) -> list[str]:
+    """Return the first of `DEFAULT_FILES` that a directory has, and its override file."""
+    first = next(filter(exists, DEFAULT_FILES), None)
+    if first is None:
+        return []
+    overrides = (f"{first.rpartition('.')[0]}.override.{ending}" for ending in ("yml", "yaml"))
+    return [first, *list(filter(exists, overrides))[:1]]
+
+
 def _paths(console: Console, flags: Flags) -> list[str]:
     """Return the files that the flags name, or else those in the current directory."""
     paths = [path for given in flags.many("compose-file") for path in given.split(",")]
     if paths:
         return paths
-    first = next((name for name in DEFAULT_FILES if Path(name).exists()), None)
-    if first is None:
+    paths = find_default_files(lambda name: Path(name).exists())
+    if not paths:
         raise CommandError(
             "specify a Compose file (with --compose-file): the current directory has no "
             f"{DEFAULT_FILES[0]}"
         )
-    stem = first.rpartition(".")[0]
-    overrides = (f"{stem}.override.{ending}" for ending in ("yml", "yaml"))
-    paths = [first, *[name for name in overrides if Path(name).exists()][:1]]
     console.warn(f"Using {' and '.join(paths)}")
     return paths
 

@@ -7,6 +7,8 @@ from typing import Any, Literal
 import msgspec
 from typing_extensions import override
 
+from proto.gitwire import CommitResult
+
 Spec = dict[str, Any]
 
 
@@ -31,7 +33,8 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     """A whole stack. Each spec needs the label com.docker.stack.namespace with the stack's name.
 
     `Variables` names those for which the files had values. `SecretVariables` maps the names of
-    secrets to the stack's secret variables, whose values become their data.
+    secrets to the stack's secret variables, whose values become their data. `Commit` counts only
+    in the cluster's own deployments from git.
     """
 
     networks: list[Spec] = []
@@ -43,6 +46,7 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     prune: bool = False
     variables: list[str] = []
     secret_variables: dict[str, str] = {}
+    commit: CommitResult | None = None
 
     @override
     def __repr__(self) -> str:

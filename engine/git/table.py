@@ -8,17 +8,30 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from engine.attempts import Kind
-from engine.gate.route import Body, Consistency, Doc, Place, Route
+from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
+from engine.gate.targets import listed
 from engine.requests import body_decoder
 from engine.routes.stacks import ANY_STACK
-from proto.gitwire import VariablesChange, WireVariables
+from proto.gitwire import (
+    SOURCES_PATH,
+    WEBHOOK_BYTES_MAX,
+    WEBHOOK_PATH,
+    FollowChange,
+    VariablesChange,
+    WireGitDeployment,
+    WireGitLog,
+    WireSource,
+    WireVariables,
+)
 from proto.late import LateName, call_late
 
 if TYPE_CHECKING:
+    import engine.git.sources
     import engine.git.variables
 else:
     engine = LateName("engine")
 
+_FOLLOW_BYTES_MAX = 128 * 1024
 _STACK = "/stacks/v1/{name}"
 _COLLECTION = {"collection": "The collection of a stack that does not exist yet."}
 _PREVIEWS = {"previews": "With 1, the variables that the stack's previews get."}
@@ -28,6 +41,19 @@ def _describe_variables(_request: web.Request, change: VariablesChange) -> Mappi
     """Name the variables for the audit log; an invalid name may be a misplaced value."""
     names = {"set": [variable.name for variable in change.set], "removed": change.remove}
     return {key: ",".join(filter(str.isidentifier, found)) for key, found in names.items()}
+
+
+def _describe_follow(_request: web.Request, change: FollowChange) -> Mapping[str, str]:
+    """Leave out an address that may have a password, which the handler refuses."""
+    url = change.url or ""
+    is_plain = "@" not in url or (url.startswith(("git@", "ssh://git@")) and url.count("@") == 1)
+    given = (name for name in change.__struct_fields__ if getattr(change, name) is not None)
+    return {
+        "url": url if is_plain and "?" not in url else "",
+        "ref": change.branch or change.tag or "",
+        "account": change.account or "",
+        "fields": ",".join(given),
+    }
 
 
 ROUTES = (
@@ -55,5 +81,70 @@ ROUTES = (
             request=VariablesChange,
             response=WireVariables,
         ),
+    ),
+    Route(
+        *("GET", SOURCES_PATH, call_late(engine.git.sources.list_sources)),
+        *("stack.inspect", listed("stack")),
+        consistency=Consistency.FRESH,
+        doc=Doc("List the stacks that follow git, and their previews.", response=list[WireSource]),
+    ),
+    Route(
+        *("GET", f"{_STACK}/follow", call_late(engine.git.sources.inspect)),
+        *("stack.inspect", ANY_STACK),
+        consistency=Consistency.FRESH,
+        doc=Doc("Describe what a stack follows, with its drift.", response=WireSource),
+    ),
+    Route(
+        *("POST", f"{_STACK}/follow", call_late(engine.git.sources.follow)),
+        *("stack.deploy", ANY_STACK),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(FollowChange), _FOLLOW_BYTES_MAX),
+        audited_query=("collection",),
+        audit_details=_describe_follow,
+        doc=Doc(
+            "Let a stack follow a git repository, or change how it does.",
+            query=_COLLECTION,
+            request=FollowChange,
+            response=WireSource,
+        ),
+    ),
+    Route(
+        *("DELETE", f"{_STACK}/follow", call_late(engine.git.sources.unfollow)),
+        *("stack.deploy", ANY_STACK),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audit_details=lambda _request, _body: {"git": "unfollow"},
+        doc=Doc("Stop following, and remove the previews; the services stay.", status=204),
+    ),
+    Route(
+        *("POST", f"{_STACK}/redeploy", call_late(engine.git.sources.redeploy)),
+        *("stack.deploy", ANY_STACK),
+        place=Place.LEADER,
+        retry=Kind.ONCE,
+        audit_details=lambda _request, _body: {"git": "redeploy"},
+        doc=Doc("Have the newest commit built and deployed again.", response=WireSource),
+    ),
+    Route(
+        *("GET", f"{_STACK}/deployments", call_late(engine.git.sources.list_history)),
+        *("stack.inspect", ANY_STACK),
+        consistency=Consistency.FRESH,
+        doc=Doc("List the deployments of commits, newest first.", response=list[WireGitDeployment]),
+    ),
+    Route(
+        *("GET", f"{_STACK}/deployments/{{id}}", call_late(engine.git.sources.inspect_deployment)),
+        *("stack.inspect", ANY_STACK),
+        consistency=Consistency.FRESH,
+        doc=Doc("Describe the deployment of a commit, with its log.", response=WireGitLog),
+    ),
+    Route(
+        *("POST", f"{WEBHOOK_PATH}{{name}}", call_late(engine.git.sources.receive_webhook)),
+        *("stack.notify", ANY_STACK),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(bytes_max=WEBHOOK_BYTES_MAX),
+        audience=Audience.ANYONE,
+        is_audited=False,
+        doc=Doc("Wake the poll of a stack; signed as by GitHub, GitLab or Gitea.", status=204),
     ),
 )

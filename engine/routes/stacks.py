@@ -35,7 +35,9 @@ from engine.requests import (
 from engine.schema.write import to_json
 from engine.trust.hooks import with_review
 from gotext.timestamps import rfc3339
+from manager.store.sources import CREDENTIAL_KIND
 from proto.errors import InvalidError
+from proto.gitwire import CommitResult
 from proto.names import NAMESPACE_LABEL
 from proto.objects import StackRevision
 from proto.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
@@ -107,6 +109,12 @@ async def deploy(request: web.Request) -> web.StreamResponse:
     stacks = backend_of(request).control().stacks
     deployment, is_dry_run = await _deployment_in(request), flag(request, "dryRun")
     change = partial(stacks.deploy, deployment, _origin(request), is_dry_run=is_dry_run)
+    kind, _, row_id = principal_of(request).credential.partition(":")
+    if kind == CREDENTIAL_KIND:
+        from manager.git.commits import CommitSteps
+
+        result = (await asked_of(request, WireDeployment)).commit or CommitResult()
+        change = partial(change, steps=CommitSteps(row_id, result))
     return await _planned(request, change)
 
 

@@ -55,6 +55,7 @@ ADMIN_ONLY = _actions(
     image="transfer move",
     build="relay",
     task="tunnel",
+    stack="notify",
     audit="read",
     doctor="check",
     disk="inspect",

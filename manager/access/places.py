@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from manager.access.rights import Rights
 from manager.store import View
+from manager.store.sources import get_source
 from proto.collections import (
     BUILT_IN_COLLECTIONS,
     COLLECTION_LABEL,
@@ -151,10 +152,12 @@ def checked_collection(view: View | None, rights: Rights, asked: str, action: st
 
 
 def stack_collections(view: View, stack: str) -> tuple[str, ...]:
-    """Return the collections of a stack's objects, sorted; () if it has none."""
+    """Return the collections of a stack's objects and its git source, sorted; () if it has none."""
     found = {collection_of_service(row) for row in view.services.find("stack", stack)}
     for table in (view.networks, view.secrets, view.configs):
         found.update(row.collection for row in table.find("stack", stack))
+    if (source := get_source(view, stack)) is not None:
+        found.add(source.collection)
     # An earlier version may have left the revisions of a stack without its objects.
     return tuple(sorted(found)) or ((ROOT,) if view.stack_revisions.count("stack", stack) else ())
 

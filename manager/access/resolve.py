@@ -14,6 +14,7 @@ from manager.access.actions import (
 from manager.access.places import default_node_collections, own_collection
 from manager.access.rights import Rights
 from manager.store import View
+from manager.store.sources import CREDENTIAL_KIND, find_git_account
 from proto.collections import ROOT, is_within, is_within_any
 from proto.errors import DeniedError
 from proto.objects import Account, ApiToken, Grant, Role, ownership_of, spec_version_id
@@ -182,6 +183,10 @@ def checked_credential(
         if task_account(view, row_id) == account.id:
             return None
         raise DeniedError(f"access denied: the task no longer has the account {account.name}")
+    elif kind == CREDENTIAL_KIND:
+        if find_git_account(view, row_id) == account.id:
+            return None
+        raise DeniedError(f"access denied: the deployment of {account.name} was cancelled")
     noun = "certificate" if kind == "client" else "token"
     raise DeniedError(f"access denied: the {noun} of {account.name} was revoked or has expired")
 

@@ -26,7 +26,7 @@ from manager.control.file_references import with_file_ids
 from manager.control.images.access import check_image_use
 from manager.control.service_changes import completed_spec
 from manager.store import View
-from proto.choices import UPDATE_ON_PUSH
+from proto.choices import UPDATE_ON_PUSH, UPDATE_POLL
 from proto.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import (
@@ -119,6 +119,7 @@ def _owned(
         is_relabelled = not rights.is_admin and spec.labels != former.labels
         # Whoever makes a service follow its tag can then choose its code with a push.
         follows = UPDATE_ON_PUSH.of(spec.labels) == "true" != UPDATE_ON_PUSH.of(former.labels)
+        follows |= bool(UPDATE_POLL.of(spec.labels)) and not UPDATE_POLL.of(former.labels)
         changes_code = is_relabelled and (follows or _reads_labels(view, former))
         if unchanged.task == former.task and not changes_code:
             labels = dict(spec.labels.items() - former.labels.items())

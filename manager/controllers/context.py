@@ -6,9 +6,12 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
+    import socket
+
     from manager.controllers.host import BackupLinks, Directories, Manager
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
+    from manager.store import View
     from manager.trust.review import Review
     from proto.clock import Clock
     from proto.objects import Object
@@ -29,6 +32,12 @@ class Services(Protocol):
 
     def backup_links(self) -> BackupLinks:
         """Return the connections with the volumes of nodes."""
+
+    def find_deployer(self) -> str:
+        """Return the module of the process that deploys a commit."""
+
+    async def serve_account(self, account_id: str, credential: str, client: socket.socket) -> None:
+        """Serve the API on a connection, whose caller is a service account."""
 
     async def apply_reviewed(
         self, manager: Manager, change: Callable[[Review], Awaitable[object]]
@@ -56,6 +65,7 @@ class Controller(NamedTuple):
         load: imports the loop, in a thread.
         is_leader_only: whether it runs once in each term in which this manager leads, or always.
         has_local_work: tells whether it is needed even without such a row.
+        is_needed: tells that by the state, in place of "has a row"; it is asked when these change.
     """
 
     name: str
@@ -63,3 +73,4 @@ class Controller(NamedTuple):
     load: Callable[[], Loop]
     is_leader_only: bool = True
     has_local_work: Callable[[Context], bool] | None = None
+    is_needed: Callable[[View], bool] | None = None

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from manager.controllers.context import Context, Controller
 from manager.controllers.supervisor import Supervisor
-from manager.store import Store
+from manager.store import Store, View
 from proto.objects import Object
 from proto.waiting import until_first
 
@@ -25,7 +25,7 @@ async def run_controller(controller: Controller, context: Context) -> None:
     """Wait until a controller is needed, and then run it until cancelled."""
     store = context.manager.store
     if not (controller.has_local_work and controller.has_local_work(context)):
-        await until_any(store, *controller.kinds)
+        await until_any(store, *controller.kinds, is_needed=controller.is_needed)
     if not controller.is_leader_only:
         await (await asyncio.to_thread(controller.load))(context)
         return
@@ -37,9 +37,12 @@ async def run_controller(controller: Controller, context: Context) -> None:
         await store.role_changed(term)
 
 
-async def until_any(store: Store, *kinds: type[Object]) -> None:
-    """Wait until the store has a row of one of some kinds."""
+async def until_any(
+    store: Store, *kinds: type[Object], is_needed: Callable[[View], bool] | None = None
+) -> None:
+    """Wait until the store has a row of one of some kinds, or one that `is_needed` looks for."""
+    is_needed = is_needed or (lambda view: any(len(view.table(kind)) for kind in kinds))
     async with store.watch(*kinds) as watch:
-        while not any(len(store.view().table(kind)) for kind in kinds):
+        while not is_needed(store.view()):
             if await anext(watch, None) is None:
                 await asyncio.Event().wait()  # The manager stops, and cancels this.

@@ -13,6 +13,8 @@ from proto.objects import (
     PrivateCA,
     Repository,
     ScanReport,
+    Service,
+    StackSource,
     StorageSettings,
     VulnDatabase,
 )
@@ -73,6 +75,18 @@ def _load_backups() -> Loop:
     return keep_backups
 
 
+def _load_git() -> Loop:
+    from manager.controllers.git.loop import keep_following
+
+    return keep_following
+
+
+def _load_tags() -> Loop:
+    from manager.controllers.git.tags import keep_polling
+
+    return keep_polling
+
+
 IMAGES = Controller(
     "images",
     (ClusterImage, Repository),
@@ -88,8 +102,12 @@ CERTIFICATES = Controller("certificates", (PrivateCA,), _load_certificates)
 ALERTS = Controller("alerts", (Cluster,), _load_alerts)
 LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
 BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
+GIT = Controller("git", (StackSource,), _load_git)
+TAGS = Controller(
+    "tags", (Service,), _load_tags, is_needed=lambda view: bool(view.services.count("polled", True))
+)
 
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
-    *(ALERTS, LOCAL_ALERTS, BACKUPS),
+    *(ALERTS, LOCAL_ALERTS, BACKUPS, GIT, TAGS),
 )

@@ -55,6 +55,7 @@ from proto.objects import (
     ProxyTargets,
     Secret,
     Service,
+    StackSource,
     Task,
     WebSettings,
     spec_version_id,
@@ -67,7 +68,7 @@ if TYPE_CHECKING:
 
 PROXY_KINDS = (
     *(ProxySettings, ProxyTargets, DomainAssignment, Secret, Config),
-    *(ManagedCertificate, AcmeAccount, IssuerSettings, WebSettings),
+    *(ManagedCertificate, AcmeAccount, IssuerSettings, WebSettings, StackSource),
 )
 """The rows on which `proxies` depends, besides those that networks need."""
 

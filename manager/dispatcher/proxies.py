@@ -37,6 +37,7 @@ from proto.objects import (
     ProxySettings,
     ProxyTargets,
     Service,
+    StackSource,
     Task,
     WebSettings,
     spec_version_id,
@@ -112,6 +113,8 @@ class ProxyDirectory:
             if not isinstance(row, Task):
                 are_routes_stale = are_routes_stale or affects_table(change)
                 are_certificates_stale |= isinstance(row, (*certificates.KINDS, WebSettings))
+                if isinstance(row, StackSource):
+                    are_certificates_stale |= change.old is None or change.new is None
             tasks |= {task.id: task for task in self._record(change)}
         if are_routes_stale:
             self._read_routes()
@@ -229,6 +232,7 @@ class ProxyDirectory:
             forwarded_from=self.settings.forwarded_from,
             has_access_log=self.settings.has_access_log,
             acme_thumbprint=certificates.acme_thumbprint(self._view),
+            has_webhooks=bool(len(self._view.table(StackSource))),
         )
         if config != self._config:
             self._config, self._config_version = config, self._version

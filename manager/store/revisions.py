@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from manager.store.sources import stop_if_removed
 from manager.store.tables import View
 from proto.names import NAMESPACE_LABEL
 from proto.objects import StackRevision
@@ -30,6 +31,8 @@ def forget_removed_stack(tx: Transaction, labels: Mapping[str, str]) -> None:
     Docker's client removes a stack one object at a time, so this is how a stack ends.
     """
     stack = labels.get(NAMESPACE_LABEL)
+    if stack:
+        stop_if_removed(tx, stack)
     if stack and not has_objects(tx, stack):
         for revision in revisions_of(tx, stack):
             tx.delete(StackRevision, revision.id)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from manager.store.tables import View
-from proto.gitwire import CANCELLED, RUNNING
+from proto.gitwire import CANCELLED, RETRY, RUNNING
 from proto.objects import GitDeployment, StackSource
 
 if TYPE_CHECKING:
@@ -46,6 +46,8 @@ def find_git_account(view: View, row_id: str) -> str:
 
 def cancel_deployment(tx: Transaction, stack: str, reason: str) -> None:
     """Cancel the deployment of a commit if one is running, so that it changes nothing."""
+    if (source := get_source(tx, stack)) is not None and source.pending == RETRY:
+        tx.update(replace(source, pending=""))
     for row in list_deployments(tx, stack):
         if row.state == RUNNING:
             tx.update(replace(row, state=CANCELLED, error=reason, finished_at=tx.now))
@@ -55,5 +57,5 @@ def stop_if_removed(tx: Transaction, stack: str) -> None:
     """Stop following once a user has removed the last service of a deployed stack."""
     source = get_source(tx, stack)
     if source is not None and source.revision and not tx.services.count("stack", stack):
-        cancel_deployment(tx, stack, "the stack was removed")
         tx.update(replace(source, is_stopped=True, pending="", revision=0, fingerprint=""))
+        cancel_deployment(tx, stack, "the stack was removed")

@@ -18,7 +18,7 @@ import immutables
 import msgspec
 
 from proto.autoscaling import AUTOSCALE
-from proto.choices import UPDATE_ON_PUSH
+from proto.choices import UPDATE_ON_PUSH, UPDATE_POLL
 from proto.collections import ROOT
 from proto.errors import InvariantViolationError, UnavailableError
 from proto.fixed_addresses import has_fixed_address
@@ -304,6 +304,7 @@ SERVICES = TableSpec(
             "on_push",
             lambda service: (True,) if UPDATE_ON_PUSH.label in service.spec.labels else (),
         ),
+        Index("polled", lambda row: (True,) if UPDATE_POLL.label in row.spec.labels else ()),
         Index("routed", lambda service: (True,) if route_labels(service.spec.labels) else ()),
         Index(
             "route",
@@ -509,7 +510,14 @@ STACK_SOURCES = TableSpec(
     61, "stack_sources", "stack source", StackSource, (Index("parent", lambda row: (row.parent,)),)
 )
 GIT_DEPLOYMENTS = TableSpec(
-    62, "git_deployments", "deployment", GitDeployment, (Index("stack", lambda row: (row.stack,)),)
+    62,
+    "git_deployments",
+    "deployment",
+    GitDeployment,
+    (
+        Index("stack", lambda row: (row.stack,)),
+        Index("is_open", lambda row: () if row.finished_at else (True,)),
+    ),
 )
 POLLED_TAGS = TableSpec(63, "polled_tags", "polled tag", PolledTag)
 

@@ -12,7 +12,9 @@ from engine.attempts import Kind
 from engine.gate.route import Audience, Place
 from engine.routes import build
 
-JOIN_PATHS = frozenset(route.pattern for route in ROUTES if route.audience is Audience.ANYONE)
+JOIN_PATHS = frozenset(
+    r.pattern for r in ROUTES if r.audience is Audience.ANYONE and r.pattern.startswith("/join/")
+)
 CLUSTER_READS = frozenset(r.pattern.split("/")[1] for r in ROUTES if r.consistency.is_linearized)
 STALE_ROUTES = frozenset(route.pattern for route in ROUTES if not route.consistency.needs_quorum)
 RELAYED_STALE_ROUTE = "/containers/{name}/json"

@@ -31,6 +31,7 @@ from yarl import URL
 from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError, reason_of
 from proto.text import printable, quoted
 from worker.build.dockerfile.sources import is_url, without_credentials
+from worker.build.gitremote import REMOTE
 from worker.build.plan import GitSource, UrlSource
 from worker.images.addresses import check_addresses, needs_host_access
 from worker.images.distribution.dns import Resolver
@@ -42,14 +43,6 @@ REDIRECTS_MAX = 10
 SUBMODULE_DEPTH_MAX = 8
 
 _COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
-# The forms of a remote in which git, curl and ssh all find the same host.
-_HOST = r"[A-Za-z0-9][A-Za-z0-9_.-]*|\[[0-9A-Fa-f:.]+\]"
-_PATH = r"(?:[\w./~+-]|%20)+"
-_REMOTE = re.compile(
-    rf"(?P<scheme>https?|git|ssh)://(\w[\w.:-]*@)?(?P<host>{_HOST})(?P<port>:[0-9]{{1,5}})?/{_PATH}"
-    rf"|\w[\w.-]*@(?P<scp_host>{_HOST}):{_PATH}",
-    re.ASCII,
-)
 _GIT_TOKEN = "GIT_AUTH_TOKEN"  # noqa: S105 -- the name of a secret
 _FETCHED_TAG = re.compile(r"\ttag '(\S+)' of ")
 _GITLINK_MODE = "160000 "
@@ -187,25 +180,25 @@ async def checkout(
         raise InvalidError("a git repository cannot be fetched: install git on the building node")
     if source.fetches_by_commit and not _COMMIT.fullmatch(source.checksum):
         raise InvalidError("fetch-by-commit needs a checksum with the whole ID of the commit")
-    remote, environment = _access(source.remote, ssh_socket, token)
+    remote, environment = prepare_access(source.remote, ssh_socket, token)
     with tempfile.TemporaryDirectory(dir=directory.parent, prefix="git-") as scratch:
         tree = Path(scratch, "tree")
         tree.mkdir()
         tree.chmod(0o755)
-        git = _Git(tree, {**environment, "HOME": scratch}, printable(remote, 300))
+        git = Git(tree, {**environment, "HOME": scratch}, printable(remote, 300))
         await git("init", "--quiet", "--template=")
         resolver = None if has_host_access else Resolver()
         if resolver is not None:
             remote = await git.confine(remote, resolver)
         await git("remote", "add", "--", "origin", remote)
-        await _fetch(git, source.checksum if source.fetches_by_commit else source.ref)
+        await check_out_ref(git, source.checksum if source.fetches_by_commit else source.ref)
         commit = await git("rev-parse", "HEAD")
         if not commit.startswith(source.checksum):
             raise InvalidError(
                 f"expected checksum to match {quoted(source.checksum)}, got {commit}"
             )
         if source.has_submodules and resolver is not None:
-            await _confined_submodules(git, tree, resolver)
+            await check_out_submodules(git, tree, resolver)
         elif source.has_submodules and (tree / ".gitmodules").exists():
             await git("submodule", "update", "--quiet", "--init", "--recursive")
         await _finish_tree(git, tree, source)
@@ -216,7 +209,7 @@ async def checkout(
     return commit
 
 
-async def _finish_tree(git: _Git, tree: Path, source: GitSource) -> None:
+async def _finish_tree(git: Git, tree: Path, source: GitSource) -> None:
     """Remove `.git`, or give it the fetched tag for `git describe`; set the times of the files."""
     seconds = await git("log", "-1", "--format=%ct") if source.has_commit_times else ""
     if not source.keep_git_dir:
@@ -238,7 +231,7 @@ def _set_times(tree: Path, seconds: int) -> None:
             os.utime(Path(parent, name), (seconds, seconds), follow_symlinks=False)
 
 
-async def _confined_submodules(git: _Git, tree: Path, resolver: Resolver, depth: int = 0) -> None:
+async def check_out_submodules(git: Git, tree: Path, resolver: Resolver, depth: int = 0) -> None:
     """Check out the submodules of a directory level by level, so that each URL can be checked."""
     if not (tree / ".gitmodules").exists():
         return
@@ -254,10 +247,10 @@ async def _confined_submodules(git: _Git, tree: Path, resolver: Resolver, depth:
     for entry in (await git(*here, "ls-files", "--stage", "-z")).split("\0"):
         if entry.startswith(_GITLINK_MODE):
             below = tree / entry.partition("\t")[2]
-            await _confined_submodules(git, below, resolver, depth + 1)
+            await check_out_submodules(git, below, resolver, depth + 1)
 
 
-async def _fetch(git: _Git, ref: str) -> None:
+async def check_out_ref(git: Git, ref: str) -> None:
     """Check out a branch, a tag or a commit."""
     try:
         await git("fetch", "--quiet", "--depth=1", "--no-tags", "origin", "--", ref or "HEAD")
@@ -281,8 +274,13 @@ def _remove_metadata(tree: Path) -> None:
             Path(parent, ".git").unlink()
 
 
-def _access(remote: str, ssh_socket: Path | None, token: str) -> tuple[str, dict[str, str]]:
-    """Return the remote without credentials, and git's environment, which has them."""
+def prepare_access(
+    remote: str, ssh_socket: Path | None, token: str, *, has_user: bool = False
+) -> tuple[str, dict[str, str]]:
+    """Return the remote without credentials, and git's environment, which has them.
+
+    With `has_user`, the token is `USER:TOKEN`.
+    """
     inherited = ("PATH", "SSL_CERT_FILE", "SSL_CERT_DIR")
     environment = {
         name: value
@@ -311,7 +309,7 @@ def _access(remote: str, ssh_socket: Path | None, token: str) -> tuple[str, dict
         return remote, environment
     parts = urlsplit(remote)
     user, _, host = parts.netloc.rpartition("@")
-    if login := unquote(user) or (token and f"x-access-token:{token}"):
+    if login := unquote(user) or (token if has_user or not token else f"x-access-token:{token}"):
         encoded = base64.b64encode((login if ":" in login else f"{login}:").encode()).decode()
         environment |= {
             "GIT_CONFIG_COUNT": "1",
@@ -321,10 +319,11 @@ def _access(remote: str, ssh_socket: Path | None, token: str) -> tuple[str, dict
     return parts._replace(netloc=host).geturl(), environment
 
 
-class _Git:
+class Git:
     """Runs git in one directory."""
 
     def __init__(self, tree: Path, environment: dict[str, str], shown: str) -> None:
+        """Take all of git's environment, and the repository's name for errors."""
         self._tree = tree
         self._environment = environment
         self._shown = shown
@@ -332,7 +331,7 @@ class _Git:
 
     async def confine(self, remote: str, resolver: Resolver) -> str:
         """Check a remote's addresses; return a URL by which git reaches only those."""
-        match = _REMOTE.fullmatch(remote)
+        match = REMOTE.fullmatch(remote)
         if match is None:
             raise needs_host_access(f"the git remote {quoted(without_credentials(remote))}")
         scheme, host = match["scheme"] or "", match["host"] or match["scp_host"]
@@ -353,6 +352,7 @@ class _Git:
         return remote
 
     async def __call__(self, *arguments: str) -> str:
+        """Return the output of a command; raises `UnavailableError` if it fails."""
         process = await asyncio.create_subprocess_exec(
             "git",
             *self._options,

@@ -38,6 +38,9 @@ RETIRED_HOURS_MAX = 24
 """How long a replaced process may keep its connections."""
 RATE_CLIENTS_MAX = 100_000
 HEADERS_MAX = 500
+WEBHOOK_SOCKET = "webhooks.sock"
+"""The daemon's socket in the chroot."""
+WEBHOOKS_AT_ONCE_MAX = 8
 
 _MESSAGES = {
     400: "Bad Request: the request is malformed or too large, or its path is ambiguous",
@@ -136,6 +139,7 @@ def _shared(target: Target, surroundings: Surroundings) -> list[str]:
         _section("defaults internal", ["timeout connect 10s", "timeout server 10s"]),
         *(_relay(f"successor_{scheme}", scheme, ["retry-on conn-failure"]) for scheme in _SCHEMES),
         *(_relay(f"relay_{scheme}", scheme, _REPEAT_ONCE) for scheme in _SCHEMES),
+        *([_webhooks()] if target.config.has_webhooks else []),
         *(_section(f"backend {n}", [f"stick-table type string {t}"]) for n, t in tables.items()),
         _section("defaults routes", common + _server_settings() + rules.backend_rules()),
     ]
@@ -246,6 +250,11 @@ def _relay(name: str, scheme: str, retries: list[str]) -> str:
         ".endif",
     ]
     return _section(f"backend {name}", lines)
+
+
+def _webhooks() -> str:
+    server = f"server daemon unix@/{WEBHOOK_SOCKET} maxconn {WEBHOOKS_AT_ONCE_MAX}"
+    return _section(f"backend {rules.WEBHOOKS}", ["mode http", "timeout server 30s", server])
 
 
 def _server_settings() -> list[str]:

@@ -160,9 +160,15 @@ async def launch(
     )
 
 
-def _write_maps(directory: Path, layout: Layout) -> None:
+def create_chroot(directory: Path) -> Path:
+    """Create the run directory and the chroot in it, unless they exist; return the chroot."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     (directory / config.CHROOT).mkdir(mode=0o555, exist_ok=True)
+    return directory / config.CHROOT
+
+
+def _write_maps(directory: Path, layout: Layout) -> None:
+    create_chroot(directory)
     for name, entries in layout.maps.items():
         (directory / name).write_text("".join(f"{k} {v}\n" for k, v in entries.items()))
 

@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import re
 
+from proto.gitwire import WEBHOOK_PATTERN
 from proto.proxy import ProxyConfig
 from proto.routes import RATE_PERIODS, RouteOptions, parse_header, parse_network
 from worker.proxy import maps
 
 HOST = "req.fhdr(host),lower,field(1,:),rtrim(.)"
 """The request's host, in the form that routes have."""
+WEBHOOKS = "git_webhooks"
+"""The backend that leads to the daemon, which passes webhooks to a manager."""
 STICKY_COOKIE = "swarm_task"
 # HAProxy can only repeat a request that fits into one buffer, and had arrived when it was sent.
 RETRIED_BODY_BYTES_MAX = 8192
@@ -35,6 +38,7 @@ _IS_PLAIN = "{ var(txn.scheme) -m str http }"
 _HAS_FIELDS = "{ var(txn.route) -m sub : }"
 _HAS_SITE = "{ var(req.site) -m found }"
 _HAS_ROUTE = "{ var(txn.route) -m found }"
+_IS_WEBHOOK = f"METH_POST {{ path -m reg '^{WEBHOOK_PATTERN}$' }}"
 
 
 def _field(position: int) -> str:
@@ -97,6 +101,7 @@ def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
         "add-header X-Forwarded-Host %[req.fhdr(host)]",
         "add-header X-Forwarded-Port %[var(req.port)]",
         *_challenge_rules(config.acme_thumbprint),
+        *([f"allow if {_IS_WEBHOOK}"] if config.has_webhooks else []),
         f"allow if METH_GET {_HAS_ROUTE} !{_HAS_FIELDS} !{_IS_PLAIN}",
     ]
     wildcard = _regsub("^[a-z0-9_-]+[.]", "*.")
@@ -113,6 +118,7 @@ def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
     return [
         *(f"acl forwarder src {parse_network(network)}" for network in config.forwarded_from),
         *(f"http-request {rule}" for rule in rules),
+        *([f"use_backend {WEBHOOKS} if {_IS_WEBHOOK}"] if config.has_webhooks else []),
         f"use_backend %[{_field(maps.BACKEND)}] if {_HAS_ROUTE}",
         f"default_backend successor_{scheme_of(is_tls=is_tls)}",
     ]

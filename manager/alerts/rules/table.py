@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from manager.alerts.conditions import Condition
 from manager.alerts.rules import advisories, lapses, nodes, services
 from manager.alerts.situation import Situation
-from proto.objects import BackupTarget, PrivateCA
+from proto.objects import BackupTarget, PolledTag, PrivateCA, StackSource
 
 Rule = Callable[[Situation], Iterable[Condition]]
 
@@ -28,6 +28,14 @@ def _find_backup_problems(situation: Situation) -> Iterable[Condition]:
     return backups.find_backup_problems(situation)
 
 
+def _find_following_problems(situation: Situation) -> Iterable[Condition]:
+    if not any(len(situation.view.table(kind)) for kind in (StackSource, PolledTag)):
+        return ()
+    from manager.alerts.rules import following  # noqa: PLC0415 -- only when something is followed
+
+    return (*following.find_git_problems(situation), *following.find_failing_polls(situation))
+
+
 RULES: tuple[Rule, ...] = (
     nodes.find_absent_nodes,
     nodes.find_endangered_quorum,
@@ -36,6 +44,7 @@ RULES: tuple[Rule, ...] = (
     advisories.find_vulnerable_services,
     lapses.find_failing_channels,
     _find_backup_problems,
+    _find_following_problems,
 )
 """Applied after each change of the state."""
 

@@ -15,7 +15,7 @@ from manager.control.admission import (
 )
 from manager.control.networks import NetworkControl
 from manager.control.stacks.apply import apply_deployment, service_named
-from manager.control.stacks.request import Deployment, check_deployment
+from manager.control.stacks.request import Deployment, Steps, check_deployment
 from manager.control.stacks.revisions import (
     Origin,
     history_of,
@@ -30,6 +30,7 @@ from manager.control.stacks.state import StackState, decode_state, state_of
 from manager.control.stacks.variables import fill_secrets
 from manager.store import Store, Transaction, View
 from manager.store.revisions import has_objects, revisions_of
+from manager.store.sources import cancel_deployment
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
 from proto.levels import STACK_LEVEL
@@ -130,6 +131,7 @@ class StackControl:
         *,
         is_dry_run: bool = False,
         review: Review | None = None,
+        steps: Steps | None = None,
     ) -> Outcome:
         """Apply a deployment whole, or not at all.
 
@@ -155,6 +157,7 @@ class StackControl:
             action="stack.deploy",
             is_dry_run=is_dry_run,
             review=review,
+            steps=steps,
         )
 
     async def roll_back(
@@ -198,6 +201,7 @@ class StackControl:
         action: str,
         is_dry_run: bool,
         review: Review | None,
+        steps: Steps | None = None,
     ) -> Outcome:
         def change(tx: Transaction) -> Outcome:
             view = self._store.head()
@@ -207,9 +211,14 @@ class StackControl:
             require_on_stack(view, stack, action)
             if action == "stack.deploy":
                 check_deployment_place(view, stack)
-            outcome = _deploy(
-                target, view, deployment_in(view), checks, origin, rng=self._rng, review=review
-            )
+            deployment, named = deployment_in(view), origin
+            if steps is not None:
+                named = origin._replace(description=steps.admit(target, deployment))
+            outcome = _deploy(target, view, deployment, checks, named, rng=self._rng, review=review)
+            if steps is not None:
+                steps.record(target, outcome.revision)
+            if deployment.restores:
+                cancel_deployment(target, stack, "the stack was rolled back")
             require_on_stack(target, stack, action)
             if is_dry_run:
                 finish_admission(target)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from typing import Protocol
 
 import msgspec
 
 from manager.control.registry_auth import AuthSource
+from manager.store import Transaction
 from proto.errors import DeniedError, InvalidError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec
@@ -57,6 +59,16 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
     secret_variables: Mapping[str, str] = {}
+
+
+class Steps(Protocol):
+    """What happens in the transaction of a deployment besides its changes."""
+
+    def admit(self, tx: Transaction, deployment: Deployment) -> str:
+        """Check it before anything is changed, and return the description of its revision."""
+
+    def record(self, tx: Transaction, revision: int) -> None:
+        """Note that it was applied, and which revision is the newest."""
 
 
 def check_deployment(deployment: Deployment) -> None:

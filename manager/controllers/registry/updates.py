@@ -13,7 +13,7 @@ from manager.control.registry.deliveries import followed_tag
 from proto.errors import DeniedError
 from proto.imageaccess import ImageAccess
 from proto.imagestore import stored_digest
-from proto.objects import Delivery, TrustPolicy, ownership_of
+from proto.objects import Delivery, Service, TrustPolicy, ownership_of
 
 if TYPE_CHECKING:
     from manager.controllers.context import Services
@@ -47,11 +47,17 @@ async def update_service(parts: Services, manager: Manager, delivery: Delivery) 
         )
     if image.id == stored_digest(task.container):
         return
-    container = replace(task.container, image=f"{name}@{image.id}")
+    await update_image(parts, manager, service, f"{name}@{image.id}")
+    log.info("service_updated_on_push", service=service.spec.name, digest=image.id)
+
+
+async def update_image(parts: Services, manager: Manager, service: Service, image: str) -> None:
+    """Give a service another image under the image policies; it keeps its author's rights."""
+    view, task = manager.store.view(), service.spec.task
+    container = replace(task.container, image=image)
     spec = replace(service.spec, task=replace(task, container=container))
     update = partial(manager.control.services.update, service.id, service.version, spec)
     if len(view.table(TrustPolicy)):
         await parts.apply_reviewed(manager, lambda review: update(review=review))
     else:
         await update()
-    log.info("service_updated_on_push", service=service.spec.name, digest=image.id)

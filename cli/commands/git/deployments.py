@@ -1,0 +1,65 @@
+"""`swarm stack deployments`."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from cli.commands import common
+from cli.commands.repo import ago
+from cli.commands.stack_objects import checked_name
+from cli.commands.stack_plan import stack_path
+from cli.flags import Flag, Flags
+from cli.program import Console, Spec
+from cli.transport import quoted
+from cli.views import Listing, Row
+
+_COLUMNS = ("ID", "Commit", "Author", "Result", "Revision", "Started", "Subject")
+_FIELDS = ("Cause", "State", "Error", "RolloutFailed", "StartedAt", "FinishedAt")
+_DEPLOYMENTS = Listing({name: name.upper() for name in (*_COLUMNS, *_FIELDS)}, _COLUMNS)
+
+
+def print_log(console: Console, stack: str, number: str) -> Any:
+    """Print the log of a deployment until that has ended, and return the deployment."""
+    shown = ""
+    end = 0
+    while True:
+        row = console.engine.get(stack_path(stack, f"deployments/{quoted(number)}"))
+        log, offset = row["Log"], row["LogOffset"]
+        if offset > end:
+            console.line(f"[{offset - end} characters are omitted]")
+        start = max(0, end - offset)
+        if not log[:start].endswith(shown[-start:] if start else ""):
+            start = 0  # A new leader has started the deployment again.
+        console.write(log[start:])
+        console.flush()
+        shown, end = log, offset + len(log)
+        if row["FinishedAt"]:
+            return row
+        time.sleep(common.POLL_SECONDS)
+
+
+def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
+    stack = checked_name(arguments[0])
+    if "logs" in flags:
+        print_log(console, stack, flags.text("logs"))
+        return
+
+    def convert(row: Any) -> Row:
+        result = "rollout failed" if row["RolloutFailed"] else row["State"]
+        shown = {"Commit": row["Commit"][:12], "Revision": row["Revision"] or "", "Result": result}
+        return {**row, **shown, "Started": ago(console, row["StartedAt"])}
+
+    rows = console.engine.get(stack_path(stack, "deployments"))
+    if not rows:
+        console.engine.get(stack_path(stack, "follow"))  # This fails if it follows nothing.
+    common.show(console, flags, _DEPLOYMENTS, [convert(row) for row in rows])
+
+
+LIST = Spec(
+    _list,
+    (Flag("logs", "id", "Show the log of a deployment"), common.FORMAT, common.QUIET_IDS),
+    "[OPTIONS] STACK",
+    least=1,
+    most=1,
+)

@@ -1,0 +1,117 @@
+"""Changes a commit's manifest for its stack: image names, the route, and a preview's limits. Pure.
+
+These changes are conveniences. What a preview must not have is refused by the leader.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from proto.choices import BACKUP_LABEL
+from proto.errors import InvalidError
+from proto.gitwire import CommitJob
+from proto.routes import ROUTE_LABEL, route_labels, split_routes
+from proto.storenames import store_name
+from stack.loading import Manifest
+
+DEFAULT_PORT = 80
+_EXPOSE = re.compile(r"^[ \t]*EXPOSE[ \t]+([0-9]{1,5})\b", re.IGNORECASE | re.MULTILINE)
+_HOST = re.compile(r"[^/:,]*")
+
+
+def write_compose_file(job: CommitJob) -> str:
+    """Return the file of a repository that has only a Dockerfile. It gets all variables."""
+    lines = ["services:", "  app:", "    build: ."]
+    if job.values:
+        lines.append("    environment:")
+        lines += (f'      "{name}": "${{{name}}}"' for name in sorted(job.values))
+    if job.secrets:
+        lines += (f"    secrets: {json.dumps(sorted(job.secrets))}", "secrets:")
+        lines += (f'  "{name}": {{environment: "{name}"}}' for name in sorted(job.secrets))
+    return "".join(f"{line}\n" for line in lines)
+
+
+def name_images(manifest: Manifest, job: CommitJob) -> None:
+    """Name the built images, apart from those that `swarm stack deploy` may have in the store.
+
+    A preview's images get its own names, whatever the file says.
+    """
+    services, renamed = manifest["services"], dict[str, str]()
+    for name, service in services.items():
+        if "build" in service and (job.is_preview or not service.get("image")):
+            own = store_name(f"{job.stack}_{name}:git".lower())
+            renamed.setdefault(service.get("image", ""), own)
+            service["image"] = own
+            if job.is_preview:
+                service["build"] = {k: v for k, v in service["build"].items() if k != "tags"}
+    for service in services.values():
+        if "build" not in service and service.get("image") and service["image"] in renamed:
+            service["image"] = renamed[service["image"]]
+
+
+def _get_labels(service: dict[str, Any]) -> dict[str, str]:
+    labels: dict[str, str] = service.get("deploy", {}).get("labels") or {}
+    return labels
+
+
+def _set_labels(service: dict[str, Any], labels: dict[str, str]) -> None:
+    service["deploy"] = service.get("deploy", {}) | {"labels": labels}
+
+
+def add_route(manifest: Manifest, job: CommitJob, read_dockerfile: Callable[[Any], str]) -> None:
+    """Route the job's host, unless the files have routes.
+
+    Raises:
+        InvalidError: it is not clear to which service.
+    """
+    services = manifest["services"]
+    if not (job.adds_route and job.host):
+        return
+    if any(route_labels(_get_labels(service)) for service in services.values()):
+        return
+    groups = (
+        list(services),
+        *([name for name in services if services[name].get(key)] for key in ("build", "ports")),
+    )
+    name = job.service or next((group[0] for group in groups if len(group) == 1), "")
+    if name not in services:
+        raise InvalidError(
+            f"which service gets the host {job.host}? Name one of {', '.join(services)} with "
+            f"--service, or give it the label {ROUTE_LABEL}"
+        )
+    service = services[name]
+    ports = [
+        *(port.get("target") for port in service.get("ports", ())),
+        *(str(port).partition("/")[0] for port in service.get("expose", ())),
+        *reversed(_EXPOSE.findall(read_dockerfile(service["build"]) if "build" in service else "")),
+    ]
+    port = job.port or next(filter(None, ports), DEFAULT_PORT)
+    _set_labels(service, _get_labels(service) | {ROUTE_LABEL: f"{job.host}:{port}"})
+
+
+def adapt_preview(manifest: Manifest, job: CommitJob) -> Iterator[str]:
+    """Drop ports and backups, and put the preview's host in place of production's; yield notes."""
+    main, *others = job.production_hosts or ("",)
+    for name, service in manifest["services"].items():
+        if service.pop("ports", None):
+            yield f"service {name}: a preview publishes no ports"
+        labels = dict(_get_labels(service))
+        for label, text in route_labels(labels).items():
+            routes = []
+            for route in split_routes(text):
+                written = _HOST.findall(route)[0]
+                host = written.lower().removesuffix(".")
+                if host == main and job.host:
+                    routes.append(job.host + route.removeprefix(written))
+                elif host in others:
+                    yield f"service {name}: a preview does not route {host}"
+                else:
+                    routes.append(route)
+            labels[label] = " ".join(routes)
+            _set_labels(service, labels)
+    for volume in manifest.get("volumes", {}).values():
+        if not volume.get("external"):
+            volume["labels"] = (volume.get("labels") or {}) | {BACKUP_LABEL: "false"}

@@ -1,0 +1,142 @@
+"""Deploys a checkout as `swarm stack deploy --build --prune` would, without the environment."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Mapping
+from functools import cache, partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from cli.commands.stack_files import DEFAULT_FILES, LoadedStack, find_default_files, with_builds
+from cli.commands.stack_plan import report_plan, stack_path
+from cli.commands.stack_request import ALWAYS, CHANGED, deployment_request, unresolved_warning
+from cli.contentfile import read_content
+from cli.errors import CommandError
+from cli.flags import Flags
+from cli.git import adapt
+from cli.git.checkout import Checkout
+from cli.git.images import build_changed
+from cli.program import Console
+from proto.gitwire import HOST_VARIABLE, CommitJob, CommitResult
+from proto.text import system_reason
+from stack.builds import ServiceBuild
+from stack.conversion import Conversion
+from stack.deployment import objects_of
+from stack.dotenv import OptionalDotenv
+from stack.hostaccess import allowable
+from stack.loading import DOT_ENV, LoadSettings, load
+from stack.stored import StoredVariables
+from stack.variables import Variables
+from stack.warnings import warnings_of
+
+
+def _read_files(job: CommitJob, checkout: Checkout) -> tuple[Path, list[tuple[str, str]]]:
+    """Return the directory to which relative paths refer, and the names and texts of the files."""
+    directory = Path(job.root, job.directory)
+    checkout.check("the directory", str(directory))
+    if not directory.is_dir():
+        raise CommandError(f"the repository has no directory {job.directory}")
+    names = job.files or find_default_files(lambda name: os.path.lexists(directory / name))
+    if not names:
+        if not any(os.path.lexists(directory / name) for name in ("Dockerfile", "dockerfile")):
+            raise CommandError(
+                f"{job.directory or 'the repository'} has neither a {DEFAULT_FILES[0]} nor a "
+                "Dockerfile: name the stack's place with --directory or --compose-file"
+            )
+        return directory, [(DEFAULT_FILES[0], adapt.write_compose_file(job))]
+    files = []
+    for name in names:
+        try:
+            files.append((name, checkout.read(str(directory / name))))
+        except OSError as error:
+            raise CommandError(f"open {name}: {system_reason(error)}") from error
+    return (directory / names[0]).parent, files
+
+
+def _read_dockerfile(checkout: Checkout, directory: Path, build: Any) -> str:
+    """Return the text of a build's Dockerfile; "" if it has none, which the build reports."""
+    path = Path(directory, build.get("context", "."), build.get("dockerfile", "Dockerfile"))
+    try:
+        return str(build.get("dockerfile_inline") or checkout.read(str(path)))
+    except OSError:
+        return ""
+
+
+def load_commit(console: Console, job: CommitJob) -> tuple[LoadedStack, Mapping[str, ServiceBuild]]:
+    """Return the stack of a checkout and its builds, all of whose files are inside the checkout.
+
+    Raises:
+        SwarmError: a file is invalid, missing or outside.
+    """
+    checkout, texts = Checkout(job.root), dict[str, str]()
+    directory, files = _read_files(job, checkout)
+    warn = cache(lambda message: console.warn(f"warning: {message}"))
+    host = {HOST_VARIABLE: job.host} if job.host else {}
+    stored, dotenv = StoredVariables(job.values | host, job.secrets), str(directory / DOT_ENV)
+    settings = LoadSettings(
+        directory=str(directory),
+        home="/nonexistent",
+        variables=Variables(
+            stored, OptionalDotenv(partial(checkout.read, dotenv), stored, dotenv, warn)
+        ),
+        read=checkout.read,
+        note_compose_file=texts.__setitem__,
+        warn=warn,
+        builds_all=True,
+        secret_values=job.secrets,
+    )
+    manifest = load(files, settings)
+    if not manifest["services"]:
+        raise CommandError("the compose file has no services: to end a stack, use swarm stack rm")
+    checkout.check_manifest(manifest)
+    adapt.name_images(manifest, job)
+    adapt.add_route(manifest, job, partial(_read_dockerfile, checkout, directory))
+    for note in adapt.adapt_preview(manifest, job) if job.is_preview else ():
+        console.line(note)
+    loaded = LoadedStack(manifest, settings.variables, texts, settings)
+    loaded, builds = with_builds(job.stack, loaded)
+    for name, build in builds.items():
+        checkout.check_build(name, build)
+    return loaded, builds
+
+
+def deploy_commit(console: Console, job: CommitJob) -> CommitResult | None:
+    """Build and deploy a checkout; return the result only if it is that of the last deployment.
+
+    Raises:
+        SwarmError: the files are invalid, a build has failed, or the leader has refused it.
+    """
+    loaded, builds = load_commit(console, job)
+    allowed: list[str] = []
+    if allowable(loaded.manifest["services"].values()):
+        cluster = console.engine.get("/swarm")["Spec"]
+        allowed = (cluster.get("Orchestration") or {}).get("Allowed") or []
+    conversion = Conversion(job.stack, loaded.manifest, allowed)
+    for warning in warnings_of(loaded.manifest, allowed):
+        console.warn(warning)
+    objects, specs = objects_of(conversion, loaded.variables, read_content)
+    digests, images = build_changed(console, job, builds)
+    secrets = [job.secrets[name] for name in objects.get("SecretVariables", {}).values()]
+    described = json.dumps([objects, specs, digests, secrets], sort_keys=True).encode()
+    result = CommitResult(fingerprint=hashlib.sha256(described).hexdigest(), images=images)
+    if result.fingerprint == job.last.fingerprint:
+        console.line("This commit changes nothing of the stack")
+        return result
+    # A commit does not move the tags that it leaves as they are.
+    flags = Flags({"prune": True, "resolve-image": CHANGED if job.last.fingerprint else ALWAYS})
+    body, unresolved = deployment_request(
+        console, flags, job.stack, loaded, conversion, build=lambda: digests
+    )
+    body |= {"Variables": sorted(loaded.variables.found), "Commit": msgspec.to_builtins(result)}
+    plan = console.engine.post(stack_path(job.stack, "deploy"), body)
+    for service in plan["Services"]:
+        if (name := service["Name"]) in unresolved:
+            console.warn(unresolved_warning(name, unresolved[name], service["Image"]))
+    report_plan(console, flags, job.stack, plan)
+    console.line(f"Deployed as revision {plan['Revision']}")
+    return None

@@ -1,0 +1,41 @@
+"""The process: a job on standard input, the log on standard error, and the outcome on output."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import msgspec
+
+from cli.git.deploy import deploy_commit
+from cli.git.removal import remove_stack
+from cli.program import Console
+from proto.collections import COLLECTION_PARAMETER
+from proto.errors import SwarmError, reason_of
+from proto.gitwire import CommitJob, JobOutcome
+
+
+def main() -> None:
+    """Carry out one job; without one, the leader has given up before it had a checkout."""
+    if not (data := sys.stdin.buffer.read()):
+        return
+    job, output = msgspec.json.decode(data, type=CommitJob), sys.stdout.buffer
+    sys.stdout = sys.stderr
+    socket = Path(job.socket)
+    os.chdir(socket.parent)  # The whole path may be too long for a socket's address.
+    console = Console.at(f"unix://{socket.name}")
+    console.engine.common_query = {COLLECTION_PARAMETER: job.collection}
+    try:
+        if job.root:
+            outcome = JobOutcome(unchanged=deploy_commit(console, job))
+        else:
+            remove_stack(console, job.stack)
+            outcome = JobOutcome()
+    except (SwarmError, OSError) as error:
+        text = reason_of(error).replace("Error response from daemon: ", "")
+        outcome = JobOutcome(error=text.encode(errors="replace").decode())
+    output.write(msgspec.json.encode(outcome))
+    output.flush()
+    sys.stderr.flush()
+    os._exit(0)  # As the program swarm does, to save Python's shutdown.

@@ -1,0 +1,101 @@
+"""Describes stacks that follow git, and their deployments. Pure."""
+
+from __future__ import annotations
+
+from manager.alerts.messages import format_time
+from manager.git.previews import find_expiry, list_hosts
+from manager.git.specs import list_fingerprints
+from manager.proxy.table import proxy_settings
+from manager.store import View
+from manager.store.backups import awaits_takeover
+from manager.store.sources import list_deployments, list_previews
+from proto.collections import ROOT
+from proto.gitwire import DEPLOYED, WEBHOOK_PATH, WireGitDeployment, WirePreview, WireSource
+from proto.objects import GitDeployment, NodeRole, StackSource
+
+_HTTPS_PORT = 443
+
+
+def convert_deployment(row: GitDeployment, failed: frozenset[int]) -> WireGitDeployment:
+    """Describe a deployment; `failed` has the revisions whose rollouts have failed."""
+    return WireGitDeployment(
+        id=row.number,
+        commit=row.commit,
+        author=row.author,
+        subject=row.subject,
+        cause=row.cause,
+        state=row.state,
+        error=row.error,
+        revision=row.revision,
+        rollout_failed=row.state == DEPLOYED and row.revision in failed,
+        started_at=format_time(row.created_at),
+        finished_at=format_time(row.finished_at),
+    )
+
+
+def _format_webhook(view: View, source: StackSource) -> str:
+    """Prefer the stack's own host, which has a certificate."""
+    settings = proxy_settings(view)
+    host = next((host for host in list_hosts(view, source) if "*" not in host), "")
+    if settings is None or not host:
+        statuses = (node.manager_status for node in view.nodes if node.role is NodeRole.MANAGER)
+        host = min((status.addr for status in statuses if status and status.addr), default="")
+    elif settings.https_port != _HTTPS_PORT:
+        host += f":{settings.https_port}"
+    return f"https://{host}{WEBHOOK_PATH}{source.id}" if host and not source.parent else ""
+
+
+def _describe_state(view: View, source: StackSource) -> str:
+    if awaits_takeover(view):
+        return "awaiting-takeover"
+    return "removing" if source.ending_since else "stopped" if source.is_stopped else "following"
+
+
+def _convert_preview(view: View, parent: StackSource, preview: StackSource) -> WirePreview:
+    last = next((row.state for row in list_deployments(view, preview.id)), "")
+    return WirePreview(
+        stack=preview.id,
+        branch=preview.spec.branch,
+        host=preview.spec.host,
+        expires_at=format_time(find_expiry(parent, preview)),
+        state="removing" if preview.ending_since else last,
+    )
+
+
+def _list_warnings(source: StackSource) -> list[str]:
+    warnings = []
+    if source.collection == ROOT and source.owns_account:
+        warnings.append(
+            f"stack {source.id} is in the root collection, so its commits can use and change the "
+            "objects of all collections: deploy it with --collection before it follows git"
+        )
+    if source.credentials.token and source.spec.url.startswith("http:"):
+        warnings.append("the token is sent without encryption: use an https:// address")
+    return warnings
+
+
+def convert_source(view: View, source: StackSource, failed: frozenset[int]) -> WireSource:
+    """Describe what a stack follows, without its drift and its webhook's secret."""
+    spec, credentials = source.spec, source.credentials
+    account, rows = view.accounts.get(source.account_id), list_deployments(view, source.id)
+    return WireSource(
+        stack=source.id,
+        collection=source.collection,
+        account="" if account is None else account.name,
+        **{name: getattr(spec, name) for name in spec.__struct_fields__},
+        has_token=bool(credentials.token),
+        deploy_key=credentials.public_key,
+        host_keys=list_fingerprints(credentials.known_hosts),
+        webhook_url=_format_webhook(view, source),
+        state=_describe_state(view, source),
+        pending=bool(source.pending),
+        error=source.error,
+        failing_since=format_time(source.failing_since),
+        commit=source.deployed_commit,
+        revision=source.revision,
+        last_deployment=convert_deployment(rows[0], failed) if rows else None,
+        preview_stacks=[_convert_preview(view, source, p) for p in list_previews(view, source.id)],
+        waiting_branches=source.waiting,
+        parent=source.parent,
+        warnings=_list_warnings(source),
+    )

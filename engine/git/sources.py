@@ -1,0 +1,149 @@
+"""The handlers for stacks that follow git, their deployments and their webhooks."""
+
+from __future__ import annotations
+
+import msgspec
+from aiohttp import web
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from engine.gate.rights import rights_of
+from engine.gate.state import transact, view_of
+from engine.git.convert import convert_deployment, convert_source
+from engine.git.variables import get_stack_name
+from engine.requests import (
+    RNG,
+    attempt_of,
+    backend_of,
+    body_bytes,
+    body_decoder,
+    json_response,
+)
+from engine.stackplan import described
+from manager.control.admission import knows_stack
+from manager.control.stacks.revisions import history_of
+from manager.control.stacks.state import decode_state, state_of
+from manager.git import settings
+from manager.git.deployments import read_log, wake
+from manager.git.webhooks import is_signed
+from manager.store import View
+from manager.store.revisions import revisions_of
+from manager.store.sources import get_source, list_deployments
+from proto.errors import NotFoundError, UnauthorizedError
+from proto.gitwire import FollowChange, WireGitLog
+from proto.objects import StackSource
+from proto.text import printable
+
+_INSPECT = "stack.inspect"
+
+
+def _create_key() -> settings.KeyPair:
+    key, encoding = Ed25519PrivateKey.generate(), serialization.Encoding
+    private = key.private_bytes(
+        encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
+    )
+    public = key.public_key().public_bytes(encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
+    return private.decode(), public.decode()
+
+
+def _find_failed_revisions(view: View, stack: str) -> frozenset[int]:
+    return frozenset(row.number for row in history_of(view, stack) if row.has_failed)
+
+
+async def list_sources(request: web.Request) -> web.StreamResponse:
+    """List the stacks that follow git, and their previews."""
+    view, rights = view_of(request), rights_of(request)
+    rows = sorted(view.table(StackSource), key=lambda row: row.id)
+    return json_response(
+        [
+            convert_source(view, row, _find_failed_revisions(view, row.id))
+            for row in rows
+            if rights.allows(_INSPECT, row.collection) and knows_stack(view, row.id)
+        ]
+    )
+
+
+async def _describe(request: web.Request, action: str) -> web.StreamResponse:
+    view, stack = backend_of(request).control().view(), get_stack_name(request)
+    source, rights = settings.find_source(view, stack, action), rights_of(request)
+    wire = convert_source(view, source, _find_failed_revisions(view, stack))
+    revision = next((r for r in revisions_of(view, stack) if r.number == source.revision), None)
+    drift = []
+    if revision is not None and rights.allows(_INSPECT, source.collection):
+        drift = await described(decode_state(revision.data), state_of(view, stack), view, view)
+    may_deploy = rights.allows("stack.deploy", source.collection)
+    return json_response(
+        msgspec.structs.replace(
+            wire,
+            webhook_secret=source.webhook_secret if may_deploy else "",
+            # Deployments by hand may have pushed the commit's revision out of the history.
+            has_drift=bool(drift or (source.revision and revision is None)),
+            drift=msgspec.to_builtins(drift),
+        )
+    )
+
+
+async def inspect(request: web.Request) -> web.StreamResponse:
+    """Describe what a stack follows, and how it differs from its commit."""
+    return await _describe(request, _INSPECT)
+
+
+async def follow(request: web.Request) -> web.StreamResponse:
+    """Let a stack follow a repository, or change how it does."""
+    stack, change = get_stack_name(request), await body_decoder(FollowChange)(request)
+    rng = request.app[RNG]
+    await transact(request, lambda tx: settings.follow(tx, stack, change, rng, _create_key))
+    return await _describe(request, "stack.deploy")
+
+
+async def unfollow(request: web.Request) -> web.StreamResponse:
+    """Stop following."""
+    stack = get_stack_name(request)
+    try:
+        await transact(request, lambda tx: settings.unfollow(tx, stack))
+    except NotFoundError:
+        if not attempt_of(request).is_repeat:
+            raise
+    return web.Response(status=204)
+
+
+async def redeploy(request: web.Request) -> web.StreamResponse:
+    """Ask for a deployment of the newest commit."""
+    stack = get_stack_name(request)
+    await transact(request, lambda tx: settings.redeploy(tx, stack))
+    return await _describe(request, "stack.deploy")
+
+
+async def list_history(request: web.Request) -> web.StreamResponse:
+    """List the deployments of a stack's commits."""
+    view, stack = backend_of(request).control().view(), get_stack_name(request)
+    try:
+        settings.find_source(view, stack, _INSPECT)
+    except NotFoundError:
+        return json_response([])
+    failed = _find_failed_revisions(view, stack)
+    return json_response([convert_deployment(row, failed) for row in list_deployments(view, stack)])
+
+
+async def inspect_deployment(request: web.Request) -> web.StreamResponse:
+    """Describe a deployment with its log."""
+    view, stack = backend_of(request).control().view(), get_stack_name(request)
+    settings.find_source(view, stack, _INSPECT)
+    number = request.match_info["id"]
+    row = next((row for row in list_deployments(view, stack) if str(row.number) == number), None)
+    if row is None:
+        message = f"stack {stack} has no deployment {printable(number, 40)}"
+        raise NotFoundError("deployment", number, message)
+    fields = msgspec.structs.asdict(convert_deployment(row, _find_failed_revisions(view, stack)))
+    return json_response(WireGitLog(**fields, log=read_log(row), log_offset=row.log_offset))
+
+
+async def receive_webhook(request: web.Request) -> web.StreamResponse:
+    """Wake the poll. Nothing of the body is used, and an unknown stack is like a wrong secret."""
+    stack = request.match_info["name"]
+    source = get_source(backend_of(request).control().view(), stack)
+    secret = "" if source is None else source.webhook_secret
+    if not is_signed(secret, request.headers, await body_bytes(request)):
+        raise UnauthorizedError("the webhook is not signed with the secret of this stack")
+    await transact(request, lambda tx: wake(tx, stack))
+    return web.Response(status=204)

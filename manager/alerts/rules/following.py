@@ -1,0 +1,69 @@
+"""The rules about stacks that follow git, and services that poll a tag."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from manager.access.places import collection_of_service
+from manager.alerts.conditions import Condition
+from manager.alerts.situation import Situation
+from manager.git.tags import find_polled_tag
+from manager.store.sources import list_deployments
+from proto.gitwire import CANCELLED, FAILED, RUNNING
+from proto.objects import PolledTag, StackSource
+from proto.text import printable
+
+UNREACHABLE_SECONDS = 3_600.0
+_REASON_CHARACTERS_MAX = 300
+
+
+def find_git_problems(situation: Situation) -> Iterator[Condition]:
+    """Yield failed deployments and unreachable repositories; previews raise no alert."""
+    view = situation.view
+    for source in view.table(StackSource).find("parent", ""):
+        stack = source.id
+        if source.is_stopped:
+            continue
+        ended = (r for r in list_deployments(view, stack) if r.state not in {RUNNING, CANCELLED})
+        if (last := next(ended, None)) is not None and last.state == FAILED:
+            yield Condition(
+                rule="git-deployment-failed",
+                identity=stack,
+                subject=f"stack/{stack}",
+                collection=source.collection,
+                summary=f"Commit {last.commit[:12]} of stack {stack} could not be deployed",
+                affects="The stack was not changed.",
+                advice=f"See swarm stack deployments {stack} --logs {last.number}",
+                since=last.finished_at,
+                items=(last.commit,),
+            )
+        if source.failing_since:
+            yield Condition(
+                rule="git-unreachable",
+                identity=stack,
+                subject=f"stack/{stack}",
+                collection=source.collection,
+                summary=f"The repository of stack {stack} cannot be read",
+                affects="New commits are not deployed.",
+                advice=f"See the cause with swarm stack source {stack}",
+                since=source.failing_since,
+                due_at=source.failing_since + UNREACHABLE_SECONDS,
+            )
+
+
+def find_failing_polls(situation: Situation) -> Iterator[Condition]:
+    """Yield the services whose tags cannot be read, or whose updates are refused."""
+    for row in situation.view.table(PolledTag):
+        service = situation.view.services.get(row.id)
+        if row.failing_since and service is not None and find_polled_tag(service) == row.image:
+            yield Condition(
+                rule="image-poll-failed",
+                identity=row.id,
+                subject=f"service/{service.spec.name}",
+                collection=collection_of_service(service),
+                summary=f"Service {service.spec.name} cannot follow {row.image}",
+                affects="New images of the tag are not deployed.",
+                advice=f"Fix the cause: {printable(row.error, _REASON_CHARACTERS_MAX)}",
+                since=row.failing_since,
+                due_at=row.failing_since + UNREACHABLE_SECONDS,
+            )

@@ -1,0 +1,83 @@
+"""Runs one job in a child process, which is an ordinary client with the stack's service account."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import msgspec
+
+from manager.controllers.context import Context
+from manager.git.logs import Log
+from proto.gitwire import CommitJob, JobOutcome
+from proto.objects import StackSource
+from proto.waiting import cancel_tasks
+from worker.apisockets import bind_socket
+from worker.children import Program, end_child, start_child
+from worker.files import tree
+
+MEMORY_BYTES_MAX = 2 * 1024 * 1024 * 1024
+SOCKET = "api.sock"
+
+# The client must not find the configuration of root, with its proxies and credentials.
+_VARIABLES = {"HOME": "/nonexistent", "DOCKER_CONFIG": "/nonexistent", "PYTHONUTF8": "1"}
+
+
+@contextlib.asynccontextmanager
+async def open_deployer(
+    context: Context, source: StackSource, credential: str, directory: Path
+) -> AsyncIterator[asyncio.subprocess.Process]:
+    """Provide a process that waits for its job, and a new directory with its API socket."""
+    await asyncio.to_thread(tree.remove, directory)
+    directory.mkdir(mode=0o700, parents=True)
+    program = Program(
+        context.services.find_deployer(), variables=_VARIABLES, memory_bytes=MEMORY_BYTES_MAX
+    )
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(asyncio.to_thread, tree.remove, directory)
+        listener = stack.enter_context(bind_socket(directory / SOCKET, 0o600))
+        tasks: set[asyncio.Task[None]] = set()
+        tasks.add(asyncio.create_task(_accept(context, source, credential, listener, tasks)))
+        stack.push_async_callback(lambda: cancel_tasks(list(tasks)))
+        process = await start_child(program, stderr=asyncio.subprocess.PIPE)
+        stack.push_async_callback(end_child, process)
+        yield process
+
+
+async def _accept(
+    context: Context,
+    source: StackSource,
+    credential: str,
+    listener: socket.socket,
+    tasks: set[asyncio.Task[None]],
+) -> None:
+    async def serve(client: socket.socket) -> None:
+        with client:
+            await context.services.serve_account(source.account_id, credential, client)
+
+    while True:
+        client, _ = await asyncio.get_running_loop().sock_accept(listener)
+        tasks.add(task := asyncio.create_task(serve(client)))
+        task.add_done_callback(tasks.discard)
+
+
+async def run_job(process: asyncio.subprocess.Process, job: CommitJob, log: Log) -> JobOutcome:
+    """Give the process its job, and log its output until it ends."""
+    assert process.stdin is not None
+    assert process.stdout is not None
+    assert process.stderr is not None
+    process.stdin.write(msgspec.json.encode(job))
+    process.stdin.close()
+    while data := await process.stderr.read(1 << 16):
+        log.feed(data)
+    log.feed(b"")
+    output = await process.stdout.read()
+    if await process.wait():
+        return JobOutcome(
+            error=f"the deploying process has ended with status {process.returncode}; its files "
+            "may need more memory than it has"
+        )
+    return msgspec.json.decode(output, type=JobOutcome)

@@ -1,0 +1,90 @@
+"""The leader's loop for services that poll their image's tag in an outside registry."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from functools import partial
+
+import structlog
+
+from manager.controllers.context import Context
+from manager.controllers.git.workers import Waker, Workers
+from manager.controllers.registry.updates import update_image
+from manager.git import tags
+from manager.store import Store, Transaction
+from proto.errors import SwarmError, reason_of
+from proto.objects import BackupKeys, Cluster, PolledTag, Service, ownership_of
+from proto.references import parse_reference
+from worker.images import sources
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+POLLS_MAX = 8
+CONNECT_SECONDS_MAX = 10.0
+POLL_SECONDS_MAX = 60.0
+ROUND_SECONDS_MIN = 0.5
+"""Services change often during rollouts; the loop looks at them no more often than this."""
+
+
+async def keep_polling(context: Context) -> None:
+    """Poll tags and update their services, until cancelled."""
+    store, polled_at = context.manager.store, dict[str, float]()
+    async with store.watch(Service, BackupKeys, Cluster) as watch, asyncio.TaskGroup() as group:
+        waker = Waker(group, watch)
+        workers = Workers(waker, POLLS_MAX)
+        while True:
+            view, now, seconds = store.view(), context.clock.monotonic(), math.inf
+            intervals = tags.list_intervals(view)
+            polled_at = {key: polled_at.get(key, -math.inf) for key in intervals}
+            for key in sorted(intervals, key=polled_at.__getitem__):
+                if (left := polled_at[key] + intervals[key] - now) > 0:
+                    seconds = min(seconds, left)
+                elif workers.start(key, partial(_poll, context, key)):
+                    polled_at[key] = now
+            if tags.list_obsolete(view):
+                workers.start("", partial(_forget_obsolete, store))
+            await asyncio.sleep(ROUND_SECONDS_MIN)
+            await waker.wait(seconds - ROUND_SECONDS_MIN)
+
+
+async def _forget_obsolete(store: Store) -> None:
+    def delete(tx: Transaction) -> None:
+        tx.allow_parts()
+        for row_id in tags.list_obsolete(tx):
+            tx.delete(PolledTag, row_id)
+
+    await store.update(delete)
+
+
+async def _poll(context: Context, service_id: str) -> None:
+    store, digest, reason = context.manager.store, "", ""
+    service = store.view().services.get(service_id)
+    if service is None or not (image := tags.find_polled_tag(service)):
+        return
+    try:
+        digest = await _resolve(service, image)
+        view = store.view()
+        service = view.services.get(service_id)
+        if service is not None and tags.is_update_due(view, service, image, digest):
+            await update_image(context.services, context.manager, service, f"{image}@{digest}")
+            log.info("service_updated_on_poll", service=service.spec.name, digest=digest)
+    except TimeoutError:
+        reason = f"the registry did not respond within {POLL_SECONDS_MAX:.0f} s"
+    except (SwarmError, OSError) as error:
+        reason = reason_of(error)
+    await store.update(lambda tx: tags.record_poll(tx, service_id, image, digest, reason))
+
+
+async def _resolve(service: Service, image: str) -> str:
+    """Ask with HEAD, with the service's credentials, and only where its own pulls may go."""
+    async with (
+        asyncio.timeout(POLL_SECONDS_MAX),
+        sources.open_repository(
+            parse_reference(image),
+            service.registry_auth,
+            sources.quick_limits(CONNECT_SECONDS_MAX),
+            has_host_access=ownership_of(service.spec.task).has_host_access,
+        ) as repository,
+    ):
+        return (await repository.resolve())[0]

@@ -1,0 +1,132 @@
+"""One poll, one deployment, or the removal of one preview."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from manager.controllers.context import Context
+from manager.controllers.git import repository
+from manager.controllers.git.deployer import SOCKET, open_deployer, run_job
+from manager.git import deployments, jobs, polls, previews
+from manager.git.logs import Log
+from manager.store import Store, Transaction
+from manager.store.sources import CREDENTIAL_KIND
+from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.gitwire import RUNNING, CommitJob, JobOutcome
+from proto.objects import GitDeployment, StackSource
+from proto.waiting import cancel_tasks
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+DEPLOYMENT_SECONDS_MAX = 1_800.0
+"""The time to fetch, build and store a commit; the rollout does not count."""
+LOG_SECONDS = 1.0
+REMOVAL_SECONDS_MAX = 3_600.0
+"""How long the removal of a preview is tried again, as while a node with its volume is down."""
+REMOVAL_PAUSE_SECONDS = 15.0
+
+
+def find_workspace(context: Context) -> Path:
+    """Return the directory of all checkouts. Each exists only during its deployment."""
+    return context.services.config.state_dir.resolve() / "git"
+
+
+async def poll(context: Context, source: StackSource) -> None:
+    """Ask a repository for its commits, and record them."""
+    store, found = context.manager.store, polls.Poll()
+    try:
+        if not source.is_stopped:
+            remote = jobs.find_remote(store.view(), source, context.clock.wall())
+            found = await repository.poll(remote, source.spec.previews)
+    except (SwarmError, OSError) as error:
+        found = polls.Poll(error=reason_of(error))
+    await store.update(lambda tx: polls.record_poll(tx, source, found, random.SystemRandom()))
+
+
+async def deploy(context: Context, source: StackSource, row: GitDeployment) -> None:
+    """Deploy a commit, and record the result. Only a leader can, so the next one repeats it."""
+    store, directory = context.manager.store, find_workspace(context) / source.id
+    if row.state != RUNNING:
+        await store.update(lambda tx: deployments.finish(tx, row.id, JobOutcome()))
+        return
+    root = directory / "checkout"
+    job = jobs.create_job(store.view(), source, str(root), str(directory / SOCKET))
+    output = Log(str(root), job.secrets.values())
+    saving = asyncio.create_task(_keep_saving(store, row.id, output))
+    is_temporary = False
+    try:
+        async with asyncio.timeout(DEPLOYMENT_SECONDS_MAX):
+            outcome = await _fetch_and_run(context, source, row, job, output)
+    except TimeoutError:
+        minutes = DEPLOYMENT_SECONDS_MAX / 60
+        outcome = JobOutcome(error=f"the deployment has exceeded its {minutes:g} minutes")
+    except (SwarmError, OSError) as error:
+        outcome = JobOutcome(error=reason_of(error))
+        is_temporary = isinstance(error, UnavailableError)
+    finally:
+        await cancel_tasks([saving])
+    if outcome.error:
+        output.add(outcome.error)
+        outcome = JobOutcome(error=output.clean(outcome.error))
+
+    def finish(tx: Transaction) -> None:
+        deployments.record_progress(tx, row.id, output.progress)
+        deployments.finish(tx, row.id, outcome, is_temporary=is_temporary)
+
+    await store.update(finish)
+    log.info("git_deployment_ended", stack=row.stack, number=row.number, ok=not outcome.error)
+
+
+async def _fetch_and_run(
+    context: Context, source: StackSource, row: GitDeployment, job: CommitJob, output: Log
+) -> JobOutcome:
+    store, root = context.manager.store, Path(job.root)
+    remote = jobs.find_remote(store.view(), source, context.clock.wall())
+    # The process loads its modules while git fetches.
+    async with open_deployer(
+        context, source, f"{CREDENTIAL_KIND}:{row.id}", root.parent
+    ) as process:
+        output.add(f"Fetching {remote.ref} of {remote.url}")
+        root.mkdir()
+        root.chmod(0o755)
+        output.note_commit(await repository.check_out(remote, root))
+        await store.update(lambda tx: deployments.record_progress(tx, row.id, output.progress))
+        return await run_job(process, job, output)
+
+
+async def _keep_saving(store: Store, row_id: str, output: Log) -> None:
+    saved = output.progress
+    while True:
+        await asyncio.sleep(LOG_SECONDS)
+        if (progress := output.progress) is not saved:
+            with contextlib.suppress(SwarmError):  # The end of the deployment stores it again.
+                await store.update(
+                    partial(deployments.record_progress, row_id=row_id, progress=progress)
+                )
+                saved = progress
+
+
+async def remove_preview(context: Context, source: StackSource) -> None:
+    """Remove a preview's objects with its own account, which can reach no others."""
+    directory = find_workspace(context) / source.id
+    job = CommitJob(stack=source.id, collection=source.collection, socket=str(directory / SOCKET))
+    try:
+        async with (
+            asyncio.timeout(DEPLOYMENT_SECONDS_MAX),
+            open_deployer(context, source, f"{CREDENTIAL_KIND}:{source.id}", directory) as process,
+        ):
+            reason = (await run_job(process, job, Log("", ()))).error
+    except (SwarmError, OSError) as error:
+        reason = reason_of(error)
+    if reason:
+        log.warning("preview_not_removed", stack=source.id, reason=reason)
+        if context.clock.wall() < source.ending_since + REMOVAL_SECONDS_MAX:
+            await asyncio.sleep(REMOVAL_PAUSE_SECONDS)
+            return
+    await context.manager.store.update(lambda tx: previews.forget_preview(tx, source.id))

@@ -1,0 +1,1 @@
+"""The decisions about stacks that follow git. Pure."""

@@ -1,0 +1,63 @@
+"""The part of a stack's deployment that concerns its commit, within the same transaction."""
+
+from __future__ import annotations
+
+import msgspec
+
+from manager.control.stacks.request import Deployment, refuse
+from manager.git.accounts import assign_free_hosts
+from manager.git.confinement import find_preview_problems
+from manager.store import Transaction, View
+from manager.store.backups import awaits_takeover
+from manager.store.sources import get_source
+from proto.errors import DeniedError, PreconditionError
+from proto.gitwire import DEPLOYED, RUNNING, CommitResult
+from proto.objects import GitDeployment, StackSource
+from proto.routes import read_routes
+
+SHORT_COMMIT = 12
+replace = msgspec.structs.replace
+
+
+class CommitSteps:
+    """A `manager.control.stacks.request.Steps` for the deployment with a row's ID."""
+
+    def __init__(self, row_id: str, result: CommitResult) -> None:
+        """Take what the deploying process has found."""
+        self._row_id = row_id
+        self._result = result
+
+    def _find(self, view: View) -> tuple[GitDeployment, StackSource]:
+        row = view.table(GitDeployment).get(self._row_id)
+        source = None if row is None else get_source(view, row.stack)
+        if row is None or source is None or row.state != RUNNING or awaits_takeover(view):
+            raise PreconditionError("this deployment has ended, and changes nothing any more")
+        return row, source
+
+    def admit(self, tx: Transaction, deployment: Deployment) -> str:
+        """Check that the commit may still be deployed, and return its revision's description."""
+        row, source = self._find(tx)
+        if deployment.stack != source.id:
+            raise DeniedError(f"a commit of stack {source.id} cannot deploy another stack")
+        if source.parent:
+            refuse(source.id, list(find_preview_problems(deployment, source.spec.host)))
+        elif source.assigns_hosts:
+            routes = (read_routes(wanted.spec.labels)[0] for wanted in deployment.services)
+            hosts = [route.host for found in routes for route in found]
+            assign_free_hosts(tx, hosts, source.id, source.collection)
+        return f"commit {row.commit[:SHORT_COMMIT]}"
+
+    def record(self, tx: Transaction, revision: int) -> None:
+        """Mark the commit as deployed."""
+        row, source = self._find(tx)
+        tx.update(replace(row, state=DEPLOYED, revision=revision))
+        tx.update(
+            replace(
+                source,
+                assigns_hosts=False,
+                deployed_commit=row.commit,
+                revision=revision,
+                fingerprint=self._result.fingerprint,
+                images=self._result.images,
+            )
+        )

@@ -1,0 +1,123 @@
+"""Starts and ends the deployments of commits.
+
+A deployment is a row before any work begins, and the transaction that changes the stack also ends
+it (`commits.py`). So a new leader repeats exactly those that have changed nothing.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import NamedTuple
+
+import msgspec
+
+from manager.store import Transaction
+from manager.store.sources import cancel_deployment, get_source, list_deployments
+from proto.gitwire import FAILED, FOLLOW, PUSH, REDEPLOY, RETRY, RUNNING, UNCHANGED, JobOutcome
+from proto.objects import GitDeployment, StackSource
+
+SOURCES_MAX = 1_000
+"""How many stacks may follow git, previews included."""
+DEPLOYMENTS_KEPT = 20
+LOG_CHARACTERS_MAX = 65_536
+ERROR_CHARACTERS_MAX = 4_000
+RETRIES_MAX = 3
+"""How often a commit that could not be fetched is tried again, each time after a good poll."""
+
+replace = msgspec.structs.replace
+
+
+class Commit(NamedTuple):
+    """The commit of a checkout."""
+
+    id: str
+    author: str
+    subject: str
+
+
+class Progress(NamedTuple):
+    """The end of a log with the number of characters before it, and the commit once it is known."""
+
+    log: str = ""
+    offset: int = 0
+    commit: Commit | None = None
+
+
+def wake(tx: Transaction, stack: str, *, clears_error: bool = False) -> None:
+    """Have a repository polled at once."""
+    if (source := get_source(tx, stack)) is not None:
+        error = "" if clears_error else source.error
+        tx.update(replace(source, wakes=source.wakes + 1, error=error))
+
+
+def start_if_due(tx: Transaction, stack: str, commit: str) -> None:
+    """Start a deployment if a commit is new, or one was asked for. It replaces a running one."""
+    source = get_source(tx, stack)
+    assert source is not None
+    is_new = commit != source.commit
+    if source.is_stopped or source.ending_since or not (is_new or source.pending):
+        return
+    is_asked_for = source.pending in {FOLLOW, REDEPLOY}
+    cause = source.pending if is_asked_for or not is_new else PUSH
+    if is_asked_for:
+        source = replace(source, fingerprint="", images={})
+    if cause == RETRY:
+        source = replace(source, retries=source.retries + 1)
+    else:
+        source = replace(source, retries=0, pushed_at=tx.now)
+    tx.update(replace(source, commit=commit, pending=""))
+    cancel_deployment(tx, stack, "a newer deployment has replaced it")
+    earlier = list_deployments(tx, stack)
+    for row in earlier[DEPLOYMENTS_KEPT - 1 :]:
+        tx.delete(GitDeployment, row.id)
+    number = earlier[0].number + 1 if earlier else 1
+    # With the version, no deployment of an earlier source of this name has had the ID.
+    row_id = f"{stack}/{number}/{tx.version}"
+    tx.create(GitDeployment(row_id, stack=stack, number=number, commit=commit, cause=cause))
+
+
+def record_progress(tx: Transaction, row_id: str, progress: Progress) -> None:
+    """Store a deployment's log, and its commit, which may be newer than the one that was polled."""
+    row = tx.table(GitDeployment).get(row_id)
+    if row is None:
+        return
+    if (commit := progress.commit) is not None:
+        source = get_source(tx, row.stack)
+        if source is not None and row.state == RUNNING:
+            tx.update(replace(source, commit=commit.id))
+        row = replace(row, commit=commit.id, author=commit.author, subject=commit.subject)
+    if progress.log:
+        row = replace(row, log=zlib.compress(progress.log.encode()), log_offset=progress.offset)
+    tx.update(row)
+
+
+def read_log(row: GitDeployment) -> str:
+    """Return the stored end of a deployment's log."""
+    return zlib.decompress(row.log).decode() if row.log else ""
+
+
+def finish(
+    tx: Transaction, row_id: str, outcome: JobOutcome, *, is_temporary: bool = False
+) -> None:
+    """End a deployment. One that has changed the stack stays deployed, whatever came afterwards."""
+    row = tx.table(GitDeployment).get(row_id)
+    if row is None or row.finished_at or (source := get_source(tx, row.stack)) is None:
+        return
+    if row.state == RUNNING and outcome.unchanged is not None:
+        row = replace(row, state=UNCHANGED, revision=source.revision)
+        tx.update(replace(source, deployed_commit=row.commit, images=outcome.unchanged.images))
+    elif row.state == RUNNING:
+        error = outcome.error[-ERROR_CHARACTERS_MAX:] or "it has ended without a result"
+        row = replace(row, state=FAILED, error=error)
+        if is_temporary and source.retries < RETRIES_MAX:
+            tx.update(replace(source, pending=source.pending or RETRY))
+    tx.update(replace(row, finished_at=tx.now))
+    if source.spec.previews and row.cause == FOLLOW:
+        wake(tx, row.stack)  # Previews wait for the stack's host.
+
+
+def delete_source(tx: Transaction, stack: str) -> None:
+    """Forget what a stack follows, and its deployments; a running one then changes nothing."""
+    for row in list_deployments(tx, stack):
+        tx.delete(GitDeployment, row.id)
+    tx.delete(StackSource, stack)

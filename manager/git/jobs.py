@@ -1,0 +1,81 @@
+"""What the leader needs to fetch and deploy a commit."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from manager.access.actions import HOST_ACCESS
+from manager.access.resolve import checked_account, rights_of_account
+from manager.control.stacks.variables import get_variables
+from manager.git.previews import list_hosts
+from manager.git.specs import format_ref
+from manager.store import View
+from manager.store.sources import get_source
+from proto.errors import DeniedError, PreconditionError
+from proto.gitwire import CommitJob, CommitResult
+from proto.objects import GitCredentials, StackSource
+
+
+class Remote(NamedTuple):
+    """A ref of a repository, and how it may be fetched.
+
+    Attributes:
+        has_host_access: whether the manager's own addresses may be reached.
+        is_preview: whether submodules must do without the credentials.
+    """
+
+    url: str
+    ref: str
+    credentials: GitCredentials = GitCredentials()
+    has_host_access: bool = False
+    is_preview: bool = False
+
+
+def _find_owner(view: View, source: StackSource) -> StackSource:
+    owner = get_source(view, source.parent) if source.parent else source
+    if owner is None or owner.spec.url != source.spec.url:
+        raise PreconditionError(f"stack {source.parent} no longer follows this repository")
+    return owner
+
+
+def find_remote(view: View, source: StackSource, now: float) -> Remote:
+    """Return what a stack fetches, with the rights that its account has now.
+
+    Raises:
+        SwarmError: the account was removed or disabled, or a preview's parent is gone.
+    """
+    try:
+        rights = rights_of_account(view, checked_account(view, source.account_id, now))
+    except DeniedError as error:
+        raise DeniedError(f"{error.message}: run swarm stack follow {source.id}") from None
+    return Remote(
+        source.spec.url,
+        format_ref(source.spec),
+        _find_owner(view, source).credentials,
+        has_host_access=rights.allows(HOST_ACCESS, source.collection),
+        is_preview=bool(source.parent),
+    )
+
+
+def create_job(view: View, source: StackSource, root: str, socket: str) -> CommitJob:
+    """Return the job that deploys a checkout."""
+    spec, owner = source.spec, _find_owner(view, source)
+    variables = get_variables(view, source.collection, source.id)
+    images = {key: digest for key, digest in source.images.items() if digest in view.images}
+    return CommitJob(
+        stack=source.id,
+        collection=source.collection,
+        socket=socket,
+        root=root,
+        directory=spec.directory,
+        files=spec.files,
+        host=spec.host,
+        adds_route=bool(owner.spec.host),
+        port=spec.port,
+        service=spec.service,
+        values=dict(variables.values),
+        secrets=dict(variables.secrets),
+        is_preview=bool(source.parent),
+        production_hosts=list_hosts(view, owner) if source.parent else (),
+        last=CommitResult(fingerprint=source.fingerprint, images=images),
+    )

@@ -1,0 +1,199 @@
+"""What users do: follow a repository, stop that, and ask for a deployment."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+
+import msgspec
+
+from manager.access.caller import caller_of, rights_in
+from manager.access.places import checked_collection, stack_collections
+from manager.access.resolve import rights_of_account
+from manager.control.access.lookup import refuse_full
+from manager.control.admission import check_deployment_place, knows_stack, require_on_stack
+from manager.control.stacks.holders import require_source_rights
+from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
+from manager.git import accounts, previews
+from manager.git.deployments import SOURCES_MAX, delete_source, wake
+from manager.git.specs import apply_change, find_ssh_host, list_fingerprints
+from manager.store import Transaction, View
+from manager.store.sources import cancel_deployment, get_source, list_previews
+from proto.collections import ROOT, parse_collection
+from proto.errors import InvalidError, NotFoundError, PreconditionError
+from proto.gitwire import FOLLOW, REDEPLOY, FollowChange
+from proto.objects import GitCredentials, SourceSpec, StackSource
+from proto.text import quoted
+
+_SECRET_BYTES = 24
+
+KeyPair = tuple[str, str]
+replace = msgspec.structs.replace
+
+
+def find_source(view: View, stack: str, action: str) -> StackSource:
+    """Return what a stack follows, if the caller has an action on it.
+
+    Raises:
+        NotFoundError: it follows nothing, or the caller may not see it.
+    """
+    source = get_source(view, stack)
+    if source is None or not knows_stack(view, stack):
+        raise NotFoundError("stack", stack, f"stack {stack} does not follow a git repository")
+    require_on_stack(view, stack, action)
+    return source
+
+
+def follow(
+    tx: Transaction,
+    stack: str,
+    change: FollowChange,
+    rng: random.Random,
+    create_key: Callable[[], KeyPair],
+) -> None:
+    """Let a stack follow a repository, or change how; `create_key` returns a private key first.
+
+    Raises:
+        SwarmError: a setting is invalid, or the caller lacks a right of the stack's account.
+    """
+    require_on_stack(tx, stack, "stack.deploy")
+    check_deployment_place(tx, stack)
+    old = get_source(tx, stack)
+    if old is not None and old.parent:
+        raise PreconditionError(f"stack {stack} is a preview: change stack {old.parent} instead")
+    spec = apply_change(SourceSpec() if old is None else old.spec, change)
+    if old is None:
+        old = _create_source(tx, stack, rng)
+    require_source_rights(tx, old)
+    if _get_requested(tx) not in {"", old.collection}:
+        raise PreconditionError(
+            f"stack {stack} is in collection {old.collection}: to move it, unfollow it, and deploy "
+            "it with --collection"
+        )
+    credentials = _change_credentials(old, spec, change, create_key)
+    source = _change_account(tx, replace(old, spec=spec, credentials=credentials), change, rng)
+    require_source_rights(tx, source)
+    if spec.url != old.spec.url:
+        source = replace(source, expired={}, waiting=(), failing_since=0.0)
+    is_due = _list_inputs(source) != _list_inputs(old) or source.is_stopped
+    if is_due:
+        source = replace(source, pending=FOLLOW, assigns_hosts=rights_in(tx).is_admin)
+    if rights_in(tx).is_admin:
+        accounts.assign_free_hosts(tx, (spec.host, spec.preview_domain), stack, source.collection)
+    tx.update(replace(source, is_stopped=False))
+    if is_due:
+        cancel_deployment(tx, stack, "the settings were changed")
+    for preview in list_previews(tx, stack):
+        if spec.url != old.spec.url or not previews.matches(spec.previews, preview.spec.branch):
+            previews.end_preview(tx, preview)
+    wake(tx, stack, clears_error=True)
+
+
+def _get_requested(view: View) -> str:
+    caller = caller_of(view)
+    return parse_collection(caller.requested) if caller and caller.requested else ""
+
+
+def _list_inputs(source: StackSource) -> object:
+    """Return what decides about the result of a deployment."""
+    spec = source.spec
+    what = (spec.url, spec.branch, spec.tag, spec.directory, spec.files)
+    return (*what, spec.host, spec.port, spec.service, source.account_id)
+
+
+def _create_source(tx: Transaction, stack: str, rng: random.Random) -> StackSource:
+    rights, present = rights_in(tx), stack_collections(tx, stack)
+    if len(present) > 1:
+        raise PreconditionError(
+            f"stack {stack} is in several collections: deploy it with --collection first"
+        )
+    asked = present[0] if present else _get_requested(tx)
+    collection = checked_collection(tx, rights, asked, "stack.deploy")
+    if collection == ROOT and not asked and rights.is_admin:
+        # With a role on the root collection, a commit could use the objects of all teams.
+        collection = f"{STACKS_COLLECTION}/{stack}"
+        accounts.ensure_collection(tx, collection, f"Stack {stack}")
+        _move_variables(tx, stack, collection)
+    refuse_full(tx.table(StackSource), SOURCES_MAX, "stacks that follow git")
+    secret = rng.randbytes(_SECRET_BYTES).hex()
+    return tx.create(StackSource(stack, collection=collection, webhook_secret=secret))
+
+
+def _move_variables(tx: Transaction, stack: str, collection: str) -> None:
+    tx.allow_parts()
+    for for_previews in (False, True):
+        old = get_variables(tx, ROOT, stack, for_previews=for_previews)
+        new = get_variables(tx, collection, stack, for_previews=for_previews)
+        moved = old.values.keys() | old.secrets.keys()
+        values = {name: value for name, value in new.values.items() if name not in moved}
+        secrets = {name: value for name, value in new.secrets.items() if name not in moved}
+        store_variables(tx, replace(old, values={}, secrets={}))
+        store_variables(
+            tx, replace(new, values={**values, **old.values}, secrets={**secrets, **old.secrets})
+        )
+
+
+def _change_credentials(
+    old: StackSource, spec: SourceSpec, change: FollowChange, create_key: Callable[[], KeyPair]
+) -> GitCredentials:
+    """A new address drops them all, so that nobody can have the token sent to their own server."""
+    found = old.credentials if spec.url == old.spec.url else GitCredentials()
+    is_ssh = bool(find_ssh_host(spec.url))
+    if change.token and not spec.url.startswith("http"):
+        raise InvalidError("a token needs an https:// address; an SSH address uses a deploy key")
+    if change.known_hosts and not is_ssh:
+        raise InvalidError("host keys need an SSH address")
+    if change.token is not None:
+        found = replace(found, token=change.token.strip())
+    if change.known_hosts is not None:
+        known_hosts = change.known_hosts.replace("\r\n", "\n")
+        list_fingerprints(known_hosts)
+        found = replace(found, known_hosts=known_hosts)
+    if is_ssh and not found.private_key:
+        private_key, public_key = create_key()
+        found = replace(found, private_key=private_key, public_key=f"{public_key} swarm-{old.id}")
+    return found
+
+
+def _change_account(
+    tx: Transaction, source: StackSource, change: FollowChange, rng: random.Random
+) -> StackSource:
+    if not change.account:
+        is_kept = source.owns_account or change.account is None
+        if is_kept and source.account_id in tx.accounts:
+            return source
+        account_id = accounts.create_account(tx, source.id, source.collection, rng)
+        return replace(source, account_id=account_id, owns_account=True)
+    account = next(tx.accounts.find("name", change.account), None)
+    if account is None or not account.is_service:
+        raise InvalidError(
+            f"service account {quoted(change.account)} not found: an administrator creates one "
+            "with swarm service-account create"
+        )
+    if account.id == source.account_id:
+        return source
+    rights_of_account(tx, account, is_task=True).require("stack.deploy", source.collection)
+    accounts.remove_account(tx, source)
+    return replace(source, account_id=account.id, owns_account=False)
+
+
+def unfollow(tx: Transaction, stack: str) -> None:
+    """Stop following; services and variables stay. Previews are removed, also one that is named."""
+    source = find_source(tx, stack, "stack.deploy")
+    if source.parent:
+        previews.end_preview(tx, source, is_expired=True)
+        return
+    for preview in list_previews(tx, stack):
+        previews.end_preview(tx, preview)
+    accounts.remove_account(tx, source)
+    delete_source(tx, stack)
+
+
+def redeploy(tx: Transaction, stack: str) -> None:
+    """Have the newest commit built and deployed, even if nothing has changed."""
+    source = find_source(tx, stack, "stack.deploy")
+    require_source_rights(tx, source)
+    if source.ending_since:
+        raise PreconditionError(f"preview {stack} is being removed: push to its branch instead")
+    tx.update(replace(source, pending=REDEPLOY, is_stopped=False))
+    wake(tx, source.parent or stack, clears_error=True)
