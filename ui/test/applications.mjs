@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { BLANK, composeImage, suggestName } from "../src/pages/applications/application";
 import { addRouteLabel, listServices } from "../src/pages/applications/composetext";
 
 const add = (service) =>
@@ -49,4 +50,20 @@ test("the services of an unfinished file are listed", () => {
     "b",
   ]);
   assert.deepEqual(listServices(""), []);
+});
+
+test("a name is suggested by the last part of an address", () => {
+  const addresses = [
+    "https://a.test/acme/Shop.git/",
+    "git@a.test:shop.git",
+    "git@a.test:acme/shop",
+    "shop:1.2",
+    "a.test:5000/shop:1@sha256:00",
+  ];
+  assert.deepEqual(new Set(addresses.map(suggestName)), new Set(["shop"]));
+});
+
+test("what a user has typed stays text in an image's compose file", () => {
+  const text = composeImage({ ...BLANK, image: 'a"\n  $B' }, [], "");
+  assert.equal(text, 'services:\n  app:\n    image: "a\\"\\n  $$B"\n');
 });

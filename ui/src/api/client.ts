@@ -27,6 +27,11 @@ export class ApiError extends Error {
   }
 }
 
+/** Whether an error says that an object does not exist, or cannot at the cluster's feature level. */
+export function isAbsence(error: unknown): boolean {
+  return error instanceof ApiError && [404, 501].includes(error.status);
+}
+
 /** Counts the responses with status 401, after which the session has to be checked. */
 export const rejections = signal(0);
 

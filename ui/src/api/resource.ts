@@ -3,7 +3,7 @@
 import { useEffect, useMemo, useReducer } from "preact/hooks";
 import { messageOf } from "@/lib/format";
 import { changeCount } from "@/live/changes";
-import { ApiError, type Query, request, withQuery } from "./client";
+import { ApiError, isAbsence, type Query, request, withQuery } from "./client";
 
 const CACHED_MAX = 50;
 const REFRESH_MS_MIN = 250;
@@ -28,6 +28,8 @@ interface Options {
   everyMs?: number;
   /** False for data that is wrong when it is old. */
   isCached?: boolean;
+  /** The data is null, and there is no error, if the manager says that there is no such thing. */
+  isOptional?: boolean;
 }
 
 // The back button shows a page at once from here, and so can restore its scroll position.
@@ -47,6 +49,7 @@ class Loader {
     private readonly url: string | undefined,
     private readonly everyMs: number | undefined,
     isCached: boolean,
+    private readonly isOptional: boolean,
     private readonly changed: () => void,
   ) {
     this.data = url && isCached ? cache.get(url) : undefined;
@@ -84,6 +87,11 @@ class Loader {
       cache.set(url, this.data);
       for (const oldest of [...cache.keys()].slice(0, -CACHED_MAX)) cache.delete(oldest);
     } catch (error) {
+      if (this.isOptional && isAbsence(error)) {
+        [this.data, this.error] = [null, undefined];
+        cache.delete(url);
+        return this.everyMs;
+      }
       this.error = messageOf(error);
       if (error instanceof ApiError && error.isTemporary) return RETRY_MS;
       if (this.stopped.signal.aborted) return undefined;
@@ -96,12 +104,12 @@ class Loader {
 
 /** Reads `path`, or nothing if that is undefined. Any action of the user also reloads it. */
 export function useResource<T>(path: string | undefined, options: Options = {}): Resource<T> {
-  const { query, on = [], version, everyMs, isCached = true } = options;
+  const { query, on = [], version, everyMs, isCached = true, isOptional = false } = options;
   const url = path && withQuery(path, query);
   const [, render] = useReducer<number, void>((count) => count + 1, 0);
   const loader = useMemo(
-    () => new Loader(url, everyMs, isCached, render),
-    [url, everyMs, isCached],
+    () => new Loader(url, everyMs, isCached, isOptional, render),
+    [url, everyMs, isCached, isOptional],
   );
   const cause = `${changeCount(on)} ${version}`;
   useEffect(() => loader.stop, [loader]);

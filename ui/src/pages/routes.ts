@@ -34,6 +34,10 @@ export const routes: readonly Route[] = [
   { path: "/stacks", page: Stacks },
   // No stack has this name, since names begin with a letter or digit.
   { path: "/stacks/-/new", page: Deploy },
+  {
+    path: "/stacks/-/application",
+    page: lazy(async () => (await import("./applications/NewApplication")).NewApplication),
+  },
   { path: "/stacks/:name/edit", page: Deploy },
   ...withTabs("/stacks/:name", StackPage),
   { path: "/services", page: Services },

@@ -15,13 +15,15 @@ import { adminOnly, denied } from "@/session/rights";
 import { silence } from "./actions";
 import { ALERTS, type Alert, CHANNELS, type Channel, POLL, toneOf } from "./types";
 
-/** Links a node or a service to its history, if it still exists, and a volume to its backups. */
+/** Links a node or a service to its history, if it still exists, a volume to its backups, and a stack. */
 export function ObjectLink({ object }: { object: string }) {
   if (!denied("backup.list")) {
     if (object === "backup") return <a href="/ui/backups">{object}</a>;
     const volume = object.match(/^volume\/(.+)/)?.[1];
     if (volume) return <a href={href`/backups/${volume}`}>{object}</a>;
   }
+  const stack = object.match(/^stack\/(.+)/)?.[1];
+  if (stack) return <a href={href`/stacks/${stack}/deployments`}>{object}</a>;
   const node = nodes.value.find(({ ID }) => object === `node/${nodeName(ID)}`);
   if (node) return <a href={href`/nodes/${node.ID}`}>{object}</a>;
   const service = services.value.find(({ Name }) => object === `service/${Name}`);

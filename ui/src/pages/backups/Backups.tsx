@@ -1,4 +1,5 @@
 import { Archive, ShieldCheck } from "lucide-preact";
+import type { ComponentChildren } from "preact";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -80,7 +81,12 @@ function TargetCard({ target }: { target: Target }) {
   );
 }
 
-function SetTable({ rows, target }: { rows: BackupSet[]; target: Target | undefined }) {
+export function SetTable(props: {
+  rows: BackupSet[];
+  target: Target | undefined;
+  empty?: ComponentChildren;
+}) {
+  const { rows, target } = props;
   if (!rows.length && target && !target.URL) return null;
   return (
     <Table
@@ -88,10 +94,16 @@ function SetTable({ rows, target }: { rows: BackupSet[]; target: Target | undefi
       rows={rows}
       rowKey={(set) => set.ID}
       empty={
-        <Empty icon={Archive} title="No volumes are backed up" command={adminOnly() && SET_TARGET}>
-          The named volumes of services appear here
-          {adminOnly() ? " once an administrator has set a backup target." : " by themselves."}
-        </Empty>
+        props.empty ?? (
+          <Empty
+            icon={Archive}
+            title="No volumes are backed up"
+            command={adminOnly() && SET_TARGET}
+          >
+            The named volumes of services appear here
+            {adminOnly() ? " once an administrator has set a backup target." : " by themselves."}
+          </Empty>
+        )
       }
       columns={[
         {

@@ -1,9 +1,9 @@
-import { Plus } from "lucide-preact";
 import { Button } from "@/components/Button";
 import { Loading } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { nodes, servicesById } from "@/live/store";
 import { adminOnly, denied } from "@/session/rights";
+import { NewApplicationButton } from "../applications/NewApplicationButton";
 import { Attention } from "./Attention";
 import { Doctor } from "./Doctor";
 import { Summary } from "./Summary";
@@ -19,9 +19,12 @@ export function Overview() {
     <Page
       title="Overview"
       actions={
-        <Button kind="primary" icon={Plus} href="/ui/stacks/-/new" denied={denied("stack.deploy")}>
-          Deploy stack
-        </Button>
+        <>
+          <Button href="/ui/stacks/-/new" denied={denied("stack.deploy")}>
+            Deploy stack
+          </Button>
+          <NewApplicationButton />
+        </>
       }
     >
       {servicesById.value ? (

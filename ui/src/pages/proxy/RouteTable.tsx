@@ -1,7 +1,7 @@
 // The HTTPS routes of all services or of some, with their certificates and recent traffic.
 
 import { Globe, Pencil, Plus, RefreshCw } from "lucide-preact";
-import { useResource } from "@/api/resource";
+import { type Resource, useResource } from "@/api/resource";
 import type { ServiceRow } from "@/api/types";
 import { type Status, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
@@ -121,7 +121,7 @@ export function AddRouteButton(props: { services: readonly ServiceRow[]; small?:
 }
 
 /** One notice for each different problem. */
-function Problems({ routes }: { routes: readonly Route[] }) {
+export function RouteProblems({ routes }: { routes: readonly Route[] }) {
   const byProblem = new Map<string, Route[]>();
   for (const route of routes.filter(problemOf)) {
     const known = byProblem.get(problemOf(route));
@@ -144,13 +144,7 @@ function Problems({ routes }: { routes: readonly Route[] }) {
 }
 
 /** Without `services`, the routes of all. */
-export function RouteTable({
-  services,
-  title = "Routes",
-}: {
-  services?: readonly ServiceRow[];
-  title?: string;
-}) {
+export function useRoutes(services?: readonly ServiceRow[]): Resource<Route[]> {
   const routed = services?.filter((service) => service.Addresses || services.length === 1);
   // The query has to fit into a request line.
   const ids =
@@ -162,6 +156,17 @@ export function RouteTable({
   const wanted = routed && new Set(routed.map(({ ID }) => ID));
   const data =
     ids === "" ? [] : routes.data?.filter((route) => wanted?.has(route.ServiceID) ?? true);
+  return { ...routes, data };
+}
+
+export function RouteTable({
+  services,
+  title = "Routes",
+}: {
+  services?: readonly ServiceRow[];
+  title?: string;
+}) {
+  const routes = useRoutes(services);
   const empty = services ? (
     <p class="card-body muted">No HTTPS address yet. A route gives a service one.</p>
   ) : (
@@ -175,10 +180,10 @@ export function RouteTable({
     </Empty>
   );
   return (
-    <Loaded of={{ ...routes, data }}>
+    <Loaded of={routes}>
       {(rows) => (
         <>
-          <Problems routes={rows} />
+          <RouteProblems routes={rows} />
           <Table
             noun="routes"
             title={services && title}

@@ -1,5 +1,4 @@
 import { Boxes } from "lucide-preact";
-import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
 import { Segments } from "@/components/Filters";
 import { Loading } from "@/components/Notice";
@@ -7,7 +6,7 @@ import { Page } from "@/components/Page";
 import { needsAttention, serviceStatus } from "@/live/status";
 import { services, servicesById, tasksOf } from "@/live/store";
 import { queryParam } from "@/router/location";
-import { denied } from "@/session/rights";
+import { NewApplicationButton } from "../applications/NewApplicationButton";
 import { ServiceTable } from "./ServiceTable";
 
 export function Services() {
@@ -24,13 +23,8 @@ export function Services() {
       icon={Boxes}
       title="No services yet"
       command="swarm service create --name web --publish 8080:80 nginx"
-      action={
-        <Button kind="primary" href="/ui/stacks/-/new" denied={denied("stack.deploy")}>
-          Deploy stack
-        </Button>
-      }
     >
-      A service keeps a number of containers running. Deploy some from a compose file.
+      A service keeps a number of containers running. Choose “New application”, or run:
     </Empty>
   );
   const filters = (
@@ -45,7 +39,7 @@ export function Services() {
     />
   );
   return (
-    <Page title="Services">
+    <Page title="Services" actions={<NewApplicationButton from="image" />}>
       {servicesById.value ? (
         <ServiceTable rows={rows} empty={empty} toolbar={filters} />
       ) : (

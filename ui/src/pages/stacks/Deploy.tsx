@@ -12,10 +12,12 @@ import { navigate } from "@/router/location";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
+import { formatSetCommands } from "../variables/commands";
+import { saveVariables } from "../variables/variables";
 import { Changes } from "./Changes";
 import { convert, useFindings } from "./check";
 import { DeployOptions } from "./DeployOptions";
-import { type Draft, deployCommand, othersWork, problemsOf } from "./draft";
+import { blankDraft, type Draft, deployCommand, othersWork, problemsOf } from "./draft";
 import { Problems } from "./Problems";
 import type { Conversion, Plan, Revision, RevisionDetails } from "./types";
 
@@ -55,8 +57,7 @@ interface FormProps {
 
 function DeployForm({ stack, base, stored }: FormProps) {
   const names = Object.keys(stored);
-  const blank = { variables: "", profiles: "", files: {}, collection: "", prune: false };
-  const original: Draft = { ...blank, name: stack, compose: Object.values(stored)[0] ?? "" };
+  const original: Draft = { ...blankDraft(stack), compose: Object.values(stored)[0] ?? "" };
   const [draft, setDraft] = useState(drafts.get(stack) ?? original);
   const [findings, setFindings] = useFindings(draft);
   const [isPlanning, setPlanning] = useState(false);
@@ -131,13 +132,18 @@ function DeployForm({ stack, base, stored }: FormProps) {
           </div>
           <Problems draft={draft} findings={findings} onPick={(line) => setCursor({ line })} />
         </section>
-        <DeployOptions draft={draft} isNew={!stack} onChange={change} />
+        <DeployOptions
+          draft={draft}
+          isNew={!stack}
+          onChange={change}
+          onRecheck={() => setDraft((old) => ({ ...old }))}
+        />
       </div>
     </Page>
   );
 }
 
-async function newestRevision(name: string): Promise<Revision | undefined> {
+export async function newestRevision(name: string): Promise<Revision | undefined> {
   try {
     return (await get<Revision[]>(path`/stacks/v1/${name}/revisions`))[0];
   } catch (error) {
@@ -148,6 +154,7 @@ async function newestRevision(name: string): Promise<Revision | undefined> {
 
 async function showPlan(draft: Draft, base: number, found: Conversion, onDeployed: () => void) {
   const { name, collection } = draft;
+  const scope = { stack: name, collection };
   const send = (dryRun: boolean) =>
     post<Plan>(path`/stacks/v1/${name}/deploy`, found.Deployment, {
       query: { dryRun, collection },
@@ -162,10 +169,12 @@ async function showPlan(draft: Draft, base: number, found: Conversion, onDeploye
     danger: plan.Changes.some((change) => change.Action === "remove"),
     description: "These changes are applied together, or not at all.",
     preview: () => <Changes changes={plan.Changes} warnings={warnings} />,
-    command: () => deployCommand(draft),
+    command: () =>
+      [...formatSetCommands(scope, found.Variables), deployCommand(draft)].join(" &&\n"),
     run: async () => {
       if (JSON.stringify((await send(true)).Changes) !== JSON.stringify(plan.Changes))
         throw new Error("The stack has changed since this plan. Close it, and review the new one.");
+      await saveVariables(scope, found.Variables);
       const { Revision } = await send(false);
       onDeployed();
       navigate(href`/stacks/${name}`);

@@ -1,20 +1,33 @@
-import { Plus } from "lucide-preact";
-import { useState } from "preact/hooks";
+import { KeyRound, Plus } from "lucide-preact";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
 import { useCollectionField } from "@/components/collections";
 import { Field } from "@/components/Field";
 import { RemoveButton } from "../common";
+import { addSecret, VARIABLES_FIELD } from "../variables/actions";
+import { useVariables } from "../variables/variables";
 import type { Draft } from "./draft";
+import type { Variable } from "./types";
 
 interface Props {
   draft: Draft;
   isNew: boolean;
   onChange: (part: Partial<Draft>) => void;
+  onRecheck: () => void;
 }
 
-export function DeployOptions({ draft, isNew, onChange }: Props) {
+export function DeployOptions({ draft, isNew, onChange, onRecheck }: Props) {
   const collection = useCollectionField("stack.deploy");
+  const scope = { stack: draft.name, collection: draft.collection };
+  const stored = useVariables(scope).data?.Variables ?? [];
+  // The draft is checked again with them.
+  const storedKey = JSON.stringify(stored);
+  const checkedKey = useRef(storedKey);
+  useEffect(() => {
+    if (checkedKey.current !== storedKey) onRecheck();
+    checkedKey.current = storedKey;
+  }, [storedKey]);
   const bind = (name: "name" | "collection" | "variables" | "profiles") => ({
     value: draft[name],
     onChange: (value: string) => onChange({ [name]: value }),
@@ -24,13 +37,18 @@ export function DeployOptions({ draft, isNew, onChange }: Props) {
       <Card>
         {isNew && <Field label="Stack name" placeholder="shop" {...bind("name")} />}
         {isNew && <Field {...collection} {...bind("collection")} />}
-        <Field
-          label="Variables"
-          kind="lines"
-          placeholder="TAG=1.2"
-          hint="Values for $NAME, written as in a .env file. Enter them again for each deployment."
-          {...bind("variables")}
-        />
+        {stored.length > 0 && <StoredVariables variables={stored} />}
+        <Field {...VARIABLES_FIELD} {...bind("variables")} />
+        <div>
+          <Button
+            small
+            icon={KeyRound}
+            denied={!draft.name && "Enter the stack's name."}
+            onClick={() => addSecret(scope, stored)}
+          >
+            Add secret
+          </Button>
+        </div>
         <Field label="Profiles" {...bind("profiles")} />
         <Field
           label="Remove services that are not in the file"
@@ -40,6 +58,21 @@ export function DeployOptions({ draft, isNew, onChange }: Props) {
         />
       </Card>
       <Files files={draft.files} onChange={(files) => onChange({ files })} />
+    </div>
+  );
+}
+
+function StoredVariables({ variables }: { variables: Variable[] }) {
+  return (
+    <div class="field">
+      <span class="caption">Kept with the stack</span>
+      <span class="chips">
+        {variables.map(({ Name, Value, Secret }) => (
+          <code key={Name} class="truncate">
+            {Secret ? `${Name} (secret)` : `${Name}=${Value}`}
+          </code>
+        ))}
+      </span>
     </div>
   );
 }

@@ -21,46 +21,52 @@ export function Revisions(props: { stack: string; rows: Revision[]; denied: stri
     rows.find((row) => `${row.Revision}` === queryParam("revision")) ?? rows[1] ?? rows[0];
   return (
     <>
-      <Table
-        noun="revisions"
-        title="History"
-        rows={rows}
-        rowKey={(row) => `${row.Revision}`}
-        empty={
-          <Empty icon={History} title="No revisions">
-            Docker's client deploys a stack object by object, which records no revision.
-          </Empty>
-        }
-        columns={[
-          {
-            title: "Revision",
-            width: "170px",
-            cell: (row) => (
-              <span class="row">
-                <a href={href`/stacks/${stack}/revisions?revision=${row.Revision}`}>
-                  Revision {row.Revision}
-                </a>
-                {row.Failed && <Badge tone="bad">Failed</Badge>}
-                {!row.Failed && row === rows[0] && <Badge tone="good">Latest</Badge>}
-              </span>
-            ),
-          },
-          {
-            title: "Changes",
-            wrap: true,
-            cell: (row) => capitalize([row.Description, row.Summary].filter(Boolean).join(": ")),
-          },
-          { title: "User", width: "14%", optional: true, cell: (row) => row.User },
-          {
-            title: "Time",
-            width: "130px",
-            optional: true,
-            cell: (row) => <Time at={row.CreatedAt} />,
-          },
-        ]}
-      />
+      <RevisionTable stack={stack} rows={rows} />
       {shown && <Details stack={stack} revision={shown.Revision} denied={props.denied} />}
     </>
+  );
+}
+
+export function RevisionTable({ stack, rows }: { stack: string; rows: Revision[] }) {
+  return (
+    <Table
+      noun="revisions"
+      title="History"
+      rows={rows}
+      rowKey={(row) => `${row.Revision}`}
+      empty={
+        <Empty icon={History} title="No revisions">
+          Docker's client deploys a stack object by object, which records no revision.
+        </Empty>
+      }
+      columns={[
+        {
+          title: "Revision",
+          width: "170px",
+          cell: (row) => (
+            <span class="row">
+              <a href={href`/stacks/${stack}/revisions?revision=${row.Revision}`}>
+                Revision {row.Revision}
+              </a>
+              {row.Failed && <Badge tone="bad">Failed</Badge>}
+              {!row.Failed && row === rows[0] && <Badge tone="good">Latest</Badge>}
+            </span>
+          ),
+        },
+        {
+          title: "Changes",
+          wrap: true,
+          cell: (row) => capitalize([row.Description, row.Summary].filter(Boolean).join(": ")),
+        },
+        { title: "User", width: "14%", optional: true, cell: (row) => row.User },
+        {
+          title: "Time",
+          width: "130px",
+          optional: true,
+          cell: (row) => <Time at={row.CreatedAt} />,
+        },
+      ]}
+    />
   );
 }
 

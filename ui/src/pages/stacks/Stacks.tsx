@@ -1,4 +1,4 @@
-import { Layers, Plus } from "lucide-preact";
+import { Layers } from "lucide-preact";
 import type { ServiceRow } from "@/api/types";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
@@ -13,29 +13,44 @@ import { isJob, serviceStatus, worstStatus } from "@/live/status";
 import { servicesById, servicesByStack, tasksOf } from "@/live/store";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
+import { NewApplicationButton } from "../applications/NewApplicationButton";
+import { useSources } from "../git/data";
+import { type Source, sourceStatus } from "../git/types";
 import { AddressLinks } from "../proxy/Address";
 import { Replicas } from "../services/ServiceTable";
 
-export function summaryOf(name: string, services: readonly ServiceRow[]) {
+export function summaryOf(name: string, services: readonly ServiceRow[], source?: Source) {
+  const statuses = services.map((service) => serviceStatus(service, tasksOf(service)));
+  const fromGit = source && sourceStatus(source);
   const lasting = services.filter((service) => !isJob(service));
   return {
     name,
-    status: worstStatus(services.map((service) => serviceStatus(service, tasksOf(service)))),
+    status: worstStatus(fromGit ? [...statuses, fromGit] : statuses),
     services: services.length,
     addresses: [...new Set(services.flatMap((service) => service.Addresses ?? []))],
     running: sum(lasting, (service) => service.Running),
     desired: sum(lasting, (service) => service.Desired),
-    collections: [...new Set(services.map((service) => service.Collection || "/"))].join(", "),
-    updatedMs: Math.max(...services.map((service) => Date.parse(service.UpdatedAt))),
+    collections:
+      [...new Set(services.map((service) => service.Collection || "/"))].join(", ") ||
+      source?.Collection ||
+      "",
+    updatedMs: Math.max(0, ...services.map((service) => Date.parse(service.UpdatedAt))),
   };
 }
 
 export function Stacks() {
-  const rows = [...servicesByStack.value].map(([name, services]) => summaryOf(name, services));
+  const sources = new Map(useSources().map((source) => [source.Stack, source]));
+  const names = [...new Set([...servicesByStack.value.keys(), ...sources.keys()])].sort();
+  const rows = names.map((name) =>
+    summaryOf(name, servicesByStack.value.get(name) ?? [], sources.get(name)),
+  );
   const deploy = (
-    <Button kind="primary" icon={Plus} href="/ui/stacks/-/new" denied={denied("stack.deploy")}>
-      Deploy stack
-    </Button>
+    <>
+      <Button href="/ui/stacks/-/new" denied={denied("stack.deploy")}>
+        Deploy stack
+      </Button>
+      <NewApplicationButton />
+    </>
   );
   if (!servicesById.value) return <Loading />;
   return (
@@ -50,8 +65,8 @@ export function Stacks() {
             title="No stacks yet"
             command="swarm stack deploy -c compose.yaml shop"
           >
-            A stack is the services, networks, secrets and configs of one compose file. Choose
-            “Deploy stack” and paste one, or run:
+            A stack is the services, networks, secrets and configs of one compose file. Choose “New
+            application” to deploy a repository, a compose file or an image, or run:
           </Empty>
         }
         columns={[

@@ -6,6 +6,9 @@ import { cli } from "@/lib/command";
 import { capitalize, messageOf } from "@/lib/format";
 import { navigate } from "@/router/location";
 import { path } from "@/router/match";
+import { listPreviews } from "../git/actions";
+import { followPath, isFollowed } from "../git/data";
+import type { Source } from "../git/types";
 import { Changes } from "./Changes";
 import type { Plan } from "./types";
 
@@ -47,16 +50,20 @@ async function objectsOf(stack: string) {
   return (await Promise.all(lists)).flat();
 }
 
-export const remove = reportFailure(async (stack: string) => {
+export const remove = reportFailure(async (stack: string, source?: Source) => {
   const objects = await objectsOf(stack);
   openAction({
     title: `Remove ${stack}`,
     verb: "Remove",
     danger: true,
-    description: "All of its containers stop. Volumes stay.",
-    affects: objects.map(({ title }) => title),
+    description: source?.Parent
+      ? "The preview is removed with its volumes."
+      : "All of its containers stop. Volumes and variables stay.",
+    affects: [...listPreviews(source), ...objects.map(({ title }) => title)],
     command: () => cli("stack rm", stack),
     run: async () => {
+      // First, so that no deployment brings the stack back.
+      if (await isFollowed(stack)) await del(followPath(stack));
       const failures: string[] = [];
       for (const { title, url } of objects) {
         await del(url).catch((error) => {

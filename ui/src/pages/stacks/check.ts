@@ -17,11 +17,16 @@ export interface Findings {
 }
 
 /** Has the server read a draft. It reads only a few at a time, so this waits for its turn. */
-export async function convert(draft: Draft, ResolveImages: boolean, signal: AbortSignal) {
+export async function convert(
+  draft: Draft,
+  ResolveImages: boolean,
+  signal = new AbortController().signal,
+) {
   const body = { ...conversionRequest(draft), ResolveImages };
   for (let attempt = 1; ; attempt++) {
     try {
       return await post<Conversion>(path`/stacks/v1/${draft.name || "stack"}/convert`, body, {
+        query: { collection: draft.collection },
         signal,
       });
     } catch (error) {

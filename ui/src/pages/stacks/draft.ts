@@ -9,13 +9,27 @@ export const MAIN_FILE = "compose.yaml";
 export interface Draft {
   name: string;
   compose: string;
-  /** Lines of a .env file. */
+  /** Lines of a .env file, which add to the stored variables or change them. */
   variables: string;
+  /** The secret variables that are stored together with this draft. */
+  secretNames?: string[];
   profiles: string;
   /** Further files that the compose file names, by their relative paths. */
   files: Record<string, string>;
   collection: string;
   prune: boolean;
+}
+
+export function blankDraft(name: string): Draft {
+  return {
+    name,
+    compose: "",
+    variables: "",
+    profiles: "",
+    files: {},
+    collection: "",
+    prune: false,
+  };
 }
 
 const profilesOf = (draft: Draft) => lines(draft.profiles.replace(/[\s,]+/g, "\n"));
@@ -28,6 +42,7 @@ export function conversionRequest(draft: Draft) {
     Files: dotenv ? { ...draft.files, ".env": dotenv } : draft.files,
     Profiles: profilesOf(draft),
     Prune: draft.prune,
+    SecretVariables: draft.secretNames,
   };
 }
 
@@ -35,7 +50,6 @@ export function deployCommand(draft: Draft): string {
   return cli(
     "stack deploy",
     ["-c", MAIN_FILE],
-    draft.variables.trim() !== "" && ["--env-file", ".env"],
     flag("profile", profilesOf(draft)),
     flag("collection", draft.collection),
     draft.prune && "--prune",

@@ -37,10 +37,19 @@ export interface Problem {
   Message: string;
 }
 
+/** The value of a stored secret one is empty. */
+export interface Variable {
+  Name: string;
+  Value: string;
+  Secret: boolean;
+}
+
 export interface Conversion {
   Problems: Problem[];
   Warnings: Problem[];
   /** The line of each object, by a key such as `service shop_web`. */
   Lines: Record<string, number>;
   Deployment: object | null;
+  /** Those of the request's .env, as they are to be stored. */
+  Variables: Variable[];
 }

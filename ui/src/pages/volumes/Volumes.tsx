@@ -1,4 +1,5 @@
 import { Archive, Database, Plus } from "lucide-preact";
+import type { ComponentChildren } from "preact";
 import { useResource } from "@/api/resource";
 import { STACK_LABEL } from "@/api/types";
 import { Button } from "@/components/Button";
@@ -21,11 +22,15 @@ type Row = Volume & { NodeID?: string };
 
 const nodeOf = (volume: Row) => volume.NodeID ?? queryParam("node");
 
-export function Volumes() {
-  const volumes = useResource<{ Volumes: Row[] | null }>("/volumes", {
+export function useVolumes() {
+  return useResource<{ Volumes: Row[] | null }>("/volumes", {
     query: { node: listedNodes() },
     everyMs: POLL_MS,
   });
+}
+
+export function Volumes() {
+  const volumes = useVolumes();
   return (
     <Page
       title="Volumes"
@@ -46,72 +51,78 @@ export function Volumes() {
       <UnreachableNodes ids={volumes.unreachable} />
       <Loaded of={volumes}>
         {(found) => (
-          <Table
-            noun="volumes"
-            rows={sortBy(
-              found.Volumes ?? [],
-              (volume) => `${volume.Name} ${nodeName(nodeOf(volume))}`,
-            )}
-            rowKey={(volume) => `${nodeOf(volume)} ${volume.Name}`}
+          <VolumeTable
+            rows={found.Volumes ?? []}
             empty={
               <Empty icon={Database} title="No volumes yet" command="swarm volume create data">
                 A volume keeps files on one node. A task that mounts a new one creates it.
               </Empty>
             }
-            columns={[
-              {
-                title: "Name",
-                value: (volume) => volume.Name,
-                cell: (volume) => (
-                  <a href={href`/volumes/${nodeOf(volume)}/${volume.Name}`}>{volume.Name}</a>
-                ),
-              },
-              {
-                title: "Node",
-                width: "22%",
-                value: (volume) => nodeName(nodeOf(volume)),
-                cell: (volume) => <NodeLink id={nodeOf(volume)} />,
-              },
-              { title: "Driver", width: "12%", optional: true, value: (volume) => volume.Driver },
-              {
-                title: "Stack",
-                width: "16%",
-                optional: true,
-                value: (volume) => volume.Labels?.[STACK_LABEL] ?? "",
-              },
-              {
-                title: "Created",
-                width: "140px",
-                optional: true,
-                value: (volume) => Date.parse(volume.CreatedAt),
-                cell: (volume) => <Time at={volume.CreatedAt} />,
-              },
-              {
-                title: "Actions",
-                width: "80px",
-                cell: (volume) => (
-                  <>
-                    {!denied("backup.list", volume) && (
-                      <Button
-                        kind="quiet"
-                        small
-                        icon={Archive}
-                        label={`Backups of ${volume.Name}`}
-                        href={href`/backups/${volume.Name}?node=${nodeOf(volume)}`}
-                      />
-                    )}
-                    <RemoveButton
-                      name={volume.Name}
-                      denied={denied("volume.remove", volume)}
-                      onClick={() => remove(nodeOf(volume), volume)}
-                    />
-                  </>
-                ),
-              },
-            ]}
           />
         )}
       </Loaded>
     </Page>
+  );
+}
+
+export function VolumeTable({ rows, empty }: { rows: Row[]; empty: ComponentChildren }) {
+  return (
+    <Table
+      noun="volumes"
+      rows={sortBy(rows, (volume) => `${volume.Name} ${nodeName(nodeOf(volume))}`)}
+      rowKey={(volume) => `${nodeOf(volume)} ${volume.Name}`}
+      empty={empty}
+      columns={[
+        {
+          title: "Name",
+          value: (volume) => volume.Name,
+          cell: (volume) => (
+            <a href={href`/volumes/${nodeOf(volume)}/${volume.Name}`}>{volume.Name}</a>
+          ),
+        },
+        {
+          title: "Node",
+          width: "22%",
+          value: (volume) => nodeName(nodeOf(volume)),
+          cell: (volume) => <NodeLink id={nodeOf(volume)} />,
+        },
+        { title: "Driver", width: "12%", optional: true, value: (volume) => volume.Driver },
+        {
+          title: "Stack",
+          width: "16%",
+          optional: true,
+          value: (volume) => volume.Labels?.[STACK_LABEL] ?? "",
+        },
+        {
+          title: "Created",
+          width: "140px",
+          optional: true,
+          value: (volume) => Date.parse(volume.CreatedAt),
+          cell: (volume) => <Time at={volume.CreatedAt} />,
+        },
+        {
+          title: "Actions",
+          width: "80px",
+          cell: (volume) => (
+            <>
+              {!denied("backup.list", volume) && (
+                <Button
+                  kind="quiet"
+                  small
+                  icon={Archive}
+                  label={`Backups of ${volume.Name}`}
+                  href={href`/backups/${volume.Name}?node=${nodeOf(volume)}`}
+                />
+              )}
+              <RemoveButton
+                name={volume.Name}
+                denied={denied("volume.remove", volume)}
+                onClick={() => remove(nodeOf(volume), volume)}
+              />
+            </>
+          ),
+        },
+      ]}
+    />
   );
 }

@@ -1,0 +1,60 @@
+// The variables that the cluster keeps with a stack.
+
+import { get, post } from "@/api/client";
+import { useResource } from "@/api/resource";
+import { path } from "@/router/match";
+import { convert } from "../stacks/check";
+import { blankDraft } from "../stacks/draft";
+import type { Variable } from "../stacks/types";
+
+/** Which variables are meant. The collection counts only while the stack does not exist. */
+export interface Scope {
+  stack: string;
+  collection?: string;
+  previews?: boolean;
+}
+
+const pathOf = (stack: string) => path`/stacks/v1/${stack}/variables`;
+
+export function useVariables({ stack, collection, previews }: Scope) {
+  return useResource<{ Variables: Variable[]; LastUsed: string[] }>(
+    stack ? pathOf(stack) : undefined,
+    {
+      query: { collection, previews },
+      on: ["stack"],
+    },
+  );
+}
+
+export async function fetchVariables({ stack, collection }: Scope): Promise<Variable[]> {
+  return (await get<{ Variables: Variable[] }>(pathOf(stack), { query: { collection } })).Variables;
+}
+
+export async function saveVariables(
+  scope: Scope,
+  set: readonly Variable[],
+  remove: string[] = [],
+): Promise<void> {
+  const { stack, collection, previews } = scope;
+  if (set.length || remove.length)
+    await post(pathOf(stack), { Set: set, Remove: remove }, { query: { collection, previews } });
+}
+
+/** Has the manager read the lines of a .env file, so that they mean the same everywhere. */
+export async function parseVariables(
+  { stack, collection = "" }: Scope,
+  text: string,
+): Promise<Variable[]> {
+  if (!text.trim()) return [];
+  const draft = { ...blankDraft(stack), collection, compose: "services: {}", variables: text };
+  const { Problems, Warnings, Variables } = await convert(draft, false);
+  const faults = [...Problems, ...Warnings].map(({ Message }) => Message);
+  if (faults.length) throw new Error(`Variables: ${faults.join("\n")}`);
+  return Variables;
+}
+
+/** 144 random bits, in characters that need no quotes in a URL or a shell. */
+export function generateSecret(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(18));
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
