@@ -6,6 +6,7 @@ import msgspec
 from typing_extensions import override
 
 from engine.convert.stack import WireDeployment
+from proto.gitwire import WireVariable
 
 MEMORY_BYTES_MAX = 1 << 30
 """The limit of the process that converts a file."""
@@ -15,7 +16,11 @@ COMPOSE_BYTES_MAX = 2 * 1024 * 1024
 
 
 class WireCompose(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
-    """A compose file, with all that it may refer to: variables, and files by their paths."""
+    """A compose file, with all that it may refer to: variables, and files by their paths.
+
+    The stack's stored variables count where neither `Variables` nor the file `.env` sets them.
+    `SecretVariables` names further secret ones, which the client stores before it deploys.
+    """
 
     compose: str = ""
     variables: dict[str, str] = {}
@@ -23,11 +28,27 @@ class WireCompose(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
     profiles: list[str] = []
     prune: bool = False
     resolve_images: bool = False
+    secret_variables: list[str] = []
 
     @override
     def __repr__(self) -> str:
         """Hide the secrets."""
         return "WireCompose(hidden)"
+
+
+class StackMemory(msgspec.Struct, frozen=True):
+    """What the cluster knows of a stack's variables, for the process that converts its file.
+
+    Attributes:
+        secrets: the names of the secret ones.
+        last_used: the names for which the last deployment had values.
+        is_deployed: whether the stack has services.
+    """
+
+    values: dict[str, str] = {}
+    secrets: tuple[str, ...] = ()
+    last_used: tuple[str, ...] = ()
+    is_deployed: bool = False
 
 
 class WireProblem(msgspec.Struct, frozen=True, rename="pascal"):
@@ -40,9 +61,13 @@ class WireProblem(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class WireConverted(msgspec.Struct, frozen=True, rename="pascal"):
-    """A deployment, unless there are problems. `Lines` has keys such as `service shop_web`."""
+    """A deployment, unless there are problems. `Lines` has keys such as `service shop_web`.
+
+    `Variables` has those of the request's `.env`, for a client that stores them with the stack.
+    """
 
     problems: list[WireProblem] = []
     warnings: list[WireProblem] = []
     lines: dict[str, int] = {}
     deployment: WireDeployment | None = None
+    variables: list[WireVariable] = []

@@ -10,7 +10,7 @@ import asyncio
 import msgspec
 from aiohttp import web
 
-from engine.convert.compose import WireCompose, WireConverted, WireProblem
+from engine.convert.compose import StackMemory, WireCompose, WireConverted, WireProblem
 from engine.convert.stack import WireService
 from engine.gate.call import principal_of
 from engine.gate.rights import rights_of
@@ -18,6 +18,7 @@ from engine.requests import asked_of, backend_of, json_response
 from engine.routes.distribution import described_image
 from engine.shared import SHARED
 from engine.ui.conversions import Conversions, in_child
+from manager.control.stacks.variables import read_variables
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.references import has_host, parse_reference
 from proto.stacks import check_stack_name
@@ -36,7 +37,10 @@ async def convert(request: web.Request) -> web.StreamResponse:
         for row in table.find("stack", stack)
         if view.shows(row)
     ]
-    job = msgspec.json.encode((stack, asked, view.require_cluster().spec.allowed, existing))
+    known = read_variables(view, stack)
+    is_deployed = any(map(view.shows, view.services.find("stack", stack)))
+    memory = StackMemory(dict(known.values), known.secrets, known.last_used, is_deployed)
+    job = msgspec.json.encode((stack, asked, view.require_cluster().spec.allowed, existing, memory))
     async with request.app[SHARED].get(Conversions).turn(principal_of(request).id):
         output = await in_child(job)
     if not asked.resolve_images or not rights_of(request).may_ask("registry.inspect"):

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import sys
+from typing import NamedTuple
 
 import msgspec
 
 from engine.convert.compose import MEMORY_BYTES_MAX as MEMORY_BYTES_MAX  # noqa: PLC0414 -- exported
-from engine.convert.compose import WireCompose
+from engine.convert.compose import StackMemory, WireCompose
 from engine.ui.pasted import converted
 
-_Job = tuple[str, WireCompose, list[str], frozenset[str]]
+
+class _Job(NamedTuple):
+    stack: str
+    asked: WireCompose
+    allowed: list[str]
+    existing: frozenset[str]
+    memory: StackMemory = StackMemory()
 
 
 def main() -> None:

@@ -1,7 +1,7 @@
 """Converts a compose file that a client has sent. Pure.
 
-It has the files and variables of the request and no others: `include`, `extends`, `env_file` and
-the files of secrets are looked up in a dictionary.
+It has the request's files and variables, the stack's stored variables, and no others: `include`,
+`extends`, `env_file` and the files of secrets are looked up in a dictionary.
 """
 
 from __future__ import annotations
@@ -10,14 +10,15 @@ import contextlib
 import errno
 import posixpath
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 
 import msgspec
 
-from engine.convert.compose import WireCompose, WireConverted, WireProblem
+from engine.convert.compose import StackMemory, WireCompose, WireConverted, WireProblem
 from engine.convert.stack import WireDeployment
 from proto.errors import InvalidError
+from proto.gitwire import WireVariable
 from stack.buildkey import is_built
 from stack.conversion import Conversion
 from stack.deployment import check_size, objects_of
@@ -25,8 +26,9 @@ from stack.document import Path, Position, read_document
 from stack.dotenv import OptionalDotenv
 from stack.loading import DOT_ENV, LoadSettings, Manifest, load
 from stack.names import undefined_names
-from stack.report import LoadError, Report
-from stack.variables import Variables
+from stack.report import LimitError, LoadError, Report
+from stack.stored import StoredVariables, describe_lacking
+from stack.variables import ExpressionError, Variables
 from stack.warnings import warnings_of
 
 MAIN_FILE = "compose.yaml"
@@ -36,7 +38,9 @@ _ROOT = "/<pasted>"
 _DIRECTORY = _ROOT * 32
 _POSITION = re.compile(r"(?P<file>[^:\n]+):(?P<line>[0-9]{1,9})(?::(?P<column>[0-9]{1,9}))?: ")
 _SUBJECT = re.compile(r"(?P<noun>service|network|secret|config) (?P<name>[^ :]+)")
+_REFERENCE = re.compile(r"\$\{?(\w+)")
 _NOT_SENT = "only files that are sent along can be used; the server's own are never read"
+_NOTHING_KNOWN = StackMemory()
 
 
 class _Files:
@@ -62,7 +66,11 @@ class _Files:
 
 
 def converted(
-    stack: str, asked: WireCompose, allowed: Collection[str], existing: Collection[str] = ()
+    stack: str,
+    asked: WireCompose,
+    allowed: Collection[str],
+    existing: Collection[str] = (),
+    memory: StackMemory = _NOTHING_KNOWN,
 ) -> WireConverted:
     """Return the deployment or the problems.
 
@@ -71,16 +79,20 @@ def converted(
         asked: the request.
         allowed: what the cluster lets services have of their nodes.
         existing: the stack's secrets and configs, such as `secret shop_key`.
+        memory: the stack's stored variables.
     """
     files, warnings, texts = _Files(asked), list[str](), dict[str, str]()
     text, dotenv = files.text(f"{_DIRECTORY}/{MAIN_FILE}"), f"{_DIRECTORY}/{DOT_ENV}"
+    secrets = {*memory.secrets, *asked.secret_variables}
+    stored = StoredVariables(memory.values, secrets)
     from_file = OptionalDotenv(
-        partial(files.text, dotenv), asked.variables, dotenv, warnings.append
+        partial(files.text, dotenv), asked.variables, dotenv, warnings.append, stored
     )
+    variables = Variables(asked.variables, from_file, stored)
     settings = LoadSettings(
         directory=_DIRECTORY,
         home=f"{_DIRECTORY}/~",
-        variables=Variables(asked.variables, from_file),
+        variables=variables,
         read=files.text,
         profiles=frozenset(asked.profiles),
         note_compose_file=texts.__setitem__,
@@ -94,12 +106,13 @@ def converted(
         manifest, problems = error.manifest, error.message.split("\n")
         for name, service in manifest["services"].items():
             problems += (f"service {name}: {why}" for why in undefined_names(manifest, service))
-    problems += _needs_of_a_client(manifest)
+    problems += (*_needs_of_a_client(manifest), *_find_lacking(variables, memory))
     if not problems:
         warnings += (*warnings_of(manifest, allowed), *_keep(stack, manifest, files, existing))
         conversion = Conversion(stack, manifest, allowed)
         try:
-            body, specs = objects_of(conversion, settings.variables, files.content)
+            body, specs = objects_of(conversion, variables, files.content)
+            body["Variables"] = sorted(variables.found)
             body["Services"] = [{"Spec": spec, "KeepImage": True} for spec in specs.values()]
             check_size(stack, body := body | {"ComposeFiles": texts, "Prune": asked.prune})
             problems += conversion.faults()
@@ -108,7 +121,50 @@ def converted(
             problems += error.message.split("\n")
     places = _places(stack, manifest, text)
     lines = {subject: position.line for subject, position in places.items()}
-    return WireConverted(_located(problems, places), _located(warnings, places), lines, deployment)
+    hidden = secrets | _find_only_secret(manifest, texts.values())
+    given = list(_list_given(from_file, hidden, warnings.append))
+    return WireConverted(
+        _located(problems, places), _located(warnings, places), lines, deployment, given
+    )
+
+
+def _find_lacking(variables: Variables, memory: StackMemory) -> list[str]:
+    """Name the variables whose absence would change a stack that runs."""
+    if memory.last_used or not memory.is_deployed:
+        return describe_lacking(variables, memory.last_used)
+    # Docker's client and earlier versions do not record which variables they had.
+    return [
+        f"the variable {name} is not set, and would be empty: set it, with {name}= for no value"
+        for name in sorted(variables.unset)
+    ]
+
+
+def _find_only_secret(manifest: Manifest, texts: Iterable[str]) -> set[str]:
+    """Return the variables that feed a secret, and appear in no spec."""
+    names = {item.get("environment", "") for item in manifest.get("secrets", {}).values()}
+    for text in texts:
+        names -= set(_REFERENCE.findall(text))
+    for item in manifest.get("configs", {}).values():
+        names.discard(item.get("environment", ""))
+    for service in manifest["services"].values():
+        names -= set(service.get("environment", ()))
+    return names
+
+
+def _list_given(
+    dotenv: Mapping[str, str], secrets: Collection[str], warn: Callable[[str], None]
+) -> Iterator[WireVariable]:
+    """Yield the variables of the request's .env; an empty value cannot be a secret one."""
+    try:
+        for name in dotenv:
+            try:
+                value = dotenv[name]
+            except ExpressionError as error:
+                warn(error.message)
+            else:
+                yield WireVariable(name=name, value=value, secret=name in secrets and bool(value))
+    except LimitError as error:
+        warn(error.message)
 
 
 def _keep(stack: str, manifest: Manifest, files: _Files, existing: Collection[str]) -> list[str]:

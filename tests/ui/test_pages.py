@@ -25,6 +25,14 @@ def pages_of(site):
         "stack-tasks": ("/stacks/shop/tasks", "td"),
         "stack-logs": ("/stacks/shop/logs", ".log-source"),
         "stack-revisions": ("/stacks/shop/revisions", ".changes"),
+        "stack-deployments": ("/stacks/shop/deployments", "td"),
+        "stack-variables": ("/stacks/shop/variables", "td"),
+        "stack-volumes": ("/stacks/shop/volumes", "td"),
+        "stack-backups": ("/stacks/shop/backups", ".command"),
+        "stack-git": ("/stacks/shop/git", ".empty"),
+        "new-git": ("/stacks/-/application", "input"),
+        "new-compose": ("/stacks/-/application?from=compose", ".cm-content"),
+        "new-image": ("/stacks/-/application?from=image", "input"),
         "stack-edit": ("/stacks/shop/edit", ".problems .badge.good"),
         "stack-new": ("/stacks/-/new", ".cm-content"),
         "services": ("/services", "td"),
@@ -49,6 +57,8 @@ def pages_of(site):
         "secret": ("/secrets/shop_db_password", "text=shop_api"),
         "configs": ("/configs", "td"),
         "config": ("/configs/shop_site", "text=shop_web"),
+        "vulnerabilities": ("/vulnerabilities", "text=No advisories yet"),
+        "audit": ("/audit", "td"),
         "missing": ("/services/nothing", ".empty"),
     }
 

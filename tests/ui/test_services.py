@@ -153,7 +153,8 @@ def test_stack_with_files_is_deployed_pruned_and_removed(site, admin):
     admin.go("Nodes")
     admin.page.go_back()
     expect(admin.main).to_contain_text("No errors")
-    assert admin.act("Review plan") == "swarm stack deploy -c compose.yaml --env-file .env site"
+    commands = admin.act("Review plan").split(" &&\n")
+    assert commands == ["swarm stack env set site TAG=7", "swarm stack deploy -c compose.yaml site"]
     admin.wait_for("site")
     admin.section("Logs")
     expect(admin.main.get_by_role("log")).to_contain_text("site_web.1 web 7 is up")

@@ -7,7 +7,7 @@ import json
 import msgspec
 import pytest
 
-from engine.convert.compose import WireCompose, WireConverted
+from engine.convert.compose import StackMemory, WireCompose, WireConverted
 from engine.ui import conversions
 from engine.ui.pasted import converted
 from proto.errors import InvalidError, TooManyRequestsError
@@ -139,3 +139,68 @@ async def test_one_caller_cannot_fill_the_queue():
     await asyncio.gather(*waiting)
     await wait("a")
     assert order == ["a", "a", "b", "a"]
+
+
+WITH_VARIABLES = f"""{WEB}    environment: {{TITLE: "${{TITLE:-untitled}}", URL: $URL}}
+    secrets: [key]
+secrets:
+  key: {{environment: KEY}}
+"""
+
+
+def convert_known(memory, dotenv="", text=WITH_VARIABLES, **more):
+    """Convert a file for a stack of which the cluster knows something."""
+    return converted("shop", WireCompose(text, files={".env": dotenv}, **more), (), (), memory)
+
+
+def test_stored_variables_count_where_the_request_has_none():
+    """A secret one is left to the leader."""
+    memory = StackMemory({"TITLE": "Shop", "URL": "old", "OTHER": ""}, ("KEY",))
+    deployment = convert_known(memory, "URL=new/$TITLE").deployment
+    container = deployment.services[0].spec["TaskTemplate"]["ContainerSpec"]
+    assert container["Env"] == ["TITLE=Shop", "URL=new/Shop"]
+    assert deployment.secret_variables == {"shop_key": "KEY"}
+    assert deployment.variables == ["KEY", "TITLE", "URL"]
+
+
+def test_a_secret_variable_cannot_be_interpolated():
+    """That holds also for one that the client is about to store."""
+    result = convert_known(StackMemory(secrets=("KEY",)), secret_variables=["URL"])
+    assert result.deployment is None
+    assert [(p.line, "URL is secret" in p.message) for p in result.problems] == [(4, True)]
+
+
+@pytest.mark.parametrize(
+    ("memory", "lacking"),
+    [
+        (StackMemory(), []),
+        (StackMemory(last_used=("TITLE", "URL", "GONE"), is_deployed=True), ["TITLE", "URL"]),
+        (StackMemory(last_used=("KEY",), is_deployed=True), []),
+        (StackMemory(is_deployed=True), ["URL"]),
+    ],
+)
+def test_a_variable_of_the_last_deployment_is_demanded(memory, lacking):
+    """A default does not stand in for it. Without a record, no variable may become empty."""
+    result = convert_known(memory, "KEY=k")
+    assert [problem.message.split()[2] for problem in result.problems] == lacking
+    assert (result.deployment is None) == bool(lacking)
+    assert convert_known(memory, "KEY=k\nTITLE=\nURL=").problems == []
+
+
+def test_given_variables_are_returned_as_they_are_to_be_stored():
+    """One that only feeds a secret must not become readable."""
+    dotenv = "KEY=k\nURL='a $b' # c\nBAD=\"open"
+    result = convert_known(StackMemory(), dotenv)
+    assert [msgspec.structs.astuple(variable) for variable in result.variables] == [
+        ("KEY", "k", True),
+        ("URL", "a $b", False),
+    ]
+    assert any("BAD has an unterminated quote" in warning.message for warning in result.warnings)
+    shown = convert_known(StackMemory(), dotenv, WITH_VARIABLES.replace("$URL", "$KEY"))
+    assert not shown.variables[0].secret
+
+
+def test_variables_alone_can_be_read():
+    """The UI does that for stacks without a compose file."""
+    result = convert_known(StackMemory(is_deployed=True), "A=1", "services: {}")
+    assert (result.problems, result.warnings, len(result.variables)) == ([], [], 1)
