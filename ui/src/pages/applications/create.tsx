@@ -10,7 +10,7 @@ import { capitalize } from "@/lib/format";
 import { servicesByStack } from "@/live/store";
 import { navigate } from "@/router/location";
 import { href, path } from "@/router/match";
-import { followPath, isFollowed } from "../git/data";
+import { isFollowed, saveSource } from "../git/data";
 import { buildRequest, formatFollowCommand, readValues } from "../git/settings";
 import { checkRoute } from "../proxy/labels";
 import { convert } from "../stacks/check";
@@ -84,7 +84,7 @@ function prepareGit(application: Application, variables: Variable[]): Creation {
     variables,
     facts: { Repository: git, Branch: branch, Directory: directory, "Host name": host },
     command: formatFollowCommand(name, values, collection),
-    send: () => post(followPath(name), buildRequest(values), { query: { collection } }),
+    send: () => saveSource(name, buildRequest(values), collection),
   };
 }
 

@@ -5,7 +5,7 @@ import { cli } from "@/lib/command";
 import { changedValues } from "@/lib/edits";
 import { navigate } from "@/router/location";
 import { href, path } from "@/router/match";
-import { followPath } from "./data";
+import { followPath, saveSource } from "./data";
 import { buildRequest, FIELDS, formatFollowCommand, readValues } from "./settings";
 import { describeRef, type Source } from "./types";
 
@@ -23,7 +23,7 @@ export function follow(stack: string, source?: Source): void {
     fields: filledIn({ ...FIELDS, token }, before),
     command: (values) => formatFollowCommand(stack, changedValues(before, values)),
     run: async (values) => {
-      await post(followPath(stack), buildRequest(changedValues(before, values)));
+      await saveSource(stack, buildRequest(changedValues(before, values)));
       if (!source) navigate(href`/stacks/${stack}/deployments`);
       return `${stack} follows ${values.git.trim()}.`;
     },

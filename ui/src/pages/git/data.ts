@@ -1,7 +1,9 @@
 // What the pages read about stacks that follow git. The stream of changes does not cover it.
 
-import { get, isAbsence } from "@/api/client";
+import { ApiError, del, get, isAbsence, post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import { toast } from "@/components/Toasts";
+import { capitalize } from "@/lib/format";
 import { path } from "@/router/match";
 import type { Source } from "./types";
 
@@ -18,13 +20,30 @@ export function useSource(stack: string, everyMs: number) {
   });
 }
 
+const isUnknown = (error: unknown) =>
+  isAbsence(error) || (error instanceof ApiError && error.status === 403);
+
 export async function isFollowed(stack: string): Promise<boolean> {
   try {
     return Boolean(await get(followPath(stack)));
   } catch (error) {
-    if (isAbsence(error)) return false;
+    if (isUnknown(error)) return false;
     throw error;
   }
+}
+
+/** Stops following, if the stack does. Without the right to, removing its last service does that. */
+export async function unfollowIfAllowed(stack: string): Promise<void> {
+  try {
+    if (await isFollowed(stack)) await del(followPath(stack));
+  } catch (error) {
+    if (!isUnknown(error)) throw error;
+  }
+}
+
+export async function saveSource(stack: string, request: object, collection = ""): Promise<void> {
+  const { Warnings } = await post<Source>(followPath(stack), request, { query: { collection } });
+  for (const warning of Warnings) toast(capitalize(warning), "warn");
 }
 
 export function useSources(): Source[] {

@@ -19,7 +19,7 @@ export const FIELDS = {
     label: "Access token",
     kind: "password",
     autocomplete: "new-password",
-    hint: "For a private repository with an HTTPS address.",
+    hint: "For a private repository with an HTTPS address: TOKEN or USER:TOKEN.",
   },
   branch: { label: "Branch", placeholder: "The default branch" },
   tag: { label: "Or a tag" },

@@ -50,7 +50,7 @@ export function ServiceTable(props: Props) {
         },
         {
           title: "Tasks",
-          width: "12%",
+          width: "15%",
           value: (service) => service.Running ?? 0,
           cell: (service) =>
             isJob(service) ? (

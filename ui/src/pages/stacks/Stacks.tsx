@@ -90,7 +90,7 @@ export function Stacks() {
           { title: "Services", width: "90px", optional: true, value: (stack) => stack.services },
           {
             title: "Tasks",
-            width: "14%",
+            width: "16%",
             value: (stack) => stack.running,
             cell: (stack) => <Replicas running={stack.running} desired={stack.desired} />,
           },

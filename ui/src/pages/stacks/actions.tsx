@@ -7,7 +7,7 @@ import { capitalize, messageOf } from "@/lib/format";
 import { navigate } from "@/router/location";
 import { path } from "@/router/match";
 import { listPreviews } from "../git/actions";
-import { followPath, isFollowed } from "../git/data";
+import { unfollowIfAllowed } from "../git/data";
 import type { Source } from "../git/types";
 import { Changes } from "./Changes";
 import type { Plan } from "./types";
@@ -63,7 +63,7 @@ export const remove = reportFailure(async (stack: string, source?: Source) => {
     command: () => cli("stack rm", stack),
     run: async () => {
       // First, so that no deployment brings the stack back.
-      if (await isFollowed(stack)) await del(followPath(stack));
+      await unfollowIfAllowed(stack);
       const failures: string[] = [];
       for (const { title, url } of objects) {
         await del(url).catch((error) => {
