@@ -147,7 +147,9 @@ def lanes_of(suite):
     computing = iter([SIM, *(() if suite == "slow" else list_computing_parts())])
     return [
         *(chain(heavy, light, computing) for _ in range(HEAVY_LANES)),
-        *(chain(light, computing) for _ in range(LIGHT_LANES)),
+        # The heavy parts take longest. When all others have started, there is room for one more.
+        chain(light, computing, heavy),
+        *(chain(light, computing) for _ in range(LIGHT_LANES - 1)),
         computing,
     ]
 
