@@ -35,10 +35,11 @@ def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tm
     create_service(cluster, "orders", "", "", "--collection", "/Shared/shop")
     create_service(cluster, "payroll", "")
     (find_content(cluster, "m1", "orders") / "note").write_text("first")
-    set_directory_target(cluster, tmp_path)
-
     alice = add_member(site, new_tab, "alice", "restricted-control")
     alice.go("Backups")
+    expect(alice.main).to_contain_text("Nothing is backed up until an administrator")
+    set_directory_target(cluster, tmp_path)
+
     expect(alice.row("orders")).to_contain_text("Never")
     assert alice.act("Back up now: orders on m1") == "swarm volume backup --node m1 orders"
     expect(alice.row("Backup of volume orders")).to_contain_text("Done")
@@ -48,9 +49,16 @@ def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tm
     backup = list_backups(cluster, "orders")[0]["ID"][:12]
     command = alice.act(f"Restore {backup}", {"To another volume": "copy"})
     assert command == f"swarm volume restore --id {backup} --to copy orders"
-    expect(alice.row("volume copy on m1 has the content")).to_contain_text("Done")
+    expect(alice.row("is restored to copy on m1")).to_contain_text("Done")
     assert (find_content(cluster, "m1", "copy") / "note").read_text() == "first"
     assert (find_content(cluster, "m1", "orders") / "note").read_text() == "mistake"
+    alice.button(f"Restore {backup}").click()
+    alice.fill({"To another volume": "copy"})
+    alice.dialog.locator("button[type=submit]").click()
+    expect(alice.dialog.get_by_role("alert")).to_contain_text("olume copy exists on m1")
+    alice.fill({"Replace that volume's content if it exists": True})
+    assert alice.submit() == f"swarm volume restore --id {backup} --to copy --force orders"
+    expect(alice.row("copy-before-")).to_contain_text("Done")
     alice.button(f"Restore {backup}").click()
     expect(alice.dialog).to_contain_text("are restarted. Its former content is kept")
     alice.submit()

@@ -1,5 +1,6 @@
 import { Archive, ShieldCheck } from "lucide-preact";
 import type { ComponentChildren } from "preact";
+import { useResource } from "@/api/resource";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -14,12 +15,20 @@ import { adminOnly, denied } from "@/session/rights";
 import { backUp, backUpEverything, verify } from "./actions";
 import { cannotBackUp, useBackups } from "./data";
 import { Jobs } from "./Jobs";
-import { LastGood, MissingVolumes, Problems, SET_TARGET, statusOf, TargetNotices } from "./parts";
-import { type BackupSet, findLastGood, isPresent, type Target } from "./types";
+import { LastGood, MissingVolumes, Problems, statusOf, TargetNotices } from "./parts";
+import {
+  type BackupSet,
+  findLastGood,
+  isPresent,
+  TARGET,
+  type Target,
+  type TargetStatus,
+} from "./types";
 
 export function Backups() {
-  const { jobs, sets, target } = useBackups();
-  const error = target.error ?? jobs.error;
+  const { jobs, sets, status, poll } = useBackups();
+  const target = useResource<Target>(adminOnly() ? undefined : TARGET, poll);
+  const error = target.error ?? status.error ?? jobs.error;
   return (
     <Page
       title="Backups"
@@ -32,7 +41,7 @@ export function Backups() {
             <Button
               kind="primary"
               icon={Archive}
-              denied={cannotBackUp(target.data)}
+              denied={cannotBackUp(status.data)}
               onClick={backUpEverything}
             >
               Back up everything
@@ -42,10 +51,10 @@ export function Backups() {
       }
     >
       {error && !sets.error && <Notice tone="warn">{capitalize(error)}</Notice>}
-      <TargetNotices target={target.data} />
+      <TargetNotices status={status.data} />
       <MissingVolumes />
       {target.data?.URL && <TargetCard target={target.data} />}
-      <Loaded of={sets}>{(rows) => <SetTable rows={rows} target={target.data} />}</Loaded>
+      <Loaded of={sets}>{(rows) => <SetTable rows={rows} status={status.data} />}</Loaded>
       <Jobs jobs={jobs.data ?? []} sets={sets.data ?? []} />
     </Page>
   );
@@ -83,11 +92,11 @@ function TargetCard({ target }: { target: Target }) {
 
 export function SetTable(props: {
   rows: BackupSet[];
-  target: Target | undefined;
+  status: TargetStatus | undefined;
   empty?: ComponentChildren;
 }) {
-  const { rows, target } = props;
-  if (!rows.length && target && !target.URL) return null;
+  const { rows, status } = props;
+  if (!rows.length && status?.HasTarget === false) return null;
   return (
     <Table
       noun="volumes"
@@ -95,13 +104,8 @@ export function SetTable(props: {
       rowKey={(set) => set.ID}
       empty={
         props.empty ?? (
-          <Empty
-            icon={Archive}
-            title="No volumes are backed up"
-            command={adminOnly() && SET_TARGET}
-          >
-            The named volumes of services appear here
-            {adminOnly() ? " once an administrator has set a backup target." : " by themselves."}
+          <Empty icon={Archive} title="No volumes are backed up">
+            The named volumes of services appear here by themselves.
           </Empty>
         )
       }
@@ -139,7 +143,7 @@ export function SetTable(props: {
           width: "116px",
           optional: true,
           value: (set) => set.NextAt,
-          cell: (set) => <Time at={target?.IsRestored ? "" : set.NextAt} />,
+          cell: (set) => <Time at={status?.IsRestored ? "" : set.NextAt} />,
         },
         {
           title: "Actions",
@@ -152,7 +156,7 @@ export function SetTable(props: {
                 small
                 icon={Archive}
                 label={`Back up now: ${set.Name} on ${set.Node}`}
-                denied={cannotBackUp(target)}
+                denied={cannotBackUp(status)}
                 onClick={() => backUp(set)}
               />
             ),

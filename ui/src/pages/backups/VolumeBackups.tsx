@@ -15,15 +15,15 @@ import { backUp, cancelRestore, restore, type VolumeChoice } from "./actions";
 import { cannotBackUp, cannotRestore, useBackups } from "./data";
 import { Jobs } from "./Jobs";
 import { Problems, statusOf, TargetNotices } from "./parts";
-import { type Backup, type BackupSet, isPresent, type Target } from "./types";
+import { type Backup, type BackupSet, isPresent, type TargetStatus } from "./types";
 
 /** The backups of the volumes that have or had a name; with `node` in the address, on that node. */
 export function VolumeBackups({ params: { name = "" } }: PageProps) {
-  const { jobs, sets, target } = useBackups(name);
+  const { jobs, sets, status } = useBackups(name);
   const node = queryParam("node");
   const shown = sets.data?.filter((set) => !node || set.NodeID === node) ?? [];
   const ids = new Set(shown.map((set) => set.ID));
-  const error = target.error ?? jobs.error;
+  const error = status.error ?? jobs.error;
   // A volume that no service uses is listed only from its first backup on.
   const isUnlisted = sets.data && !shown.some((set) => set.State !== "removed");
   return (
@@ -33,16 +33,16 @@ export function VolumeBackups({ params: { name = "" } }: PageProps) {
       actions={
         isUnlisted &&
         !denied("backup.create") && (
-          <BackUpButton volume={{ Name: name, NodeID: node, Node: "" }} target={target.data} />
+          <BackUpButton volume={{ Name: name, NodeID: node, Node: "" }} status={status.data} />
         )
       }
     >
       {error && !sets.error && <Notice tone="warn">{capitalize(error)}</Notice>}
-      <TargetNotices target={target.data} />
+      <TargetNotices status={status.data} />
       <Loaded of={sets}>
         {() =>
           shown.length ? (
-            shown.map((set) => <BackupTable key={set.ID} set={set} target={target.data} />)
+            shown.map((set) => <BackupTable key={set.ID} set={set} status={status.data} />)
           ) : (
             <Card flush>
               <Empty icon={Archive} title="No backups yet" />
@@ -55,9 +55,15 @@ export function VolumeBackups({ params: { name = "" } }: PageProps) {
   );
 }
 
-function BackUpButton({ volume, target }: { volume: VolumeChoice; target: Target | undefined }) {
+function BackUpButton({
+  volume,
+  status,
+}: {
+  volume: VolumeChoice;
+  status: TargetStatus | undefined;
+}) {
   return (
-    <Button icon={Archive} denied={cannotBackUp(target)} onClick={() => backUp(volume)}>
+    <Button icon={Archive} denied={cannotBackUp(status)} onClick={() => backUp(volume)}>
       Back up now
     </Button>
   );
@@ -74,7 +80,7 @@ function Consistency({ backup: { Flaw } }: { backup: Backup }) {
   );
 }
 
-function BackupTable({ set, target }: { set: BackupSet; target: Target | undefined }) {
+function BackupTable({ set, status }: { set: BackupSet; status: TargetStatus | undefined }) {
   const mayRestore = !denied("backup.restore", set);
   return (
     <>
@@ -88,7 +94,7 @@ function BackupTable({ set, target }: { set: BackupSet; target: Target | undefin
           <>
             <StatusBadge status={statusOf(set)} />
             {isPresent(set) && !denied("backup.create", set) && (
-              <BackUpButton volume={set} target={target} />
+              <BackUpButton volume={set} status={status} />
             )}
             {set.State === "awaiting restore" && mayRestore && (
               <Button onClick={() => cancelRestore(set)}>Cancel restore</Button>
@@ -139,7 +145,7 @@ function BackupTable({ set, target }: { set: BackupSet; target: Target | undefin
               <Button
                 small
                 label={`Restore ${shortId(backup.ID)}`}
-                denied={cannotRestore(target)}
+                denied={cannotRestore(status)}
                 onClick={() => restore(set, backup)}
               >
                 Restore

@@ -37,6 +37,7 @@ export function restore(set: BackupSet, backup: Backup): void {
     placeholder: "Name",
     hint: `Leave this empty to restore ${set.Name} itself.`,
   };
+  const force = { label: "Replace that volume's content if it exists", kind: "checkbox" } as const;
   const node = {
     label: "Node",
     options: [["", home] as const, ...others],
@@ -45,7 +46,7 @@ export function restore(set: BackupSet, backup: Backup): void {
       : undefined,
   };
   // A field that the user may not use is left out, and so has no value.
-  const fields = { ...(!denied("volume.create", set) && { to }), node };
+  const fields = { ...(!denied("volume.create", set) && { to, force }), node };
   openAction<string>({
     title: `Restore ${set.Name}`,
     verb: "Restore",
@@ -69,16 +70,23 @@ export function restore(set: BackupSet, backup: Backup): void {
         />
       </>
     ),
-    command: ({ to, node }) =>
+    command: ({ to, force, node }) =>
       cli(
         "volume restore",
         flag("id", shortId(backup.ID)),
         flag("to", to),
+        Boolean(to && force) && "--force",
         flag("node", node && nodeReference(node)),
         set.Name,
       ),
-    run: async ({ to, node }) => {
-      await post(`${VOLUMES}/restore`, { Name: set.Name, BackupID: backup.ID, To: to, Node: node });
+    run: async ({ to, force, node }) => {
+      await post(`${VOLUMES}/restore`, {
+        Name: set.Name,
+        BackupID: backup.ID,
+        To: to,
+        Force: Boolean(force),
+        Node: node,
+      });
       return `Queued the restore of ${set.Name}.`;
     },
   });

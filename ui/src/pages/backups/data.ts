@@ -1,13 +1,20 @@
 // What the pages for backups read. The stream of changes does not cover backups.
 
 import { useResource } from "@/api/resource";
-import { adminOnly } from "@/session/rights";
-import { type BackupSet, isOpen, JOBS, type Job, TARGET, type Target, VOLUMES } from "./types";
+import {
+  type BackupSet,
+  isOpen,
+  JOBS,
+  type Job,
+  STATUS,
+  type TargetStatus,
+  VOLUMES,
+} from "./types";
 
 const JOBS_POLL_MS = 1500;
 const SETS_POLL_MS = 10_000;
 
-/** Reads the jobs, the volumes (with a name, only those) and, for an administrator, the target. */
+/** Reads the jobs, the volumes (with a name, only those) and the status of the target. */
 export function useBackups(name?: string) {
   const jobs = useResource<Job[]>(JOBS, { everyMs: JOBS_POLL_MS });
   // The rest is read again as soon as a job ends.
@@ -16,16 +23,17 @@ export function useBackups(name?: string) {
   return {
     jobs,
     sets: useResource<BackupSet[]>(VOLUMES, { ...poll, query: { name } }),
-    target: useResource<Target>(adminOnly() ? undefined : TARGET, poll),
+    status: useResource<TargetStatus>(STATUS, poll),
+    poll,
   };
 }
 
-/** Why the cluster cannot make backups. Users who cannot read the target learn it on trying. */
-export function cannotBackUp(target: Target | undefined): string | undefined {
-  if (target?.IsRestored) return "A restored cluster makes no backups until it takes over.";
-  return cannotRestore(target);
+/** Why the cluster cannot make backups. */
+export function cannotBackUp(status: TargetStatus | undefined): string | undefined {
+  if (status?.IsRestored) return "A restored cluster makes no backups until it takes over.";
+  return cannotRestore(status);
 }
 
-export function cannotRestore(target: Target | undefined): string | undefined {
-  return target && !target.URL ? "The cluster has no backup target." : undefined;
+export function cannotRestore(status: TargetStatus | undefined): string | undefined {
+  return status?.HasTarget === false ? "The cluster has no backup target." : undefined;
 }

@@ -8,12 +8,12 @@ import { Command } from "@/components/Code";
 import { Notice } from "@/components/Notice";
 import { Time } from "@/components/Time";
 import { capitalize } from "@/lib/format";
-import { denied } from "@/session/rights";
+import { adminOnly, denied } from "@/session/rights";
 import { ALERTS, type Alert, POLL } from "../alerts/types";
 import { takeOver } from "./actions";
-import { type BackupSet, findLastGood, isPresent, type Target } from "./types";
+import { type BackupSet, findLastGood, isPresent, type TargetStatus } from "./types";
 
-export const SET_TARGET = "swarm backup-target set URL --recipient backup.key.pub";
+const SET_TARGET = "swarm backup-target set URL --recipient backup.key.pub";
 
 const MISSING_SHOWN_MAX = 10;
 
@@ -59,21 +59,30 @@ export function MissingVolumes({ services }: { services?: readonly string[] }) {
   );
 }
 
-/** Tells an administrator why the cluster makes no backups. */
-export function TargetNotices({ target }: { target: Target | undefined }) {
+/** Tells why the cluster makes no backups. */
+export function TargetNotices({ status }: { status: TargetStatus | undefined }) {
   return (
     <>
-      {target?.IsRestored && (
+      {status?.IsRestored && (
         <Notice
           tone="warn"
           title="This cluster was restored, and makes no backups"
-          actions={<Button onClick={takeOver}>Take over</Button>}
+          actions={
+            <Button denied={adminOnly()} onClick={takeOver}>
+              Take over
+            </Button>
+          }
         >
           Its original may still run, so it only reads the target, and sends no alerts and no
           heartbeat. Take over if the original is gone.
         </Notice>
       )}
-      {target && !target.URL && (
+      {status?.HasTarget === false && adminOnly() && (
+        <Notice tone="warn" title="No backup target">
+          Nothing is backed up until an administrator sets one.
+        </Notice>
+      )}
+      {status?.HasTarget === false && !adminOnly() && (
         <Card title="No backup target">
           <p>
             Nothing is backed up. Create a key, and set a target: an S3 bucket, an SFTP server or a

@@ -1,6 +1,7 @@
 // The JSON of /backups/v1, and what it means. Times are in RFC 3339, and empty if there is none. Pure.
 
 export const TARGET = "/backups/v1/target";
+export const STATUS = "/backups/v1/status";
 export const VOLUMES = "/backups/v1/volumes";
 export const JOBS = "/backups/v1/jobs";
 
@@ -26,6 +27,12 @@ export interface BackupSet {
   NextAt: string;
   Problems: string[];
   Backups: Backup[];
+}
+
+/** What every user may know of the target. */
+export interface TargetStatus {
+  HasTarget: boolean;
+  IsRestored: boolean;
 }
 
 export interface Target {

@@ -51,20 +51,20 @@ export function StackVolumes({ stack }: { stack: string }) {
 
 export function StackBackups({ stack }: { stack: string }) {
   const { services, names } = useMounts(stack);
-  const { jobs, sets, target } = useBackups();
+  const { jobs, sets, status } = useBackups();
   const own = sets.data?.filter(({ Name }) => names.has(Name)) ?? [];
   const ids = new Set(own.map(({ ID }) => ID));
   return (
     <Loaded of={services}>
       {(rows) => (
         <>
-          <TargetNotices target={target.data} />
+          <TargetNotices status={status.data} />
           <MissingVolumes services={rows.map(({ Spec }) => Spec.Name)} />
           <Loaded of={sets}>
             {() => (
               <SetTable
                 rows={own}
-                target={target.data}
+                status={status.data}
                 empty={
                   names.size ? undefined : (
                     <Empty icon={Archive} title="The stack has no volumes to back up" />
