@@ -30,7 +30,11 @@ _FLAGS = [
 
 @contextlib.contextmanager
 def chromium(lab, host=None):
-    """Provide a browser that reaches only a lab. It runs next to the hosts, or in one's network."""
+    """Provide a browser that reaches only a lab. It runs next to the hosts, or in one's network.
+
+    Names under .test lead to the first manager.
+    """
+    flags = [*_FLAGS, f"--host-resolver-rules=MAP *.test {lab.host('m1').address}"]
     launcher = lab.data / "chromium"
     pid = lab.switch().pid if host is None else host.init_pid
     command = shlex.join(["nsenter", "-t", str(pid), "-n", needs.program("chromium")])
@@ -38,7 +42,7 @@ def chromium(lab, host=None):
     launcher.chmod(0o700)
     expect.set_options(timeout=DEADLINE_MS)
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=launcher, args=_FLAGS)
+        browser = playwright.chromium.launch(executable_path=launcher, args=flags)
         with contextlib.closing(browser):
             yield browser
 

@@ -1,0 +1,171 @@
+"""Applications from git, delivered in the browser. The tests run in order."""
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from lab.image import make_rootfs_tar
+from lab.switch import CLIENT_ADDRESS
+from tests.application.images import make_image
+from tests.gitcluster import DOCKERFILE
+from tests.gitserver import run_git_server
+from tests.integration.cluster.conftest import _eventually
+from tests.ui.site import PASSWORD
+from tests.ui.test_applications import fill_application, step
+from tests.ui.test_pages import faults_of
+
+pytestmark = pytest.mark.integration
+
+HOSTS = (1, 0)
+TOKEN = "opensesame"  # noqa: S105 -- of the test's own server
+COUNTER = """\
+#!/bin/sh
+export REDISCLI_AUTH=$(cat /run/secrets/password)
+printf 'Content-Type: text/plain\\r\\n\\r\\n'
+echo "$TITLE, version 1, visit $(redis-cli -h db incr visits)"
+"""
+SHOP = {
+    "compose.yaml": """\
+services:
+  web:
+    build: web
+    environment: {TITLE: "${TITLE}"}
+    secrets: [password]
+    ports: ["8000"]
+    deploy: {update_config: {monitor: 1s}}
+  db:
+    build: db
+    secrets: [password]
+    volumes: ["data:/data"]
+secrets:
+  password: {environment: DB_PASSWORD}
+volumes:
+  data:
+""",
+    "db/Dockerfile": """\
+FROM scratch
+ADD rootfs.tar /
+WORKDIR /data
+CMD echo "requirepass $(cat /run/secrets/password)" | redis-server - --appendonly yes
+""",
+    "web/Dockerfile": """\
+FROM scratch
+ADD rootfs.tar /
+COPY --chmod=755 counter /www/cgi-bin/index.cgi
+EXPOSE 8000
+STOPSIGNAL KILL
+CMD ["busybox", "httpd", "-f", "-p", "8000", "-h", "/www"]
+""",
+    "web/counter": COUNTER,
+}
+
+
+@pytest.fixture(scope="module")
+def server(site):
+    """A git server beside the lab."""
+    lab = site.cluster.lab
+    with run_git_server(lab.data / "git", CLIENT_ADDRESS, 8090, lab.switch().enter) as found:
+        yield found
+
+
+def create_shop(server):
+    """Create a private repository whose web server counts visits in Redis."""
+    repository = server.create("shop", TOKEN)
+    for service in ("db", "web"):
+        (repository.path / service).mkdir()
+    make_image(archive := repository.path / "db/rootfs.tar", ("redis-server",), programs={})
+    (repository.path / "web/rootfs.tar").hardlink_to(archive)
+    repository.commit(SHOP, message="Open the shop")
+    return repository
+
+
+def count_visits(page, text):
+    """Reload the shop until it shows a text, and return the number of that visit."""
+
+    def visit():
+        page.reload()
+        return re.search(rf"{text}, visit (\d+)", page.locator("body").inner_text())
+
+    return int(_eventually(visit, what=text)[1])
+
+
+@pytest.mark.capability("an application from git in the web UI")
+def test_from_an_empty_cluster_to_a_private_application_on_https(site, server, new_tab):
+    """After `swarm web enable`, only the browser and commits are needed."""
+    repository = create_shop(server)
+    tab = new_tab()
+    tab.open(site.setup_path)
+    tab.page.get_by_label("Password", exact=True).fill(PASSWORD)
+    tab.page.get_by_label("Repeat the password").fill(PASSWORD)
+    tab.button("Create administrator").click()
+    values = {"Repository": repository.url, "Access token": TOKEN, "Variables": "TITLE=Shop"}
+    values |= {"Secret's name": "DB_PASSWORD", "Host name": "shop.test", "Service": "web"}
+    fill_application(tab, "Git repository", values)
+    tab.act("Enable proxy")
+    assert TOKEN not in tab.act("Review and create")
+    tab.wait_for("shop")
+    expect(step(tab, "Build")).to_contain_text(re.compile("Built.*Open the shop"))
+    expect(tab.main.get_by_role("log")).to_contain_text("ADD rootfs.tar")
+    expect(step(tab, "Rollout")).to_contain_text("Running")
+    expect(step(tab, "Address")).to_contain_text("Live")
+    with tab.page.expect_popup() as popup:
+        tab.link("shop.test").click()
+    shop = popup.value
+    shop.wait_for_url("https://shop.test/")
+    visits = count_visits(shop, "Shop, version 1")
+
+    tab.section("Git")
+    tab.act("Settings", {"Check every": "1s"})
+    repository.commit({"web/counter": COUNTER.replace("version 1", "version 2")}, message="Repaint")
+    tab.section("Deployments")
+    expect(tab.row("Repaint")).to_contain_text("Deployed")
+    assert count_visits(shop, "Shop, version 2") > visits
+    tab.section("Volumes")
+    expect(tab.row("shop_data")).to_have_count(1)
+
+
+def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site, server, admin):
+    """Each problem is shown with its cause. Removing the stack ends its previews too."""
+    site.swarm("proxy", "enable")
+    repository = server.create("blog", TOKEN)
+    make_rootfs_tar(repository.path / "rootfs.tar")
+    repository.commit({"Dockerfile": DOCKERFILE, "page": "one"}, message="First post")
+    values = {"Repository": repository.url, "Access token": "wrong", "Host name": "blog.test"}
+    fill_application(admin, "Git repository", values)
+    admin.act("Review and create")
+    expect(admin.main).to_contain_text("asks for a valid token")
+    faults = faults_of(admin, "git-unreadable")
+    admin.act("Git settings", {"Access token": TOKEN, "Check every": "1s"})
+    expect(step(admin, "Address")).to_contain_text(re.compile("Live.*blog.test"))
+
+    repository.commit(
+        {"Dockerfile": f"{DOCKERFILE}RUN echo out of $((6 * 7)); false"}, message="Oops"
+    )
+    expect(step(admin, "Build")).to_contain_text(re.compile("Failed.*Oops"))
+    expect(admin.main.get_by_role("log")).to_contain_text("out of 42")
+    expect(step(admin, "Address")).to_contain_text("Live")
+    faults += faults_of(admin, "git-failed")
+    repository.commit({"Dockerfile": DOCKERFILE, "page": "two"}, message="Second post")
+    expect(admin.row("Second post")).to_contain_text("Deployed")
+    expect(step(admin, "Rollout")).to_contain_text("Running")
+    faults += faults_of(admin, "git-deployments")
+
+    site.swarm("service", "scale", "-d", "blog_app=2")
+    expect(admin.main).to_contain_text("The stack was changed by hand")
+    assert admin.act("Deploy again") == "swarm stack redeploy blog"
+    expect(admin.main).not_to_contain_text("The stack was changed by hand")
+    _eventually(lambda: "1/1" in site.swarm("service", "ls", "--filter", "name=blog_app"))
+
+    repository.commit({"page": "draft"}, "feature/draft")
+    admin.section("Git")
+    admin.act("Settings", {"Previews": "feature/*"})
+    expect(admin.row("feature/draft")).to_contain_text(re.compile(r"\.blog\.test.*Deployed"))
+    faults += faults_of(admin, "git-settings")
+    admin.button("Remove").click()
+    expect(admin.dialog).to_contain_text("Preview blog-feature-draft")
+    admin.submit()
+    admin.wait_for("Stacks")
+    expect(admin.row("blog")).to_have_count(0)
+    _eventually(lambda: "blog" not in site.swarm("service", "ls"))
+    assert faults == []
