@@ -26,6 +26,17 @@ def add_member(site, new_tab, name, role):
     return signed_in(new_tab, name)
 
 
+def restore_over_copy(alice, backup):
+    """Restore to a volume that exists, which is refused at first."""
+    alice.button(f"Restore {backup}").click()
+    alice.fill({"To another volume": "copy"})
+    alice.dialog.locator("button[type=submit]").click()
+    expect(alice.dialog.get_by_role("alert")).to_contain_text("olume copy exists on m1")
+    alice.fill({"Replace that volume's content if it exists": True})
+    assert alice.submit() == f"swarm volume restore --id {backup} --to copy --force orders"
+    expect(alice.row("copy-before-")).to_contain_text("Done")
+
+
 def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tmp_path):
     """The administrator also has the target, and sees a failure on the page and as an alert."""
     cluster = site.cluster
@@ -52,13 +63,7 @@ def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tm
     expect(alice.row("is restored to copy on m1")).to_contain_text("Done")
     assert (find_content(cluster, "m1", "copy") / "note").read_text() == "first"
     assert (find_content(cluster, "m1", "orders") / "note").read_text() == "mistake"
-    alice.button(f"Restore {backup}").click()
-    alice.fill({"To another volume": "copy"})
-    alice.dialog.locator("button[type=submit]").click()
-    expect(alice.dialog.get_by_role("alert")).to_contain_text("olume copy exists on m1")
-    alice.fill({"Replace that volume's content if it exists": True})
-    assert alice.submit() == f"swarm volume restore --id {backup} --to copy --force orders"
-    expect(alice.row("copy-before-")).to_contain_text("Done")
+    restore_over_copy(alice, backup)
     alice.button(f"Restore {backup}").click()
     expect(alice.dialog).to_contain_text("are restarted. Its former content is kept")
     alice.submit()

@@ -1,4 +1,4 @@
-"""Applications from git, delivered in the browser. The tests run in order."""
+"""Applications from git, delivered in the browser."""
 
 import re
 
@@ -11,6 +11,7 @@ from tests.application.images import make_image
 from tests.gitcluster import DOCKERFILE
 from tests.gitserver import run_git_server
 from tests.integration.cluster.conftest import _eventually
+from tests.ui.callers import signed_in
 from tests.ui.site import PASSWORD
 from tests.ui.test_applications import fill_application, step
 from tests.ui.test_pages import faults_of
@@ -18,7 +19,7 @@ from tests.ui.test_pages import faults_of
 pytestmark = pytest.mark.integration
 
 HOSTS = (1, 0)
-TOKEN = "opensesame"  # noqa: S105 -- of the test's own server
+TOKEN = "opensesame"
 COUNTER = """\
 #!/bin/sh
 export REDISCLI_AUTH=$(cat /run/secrets/password)
@@ -80,6 +81,14 @@ def create_shop(server):
     return repository
 
 
+def create_site(server, name, token=""):
+    """Create a repository that has a Dockerfile, and no compose file."""
+    repository = server.create(name, token)
+    make_rootfs_tar(repository.path / "rootfs.tar")
+    repository.commit({"Dockerfile": DOCKERFILE, "page": "one"}, message="First post")
+    return repository
+
+
 def count_visits(page, text):
     """Reload the shop until it shows a text, and return the number of that visit."""
 
@@ -128,9 +137,7 @@ def test_from_an_empty_cluster_to_a_private_application_on_https(site, server, n
 def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site, server, admin):
     """Each problem is shown with its cause. Removing the stack ends its previews too."""
     site.swarm("proxy", "enable")
-    repository = server.create("blog", TOKEN)
-    make_rootfs_tar(repository.path / "rootfs.tar")
-    repository.commit({"Dockerfile": DOCKERFILE, "page": "one"}, message="First post")
+    repository = create_site(server, "blog", TOKEN)
     values = {"Repository": repository.url, "Access token": "wrong", "Host name": "blog.test"}
     fill_application(admin, "Git repository", values)
     admin.act("Review and create")
@@ -169,3 +176,24 @@ def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site
     expect(admin.row("blog")).to_have_count(0)
     _eventually(lambda: "blog" not in site.swarm("service", "ls"))
     assert faults == []
+
+
+def test_a_member_gets_a_deploy_key_and_follows_another_address(site, server, new_tab):
+    """A stack whose repository was never read can be corrected. Unfollowing leaves it running."""
+    site.add_user("alice")
+    site.swarm("proxy", "enable")
+    site.swarm("domain", "assign", "alice.test", "/Shared/Private/alice")
+    alice = signed_in(new_tab, "alice")
+    values = {"Repository": f"ssh://git@{CLIENT_ADDRESS}:2222/notes.git", "Variables": "A=1"}
+    fill_application(alice, "Git repository", values | {"Host name": "alice.test"})
+    alice.act("Review and create")
+    expect(alice.main).to_contain_text(re.compile("needs this deploy key.*ssh-ed25519 AAAA"))
+    assert alice.act("Try again") == "swarm stack redeploy notes"
+    alice.act("Git settings", {"Repository": create_site(server, "notes").url})
+    expect(step(alice, "Address")).to_contain_text(re.compile("Live.*alice.test"))
+    expect(alice.main).to_contain_text("/Shared/Private/alice")
+    assert "A=1" in site.swarm("exec", "notes_app.1", "env").split()
+    alice.section("Git")
+    assert alice.act("Stop following") == "swarm stack unfollow notes"
+    expect(alice.main).to_contain_text("This stack follows no repository")
+    assert "1/1" in site.swarm("service", "ls", "--filter", "name=notes_app")

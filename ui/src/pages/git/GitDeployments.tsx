@@ -22,7 +22,7 @@ const columnsOf = (stack: string): Column<Deployment>[] => [
       <a
         class="mono"
         href={href`/stacks/${stack}/deployments?id=${ID}`}
-        aria-label={`Log of deployment ${ID}`}
+        title={`Log of deployment ${ID}`}
       >
         {shortCommit(Commit)}
       </a>

@@ -19,7 +19,7 @@ export function SourceNotices({ source, denied }: { source: Source; denied: stri
       <Button small denied={denied} onClick={() => follow(source.Stack, source)}>
         Git settings
       </Button>
-      <Button small denied={denied} busy={source.Pending} onClick={() => redeploy(source)}>
+      <Button small denied={denied} onClick={() => redeploy(source)}>
         Try again
       </Button>
     </>

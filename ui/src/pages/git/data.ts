@@ -2,8 +2,6 @@
 
 import { ApiError, del, get, isAbsence, post } from "@/api/client";
 import { useResource } from "@/api/resource";
-import { toast } from "@/components/Toasts";
-import { capitalize } from "@/lib/format";
 import { path } from "@/router/match";
 import type { Source } from "./types";
 
@@ -42,8 +40,7 @@ export async function unfollowIfAllowed(stack: string): Promise<void> {
 }
 
 export async function saveSource(stack: string, request: object, collection = ""): Promise<void> {
-  const { Warnings } = await post<Source>(followPath(stack), request, { query: { collection } });
-  for (const warning of Warnings) toast(capitalize(warning), "warn");
+  await post(followPath(stack), request, { query: { collection } });
 }
 
 export function useSources(): Source[] {

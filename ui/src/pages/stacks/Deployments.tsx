@@ -57,7 +57,7 @@ export function Deployments({ stack, services, source, revisions }: Props) {
       <div class="steps">
         <Step title="Build" status={buildStatus(source)}>
           {!source && <p class="muted">The stack runs images that exist already.</p>}
-          {source && !last && <p class="muted">The cluster fetches the repository.</p>}
+          {source && !last && <p class="muted">It starts when the repository is fetched.</p>}
           {last && (
             <div>
               <p class="truncate">
