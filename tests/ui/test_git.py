@@ -34,7 +34,7 @@ services:
     environment: {TITLE: "${TITLE}"}
     secrets: [password]
     ports: ["8000"]
-    deploy: {update_config: {monitor: 1s}}
+    deploy: {update_config: {order: start-first, monitor: 1s}}
   db:
     build: db
     secrets: [password]
