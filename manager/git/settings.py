@@ -37,11 +37,11 @@ def find_source(view: View, stack: str, action: str) -> StackSource:
     Raises:
         NotFoundError: it follows nothing, or the caller may not see it.
     """
-    source = get_source(view, stack)
-    if source is None or not knows_stack(view, stack):
-        raise NotFoundError("stack", stack, f"stack {stack} does not follow a git repository")
-    require_on_stack(view, stack, action)
-    return source
+    if knows_stack(view, stack):
+        require_on_stack(view, stack, action)
+        if (source := get_source(view, stack)) is not None:
+            return source
+    raise NotFoundError("stack", stack, f"stack {stack} does not follow a git repository")
 
 
 def follow(

@@ -58,7 +58,7 @@ _ADVICE = {
         "--known-hosts"
     ),
     "Permission denied (publickey": "the server rejects the deploy key: add it to the repository",
-    "could not read Username": "the server asks for a valid token: give one with --token-stdin",
+    "could not read Username": "the server asks for a valid token",
     "returned error: 30": "the server redirects: use the address that it redirects to",
 }
 
