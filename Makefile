@@ -157,6 +157,11 @@ restores: setup
 backup-peers: setup
 	$(PY) -m pytest -rs tests/restores/test_targets.py tests/restores/test_recipes.py
 
+# Stacks from git with Gitea and OpenSSH, and through changes of the leader. Needs micromamba.
+.PHONY: git-peers
+git-peers: setup
+	$(PY) -m pytest -rs tests/following
+
 # 1,000 deployments from source and from a registry, on nodes with a 2 GiB disk. `make test-all` does 22.
 .PHONY: year
 year: setup

@@ -7,6 +7,7 @@ needs that as its password. The file `requests` gets the path and the password o
 import asyncio
 import contextlib
 import os
+import ssl
 import subprocess
 import sys
 from pathlib import Path
@@ -79,16 +80,22 @@ class GitServer:
 
 
 @contextlib.contextmanager
-def run_git_server(folder, address, port, enter=lambda command: command):
-    """Run the server; `enter` returns a command that runs in its network namespace."""
+def run_git_server(folder, address, port, enter=lambda command: command, tls=None):
+    """Run the server, with HTTPS if `tls` is a certificate with its key.
+
+    `enter` returns a command that runs in the server's network namespace.
+    """
     folder.mkdir()
+    (folder / "requests").touch()
+    if tls is not None:
+        (folder / "tls.pem").write_text(tls.pem + tls.key_pem)
     command = [sys.executable, "-m", "tests.gitserver", str(folder), address, str(port)]
     with subprocess.Popen(
         enter(command), stdout=subprocess.PIPE, cwd=Path(__file__).parents[1]
     ) as process:
         try:
             assert process.stdout.readline() == b"ready\n"
-            yield GitServer(folder, f"http://{address}:{port}")
+            yield GitServer(folder, f"{'https' if tls else 'http'}://{address}:{port}")
         finally:
             process.kill()
 
@@ -125,7 +132,11 @@ async def _handle(folder, request):
 async def _serve(folder, address, port):
     runner = web.ServerRunner(web.Server(lambda request: _handle(folder, request)))
     await runner.setup()
-    await web.TCPSite(runner, address, port).start()
+    context = None
+    if (folder / "tls.pem").exists():
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(folder / "tls.pem")
+    await web.TCPSite(runner, address, port, ssl_context=context).start()
     sys.stdout.write("ready\n")
     sys.stdout.flush()
     await asyncio.Event().wait()

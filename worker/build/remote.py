@@ -287,6 +287,10 @@ def prepare_access(
         for name, value in os.environ.items()
         if name in inherited or name.lower().endswith("_proxy")
     }
+    # Debian's git uses GnuTLS, which ignores OpenSSL's variables.
+    for name, own in (("SSL_CERT_FILE", "GIT_SSL_CAINFO"), ("SSL_CERT_DIR", "GIT_SSL_CAPATH")):
+        if environment.get(name):
+            environment[own] = environment[name]
     environment |= {
         "LC_ALL": "C",
         "GIT_TERMINAL_PROMPT": "0",

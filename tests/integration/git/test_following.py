@@ -5,8 +5,11 @@ import json
 
 import pytest
 
+from lab.image import make_rootfs_tar
 from tests.gitcluster import DOCKERFILE, run_git_lab
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.registries import running_registry
+from tests.relays import Relay
 
 pytestmark = pytest.mark.integration
 
@@ -161,3 +164,31 @@ def test_member_deploys_a_dockerfile_with_no_more_than_her_rights(cluster, tmp_p
     assert stack("rm", "blog")[0] == 0
     assert "blog" not in cluster.stack("source") + cluster.stack("ls")
     assert "git.blog" not in cluster.swarm("m1", "service-account", "ls").stdout
+
+
+def test_service_follows_a_tag_of_an_outside_registry(cluster, tmp_path):
+    """The polls use HEAD."""
+    (tmp_path / "Dockerfile").write_text(DOCKERFILE)
+    make_rootfs_tar(tmp_path / "rootfs.tar")
+    port, hosts = 5000, map(cluster.host, ("m1", "w1"))
+    image = f"127.0.0.1:{port}/site:1"
+
+    def publish(text):
+        (tmp_path / "page").write_text(text)
+        cluster.swarm("m1", "build", "--local", "-t", image, str(tmp_path))
+        cluster.swarm("m1", "image", "push", image)
+
+    with (
+        running_registry(tmp_path / "registry") as registry,
+        Relay(hosts, port, int(registry.address.partition(":")[2])),
+    ):
+        publish("old")
+        options = ("--update-poll", "5s", "--route", "site.example.com:8000")
+        cluster.swarm("m1", "service", "create", "-d", "--name", "site", *options, image)
+        cluster.await_page("site.example.com", "old")
+        before = len(registry.requests())
+        publish("new")
+        cluster.await_page("site.example.com", "new")
+        asked = {line for line in registry.requests()[before:] if line.endswith("/manifests/1")}
+        assert {line.split()[0] for line in asked} == {"PUT", "HEAD"}
+        cluster.swarm("m1", "service", "rm", "site")

@@ -1,0 +1,143 @@
+"""What a commit's files can read, and what becomes of them."""
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from cli.git.deploy import load_commit
+from proto.errors import SwarmError
+from proto.gitwire import CommitJob
+
+PRIVATE = "not-for-commits"
+WEB = "services: {web: {image: web, %s}}"
+BUILD = "services: {web: {build: {%s}}}"
+
+
+@pytest.fixture
+def load(tmp_path):
+    """Load a checkout of texts and links, beside which lies a directory `outside`."""
+    outside, root = tmp_path / "outside", tmp_path / "git/app/checkout"
+    outside.mkdir()
+    root.mkdir(parents=True)
+    (outside / "env").write_text(f"VALUE={PRIVATE}\n")
+    (outside / "compose.yml").write_text(WEB % f"command: {PRIVATE}")
+    (outside / "Dockerfile").write_text(f"FROM {PRIVATE}\n")
+
+    def load_files(files, **settings):
+        for name, content in files.items():
+            (root / name).parent.mkdir(parents=True, exist_ok=True)
+            if isinstance(content, Path):
+                (root / name).symlink_to(str(content).replace("OUT", str(outside)))
+            else:
+                (root / name).write_text(content.replace("OUT", str(outside)))
+        job = CommitJob(stack="app", collection="/", socket="", root=str(root), **settings)
+        return load_commit(SimpleNamespace(warn=print, line=print), job)[0].manifest["services"]
+
+    return load_files
+
+
+@pytest.mark.parametrize("way", ["OUT", "../../../outside", "link"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "include: [@/compose.yml]",
+        "include: [{path: inner.yml, env_file: @/env}]",
+        "include: [{path: inner.yml, project_directory: @}]",
+        "services: {web: {extends: {file: @/compose.yml, service: web}}}",
+        WEB % "env_file: @/env",
+        WEB % "env_file: [{path: @/env, required: false}]",
+        WEB % "label_file: @/env",
+        WEB % "secrets: [s]" + "\nsecrets: {s: {file: @/env}}",
+        WEB % "configs: [c]" + "\nconfigs: {c: {file: @/env}}",
+        BUILD % "context: @",
+        BUILD % "context: ., dockerfile: @/Dockerfile",
+        BUILD % "context: ., additional_contexts: {more: @}",
+        BUILD % "context: ., secrets: [s]" + "\nsecrets: {s: {file: @/env}}",
+    ],
+)
+def test_no_path_leads_outside(load, text, way):
+    """By an absolute path, by `..` or through a link."""
+    files = {"inner.yml": WEB % "env_file: env", "env": "", "Dockerfile": "FROM scratch"}
+    with pytest.raises(SwarmError, match="outside the repository") as caught:
+        load(files | {"compose.yml": text.replace("@", way), "link": Path("OUT")})
+    assert PRIVATE not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"compose.yml": Path("OUT/compose.yml")},
+        {"Dockerfile": Path("OUT/Dockerfile")},
+        {"Dockerfile": "FROM scratch", ".dockerignore": Path("OUT/env")},
+        {"compose.yml": WEB % "env_file: a", "a": Path("b"), "b": Path("OUT/env")},
+    ],
+)
+def test_file_that_is_found_by_its_name_is_no_link_to_the_outside(load, files):
+    """Nor is a link to such a link."""
+    with pytest.raises(SwarmError, match="outside the repository"):
+        load(files)
+
+
+def test_variables_come_from_the_stack_and_the_checkout_alone(load, monkeypatch):
+    """Links within the checkout work."""
+    monkeypatch.setenv("VALUE", PRIVATE)
+    text = WEB % "command: ['$A', '$B', '${VALUE:-}', '$STACK_HOST'], environment: [VALUE]"
+    files = {"app/compose.yml": text, "app/.env": Path("../env"), "env": "A=file\nB=file"}
+    web = load(files, directory="app", values={"A": "stored"}, host="app.test")["web"]
+    assert web["command"] == ["stored", "file", "", "app.test"]
+    assert PRIVATE not in repr(web)
+
+
+def test_linked_dotenv_is_not_read(load):
+    """It counts as unreadable."""
+    files = {"compose.yml": WEB % "command: '${VALUE:-}'", ".env": Path("OUT/env")}
+    assert PRIVATE not in repr(load(files))
+
+
+@pytest.mark.parametrize(
+    ("files", "message"),
+    [
+        ({}, "neither a compose.* nor a Dockerfile"),
+        ({"compose.yml": "services: {}"}, "no services"),
+        ({"compose.yml": WEB % "volumes: ['./www:/www']"}, "nodes have no checkout"),
+        ({"compose.yml": BUILD % "context: 'https://git.test/a.git'"}, "a path in the repository"),
+        ({"compose.yml": BUILD % "context: ., ssh: [default]"}, "no SSH agent"),
+        ({"compose.yml": WEB % "command: $KEY"}, "can only feed a secret"),
+    ],
+)
+def test_what_cannot_work_is_explained(load, files, message):
+    """An empty file would otherwise remove all services."""
+    with pytest.raises(SwarmError, match=message):
+        load(files, secrets={"KEY": "sesame"})
+
+
+def test_lone_dockerfile_gets_the_variables_and_the_host(load):
+    """A value stays text."""
+    settings = {"values": {"A": "$B: 'x'"}, "secrets": {"KEY": "k"}, "host": "app.test"}
+    app = load({"Dockerfile": "FROM x\nEXPOSE 1\nexpose 3000/tcp"}, adds_route=True, **settings)[
+        "app"
+    ]
+    assert app["environment"] == {"A": "$B: 'x'"}
+    assert [secret["source"] for secret in app["secrets"]] == ["KEY"]
+    assert app["deploy"]["labels"] == {"swarm.route": "app.test:3000"}
+
+
+def test_preview_gets_its_host_and_image_names_and_no_ports(load):
+    """A route to any other host stays, for the leader to refuse."""
+    text = """services:
+      web:
+        build: .
+        image: shop:1
+        ports: ["80:80"]
+        deploy: {labels: {swarm.route: "app.test/api:80 www.app.test:80 other.test:80"}}
+      worker: {image: "shop:1"}
+    """
+    web, worker = load(
+        {"compose.yml": text, "Dockerfile": "FROM x"},
+        is_preview=True,
+        host="x.app.test",
+        production_hosts=("app.test", "www.app.test"),
+    ).values()
+    assert web["deploy"]["labels"] == {"swarm.route": "x.app.test/api:80 other.test:80"}
+    assert (web["image"], worker["image"], web.get("ports")) == ("app_web:git", "app_web:git", None)

@@ -1,0 +1,117 @@
+"""Which branches have previews, and what these cannot reach."""
+
+import pytest
+
+from manager.control.stacks.request import WantedService
+from manager.control.stacks.revisions import Origin
+from manager.control.stacks.variables import change_variables
+from manager.git import jobs, previews
+from manager.store.sources import list_previews
+from proto.errors import DeniedError, InvalidError
+from proto.gitwire import VariablesChange, WireVariable
+from proto.objects import EndpointSpec, Mount, PortConfig, StackSource
+from tests.unit.access.conftest import SHOP, replace
+from tests.unit.access.test_stacks import deployment
+from tests.unit.git.test_variables import set_variables
+
+
+def find_previews(leader):
+    """Return those that are not being removed, by their branches' last words."""
+    rows = list_previews(leader.world.view, "app")
+    return {row.spec.branch.partition("/")[2]: row for row in rows if not row.ending_since}
+
+
+@pytest.fixture
+async def preview(leader, world):
+    """That of the branch feature/x; there may be two."""
+    await set_variables(world, "alice", secret=True, KEY="production")
+    change = VariablesChange(set=[WireVariable(name="MODE", value="test")])
+    await world.as_("alice").transact(
+        lambda tx: change_variables(tx, "app", change, for_previews=True)
+    )
+    await leader.follow(previews="feature/*", preview_domain="preview.test", previews_max=2)
+    await leader.push("a", x="x1")
+    return find_previews(leader)["x"]
+
+
+async def test_preview_has_its_own_collection_account_and_variables(leader, world, preview):
+    """It fetches with its parent's token."""
+    job = jobs.create_job(world.view, preview, "/checkout", "/socket")
+    assert (job.collection, job.values, job.secrets) == (
+        f"{SHOP}/{preview.id}",
+        {"MODE": "test"},
+        {},
+    )
+    assert job.host == f"{preview.id.removeprefix('app-')}.preview.test"
+    rights = world.rights(f"git.{preview.id}")
+    assert [rights.allows("secret.use", path) for path in (job.collection, SHOP)] == [True, False]
+    assert jobs.find_remote(world.view, preview, 0.0).credentials.token == "sesame"
+    await leader.apply(leader.rows(preview.id)[0])
+    assert leader.states(preview.id) == [("x1", "deployed")]
+
+
+def test_similar_branches_get_different_labels():
+    """Each is a valid label of DNS."""
+    branches = ("a/b", "a-b", "A/B", "ü", f"{'x' * 99}1", f"{'x' * 99}2")
+    names = {previews.name_branch("app", branch) for branch in branches}
+    assert len(names) == len(branches)
+    assert all(len(name) < 30 and name.isascii() and name[0] != "-" for name in names)
+
+
+@pytest.mark.parametrize(
+    ("what", "message"),
+    [
+        ("secret", "secret app_key: a preview cannot use external or named"),
+        ("volume", "volume app_data: a preview cannot use external or named"),
+        ("network", "network app_net: a preview cannot use external or named"),
+        ("port", "cannot publish ports"),
+        ("route", r"route app\.test: a preview can only route its own host"),
+    ],
+)
+async def test_leader_refuses_what_reaches_beyond_a_preview(leader, preview, what, message):
+    """Whatever the deploying process has sent."""
+    mounts = (Mount("volume", "app_data", "/data"),) if what == "volume" else ()
+    secret = "app_key" if what == "secret" else f"{preview.id}_key"
+    wanted = deployment(preview.id, secret=secret, mounts=mounts)
+    spec = wanted.services[0].spec
+    if what == "port":
+        spec = replace(spec, endpoint=EndpointSpec(ports=(PortConfig(target_port=80),)))
+    if what == "route":
+        spec = replace(spec, labels={**spec.labels, "swarm.route": "app.test:80"})
+    external = ("app_net",) if what == "network" else ()
+    wanted = replace(wanted, services=(WantedService(spec),), external_networks=external)
+    with pytest.raises((InvalidError, DeniedError), match=message):
+        await leader.apply(leader.rows(preview.id)[0], wanted)
+
+
+async def test_branch_beyond_the_limit_waits_for_a_removal(leader, world, preview):
+    """An unreachable repository removes nothing."""
+    await leader.poll("a", x="x1", y="y1", z="z1")
+    await leader.poll(error="cannot connect")
+    assert (set(find_previews(leader)), leader.source().waiting) == ({"x", "y"}, ("feature/z",))
+    await leader.poll("a", y="y1", z="z1")
+    await world.store.update(lambda tx: previews.forget_preview(tx, preview.id))
+    await leader.poll("a", y="y1", z="z1")
+    assert (set(find_previews(leader)), leader.source().waiting) == ({"y", "z"}, ())
+    assert preview.collection not in world.view.collections
+    assert preview.account_id not in world.view.accounts
+
+
+async def test_expired_preview_returns_with_its_next_commit(leader, world, preview):
+    """A poll alone does not bring it back."""
+    old = replace(preview, pushed_at=preview.pushed_at - leader.source().spec.preview_seconds)
+    await world.store.update(lambda tx: tx.update(old))
+    await leader.poll("a", x="x1")
+    await world.store.update(lambda tx: previews.forget_preview(tx, preview.id))
+    await leader.poll("a", x="x1")
+    assert preview.id not in world.view.table(StackSource)
+    await leader.poll("a", x="x2")
+    assert leader.states(preview.id) == [("x2", "running")]
+
+
+async def test_preview_does_not_take_over_a_stack_of_its_name(leader, world, preview):
+    """Its removal would delete that."""
+    name = f"app-{previews.name_branch('app', 'feature/y')}"
+    await world.as_("bob").stacks.deploy(deployment(name, secret="key"), Origin())
+    await leader.poll("a", x=preview.commit, y="y1")
+    assert leader.source().waiting == ("feature/y",)
