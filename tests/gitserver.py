@@ -6,10 +6,12 @@ needs that as its password. The file `requests` gets the path and the password o
 
 import asyncio
 import contextlib
+import copy
 import os
 import ssl
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 from aiohttp import BasicAuth, web
@@ -40,9 +42,16 @@ class Repository:
     def commit(self, files, branch="main", message="change"):
         """Commit texts by their paths, and return the commit; a `Path` becomes a link to it."""
         if branch != "main":
-            self.git(
-                "checkout", "-q", *([] if self.git("branch", "-l", branch) else ["-b"]), branch
-            )
+            # In this working tree, the server would show the branch as the default one.
+            with tempfile.TemporaryDirectory() as name:
+                other = copy.copy(self)
+                other.path = Path(name)
+                is_new = not self.git("branch", "-l", branch)
+                self.git("worktree", "add", "-q", "--detach", name, "main" if is_new else branch)
+                commit = other.commit(files, message=message)
+                self.git("branch", "-f", branch, commit)
+            self.git("worktree", "prune")
+            return commit
         for name, content in files.items():
             path = self.path / name
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -53,9 +62,7 @@ class Repository:
                 path.write_text(content)
         self.git("add", "--ignore-removal", ".")
         self.git("commit", "-q", "--allow-empty", "-m", message)
-        commit = self.git("rev-parse", "HEAD")
-        self.git("checkout", "-q", "main")
-        return commit
+        return self.git("rev-parse", "HEAD")
 
     def add_submodule(self, name, url, commit):
         """Commit a submodule without fetching it."""

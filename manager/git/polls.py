@@ -28,9 +28,15 @@ class Poll(NamedTuple):
 
 
 def parse_refs(listing: str) -> dict[str, str]:
-    """Read the output of `git ls-remote`. An annotated tag stands for its commit."""
-    lines = (line.partition("\t") for line in listing.split("\n"))
+    """Read the output of `git ls-remote`. An annotated tag stands for its commit.
+
+    The branch that `--symref` shows for HEAD is left out: it is production, and gets no preview.
+    """
+    lines = [line.partition("\t") for line in listing.split("\n")]
     refs = {name: commit for commit, _, name in lines if name and commit.isalnum()}
+    for target, _, name in lines:
+        if name == "HEAD" and target.startswith("ref: "):
+            refs.pop(target.removeprefix("ref: "), None)
     return {name: refs.get(f"{name}^{{}}", commit) for name, commit in refs.items()}
 
 

@@ -176,7 +176,7 @@ async def poll(remote: Remote, previews: str = "") -> Poll:
         try:
             async with asyncio.timeout(POLL_SECONDS_MAX):
                 listing = await git(
-                    *("ls-remote", *([] if remote.ref == "HEAD" else flags), "--"),
+                    *("ls-remote", *(["--symref"] if remote.ref == "HEAD" else flags), "--"),
                     *(await _confine(git, remote), *patterns, f"{remote.ref}^{{}}"),
                 )
             found = Poll(parse_refs(listing))

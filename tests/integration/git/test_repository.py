@@ -54,6 +54,14 @@ async def test_private_repository_needs_its_token_and_a_trusted_server(
     assert "certificate" in (await poll(remote)).error
 
 
+async def test_followed_default_branch_is_not_listed_for_previews(server):
+    """The pattern matches it."""
+    repository = server.create("default")
+    main, other = repository.commit({"file": ""}), repository.commit({"file": "x"}, "other")
+    found = await poll(reach(repository, ref="HEAD"), "*")
+    assert found.refs == {"HEAD": main, "refs/heads/other": other}
+
+
 async def test_loopback_needs_host_access(server, tmp_path):
     """The server gets no request."""
     repository = server.create("local")
