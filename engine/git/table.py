@@ -6,12 +6,15 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from engine.attempts import Kind
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
+from engine.gate.state import view_of
 from engine.gate.targets import listed
-from engine.requests import body_decoder
+from engine.requests import body_decoder, json_response
 from engine.routes.stacks import ANY_STACK
+from manager.store.sources import create_unfollowed_error
 from proto.gitwire import (
     SOURCES_PATH,
     WEBHOOK_BYTES_MAX,
@@ -24,6 +27,8 @@ from proto.gitwire import (
     WireVariables,
 )
 from proto.late import LateName, call_late
+from proto.objects import StackSource
+from proto.stacks import check_stack_name
 
 if TYPE_CHECKING:
     import engine.git.sources
@@ -56,6 +61,20 @@ def _describe_follow(_request: web.Request, change: FollowChange) -> Mapping[str
     }
 
 
+def _if_followed(handler: Handler, *, is_list: bool = False) -> Handler:
+    """Answer without loading a handler while no stack follows git; `stack rm` and the UI ask."""
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        if len(view_of(request).table(StackSource)):
+            return await handler(request)
+        if is_list:
+            return json_response([])
+        check_stack_name(request.match_info["name"])
+        raise create_unfollowed_error(request.match_info["name"])
+
+    return handle
+
+
 ROUTES = (
     Route(
         *("GET", f"{_STACK}/variables", call_late(engine.git.variables.list_variables)),
@@ -83,13 +102,14 @@ ROUTES = (
         ),
     ),
     Route(
-        *("GET", SOURCES_PATH, call_late(engine.git.sources.list_sources)),
+        *("GET", SOURCES_PATH),
+        _if_followed(call_late(engine.git.sources.list_sources), is_list=True),
         *("stack.inspect", listed("stack")),
         consistency=Consistency.FRESH,
         doc=Doc("List the stacks that follow git, and their previews.", response=list[WireSource]),
     ),
     Route(
-        *("GET", f"{_STACK}/follow", call_late(engine.git.sources.inspect)),
+        *("GET", f"{_STACK}/follow", _if_followed(call_late(engine.git.sources.inspect))),
         *("stack.inspect", ANY_STACK),
         consistency=Consistency.FRESH,
         doc=Doc("Describe what a stack follows, with its drift.", response=WireSource),
@@ -126,7 +146,8 @@ ROUTES = (
         doc=Doc("Have the newest commit built and deployed again.", response=WireSource),
     ),
     Route(
-        *("GET", f"{_STACK}/deployments", call_late(engine.git.sources.list_history)),
+        *("GET", f"{_STACK}/deployments"),
+        _if_followed(call_late(engine.git.sources.list_history), is_list=True),
         *("stack.inspect", ANY_STACK),
         consistency=Consistency.FRESH,
         doc=Doc("List the deployments of commits, newest first.", response=list[WireGitDeployment]),

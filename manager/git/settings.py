@@ -18,9 +18,14 @@ from manager.git import accounts, previews
 from manager.git.deployments import SOURCES_MAX, delete_source, wake
 from manager.git.specs import apply_change, find_ssh_host, list_fingerprints
 from manager.store import Transaction, View
-from manager.store.sources import cancel_deployment, get_source, list_previews
+from manager.store.sources import (
+    cancel_deployment,
+    create_unfollowed_error,
+    get_source,
+    list_previews,
+)
 from proto.collections import ROOT, parse_collection
-from proto.errors import InvalidError, NotFoundError, PreconditionError
+from proto.errors import InvalidError, PreconditionError
 from proto.gitwire import FOLLOW, REDEPLOY, FollowChange
 from proto.objects import GitCredentials, SourceSpec, StackSource
 from proto.text import quoted
@@ -41,7 +46,7 @@ def find_source(view: View, stack: str, action: str) -> StackSource:
         require_on_stack(view, stack, action)
         if (source := get_source(view, stack)) is not None:
             return source
-    raise NotFoundError("stack", stack, f"stack {stack} does not follow a git repository")
+    raise create_unfollowed_error(stack)
 
 
 def follow(

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from manager.store.tables import View
+from proto.errors import NotFoundError
 from proto.gitwire import CANCELLED, RETRY, RUNNING
 from proto.objects import GitDeployment, StackSource
 
@@ -22,6 +23,11 @@ replace = msgspec.structs.replace
 def get_source(view: View, stack: str) -> StackSource | None:
     """Return what a stack follows; None if it follows nothing."""
     return view.table(StackSource).get(stack)
+
+
+def create_unfollowed_error(stack: str) -> NotFoundError:
+    """Return the error for a stack that follows nothing, or that the caller may not see."""
+    return NotFoundError("stack", stack, f"stack {stack} does not follow a git repository")
 
 
 def list_previews(view: View, stack: str) -> list[StackSource]:

@@ -147,7 +147,7 @@ def _show(console: Console, flags: Flags, arguments: list[str]) -> None:
         "Preview of": source["Parent"],
         "Previews": source["Previews"],
         "Without preview": ", ".join(source["WaitingBranches"]),
-        "Drift": "changed by hand since that commit" if source["HasDrift"] else "none",
+        "Drift": "changed since that commit" if source["HasDrift"] else "none",
     }
     for label, text in fields.items():
         if text:

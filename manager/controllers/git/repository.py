@@ -38,6 +38,7 @@ from worker.build.remote import (
     prepare_access,
 )
 from worker.children import end_tool, start_tool
+from worker.diskspace import check_reserve
 from worker.files import tree
 from worker.images.distribution.dns import Resolver
 
@@ -192,7 +193,7 @@ async def check_out(remote: Remote, root: Path, bytes_max: int = REPOSITORY_BYTE
 
     Raises:
         UnavailableError: git has failed.
-        SwarmError: an address is denied, or the repository is too large.
+        SwarmError: an address is denied, or the repository is too large for its limit or the disk.
     """
     with _open_git(remote, root, bytes_max) as (git, _):
         fetching = asyncio.create_task(_fetch(git, remote, root))
@@ -225,7 +226,8 @@ async def _fetch(git: _LimitedGit, remote: Remote, root: Path) -> Commit:
 
 
 def _measure(root: Path, bytes_max: int) -> list[str]:
-    """Return the paths of all `.git`, unless the directory is too large. Git may be changing it."""
+    """Return the paths of all `.git`, if the directory has room. Git may be changing it."""
+    check_reserve(root)
     waiting, size, metadata = [str(root)], 0, []
     while waiting:
         with (

@@ -81,6 +81,15 @@ async def test_size_is_limited(server, tmp_path):
         await check_out(reach(repository), tmp_path, 1 << 20)
 
 
+async def test_checkout_leaves_the_reserve_of_the_disk(server, tmp_path, monkeypatch):
+    """The leader's log is on that disk."""
+    repository = server.create("small")
+    repository.commit({"file": ""})
+    monkeypatch.setattr("worker.diskspace.reserve_bytes", lambda total_bytes: total_bytes + 1)
+    with pytest.raises(ResourceExhaustedError, match="no space left on device"):
+        await check_out(reach(repository), tmp_path)
+
+
 async def test_submodule_is_no_path_of_the_node_and_gets_no_token_in_a_preview(server, tmp_path):
     """Whoever can push a branch could otherwise read all that the token can."""
     library, repository = server.create("library", "sesame"), server.create("app", "sesame")

@@ -5,10 +5,11 @@ import pytest
 from manager.control.stacks.revisions import Origin
 from manager.git import jobs, settings
 from manager.git.deployments import DEPLOYMENTS_KEPT, RETRIES_MAX
+from manager.store.backups import KEYS_ID
 from manager.store.revisions import revisions_of
 from manager.store.sources import find_git_account
 from proto.errors import DeniedError, InvalidError, NameConflictError, PreconditionError
-from proto.objects import GitCredentials
+from proto.objects import BackupKeys, GitCredentials
 from tests.unit.access.conftest import SHOP
 from tests.unit.access.test_stacks import HOST_ROOT, deployment
 from tests.unit.git.conftest import URL, Leader
@@ -94,6 +95,16 @@ async def test_unreachable_repository_alerts_after_an_hour(leader, error):
     assert (alert.rule, alert.due_at - alert.since) == ("git-unreachable", 3600)
     await leader.push("a")
     assert leader.list_alerts() == []
+
+
+async def test_restored_cluster_deploys_nothing_until_it_has_taken_over(leader, world):
+    """Not even the deployment that was running when the backup was made."""
+    await leader.poll("a")
+    await world.store.update(lambda tx: tx.create(BackupKeys(KEYS_ID, is_restored=True)))
+    await leader.poll("b")
+    with pytest.raises(PreconditionError):
+        await leader.apply()
+    assert leader.states() == [("a", "running")]
 
 
 async def test_history_is_bounded(leader):

@@ -73,6 +73,12 @@ def test_an_idle_daemon_does_not_load_stack():
     assert "stack" not in output_of(f"import node.manager{WORKER}")
 
 
+def test_an_idle_daemon_loads_nothing_that_follows_git():
+    """Only the table of its routes."""
+    unwanted = {"manager.git", "manager.controllers.git", "engine.git.sources", "node.webhooks"}
+    assert unwanted & set(output_of(f"import node.manager{WORKER}")) == set()
+
+
 def test_stack_loads_without_the_client():
     """The daemon can convert a compose file without loading `cli` or `lab`."""
     loaded = output_of("import sys, stack.loading, stack.conversion; print(*sys.modules)")
