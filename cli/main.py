@@ -20,6 +20,7 @@ from cli import (
     backuptables,
     gittables,
     proxytables,
+    replicationtables,
     repotables,
     scanningtables,
     storagetables,
@@ -378,7 +379,9 @@ TABLES: dict[str, dict[str, Entry]] = {
         "list": declare_command(cli.commands.volume.LIST, "List volumes", hidden=True),
         "prune": declare_command(cli.commands.volume.PRUNE, "Remove unused local volumes"),
         "rm": declare_command(cli.commands.volume.REMOVE, "Remove one or more volumes"),
-        "update": declare_command(cli.commands.volume.UPDATE, "Move volumes to another collection"),
+        "update": declare_command(
+            cli.commands.volume.UPDATE, "Change the collection or options of volumes"
+        ),
         "remove": declare_command(
             cli.commands.volume.REMOVE, "Remove one or more volumes", hidden=True
         ),
@@ -524,6 +527,7 @@ for _more in (
     backuptables,
     gittables,
     proxytables,
+    replicationtables,
     repotables,
     scanningtables,
     storagetables,

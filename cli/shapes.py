@@ -250,6 +250,7 @@ VOLUME: Mapping[str, object] = {
     "Scope": "",
     "Labels": {},
     "Options": {},
+    "Status": {},
 }
 
 FILE: Mapping[str, object] = {

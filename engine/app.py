@@ -28,6 +28,7 @@ from engine.peers import Peers
 from engine.pipeline import install_gate
 from engine.proxy import table as proxy
 from engine.registry import table as registry
+from engine.replication import table as replication
 from engine.requests import (
     BACKEND,
     BODY_BYTES_MAX,
@@ -132,6 +133,7 @@ _TABLES = (
     proxy.ROUTES,
     alerts.ROUTES,
     backups.ROUTES,
+    replication.ROUTES,
     storage.ROUTES,
     space.ROUTES,
     ui.ROUTES,

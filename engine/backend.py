@@ -62,10 +62,11 @@ from worker.volumes import VolumeStore
 if TYPE_CHECKING:
     from engine.scanner import Scanner
     from manager.control import Control
-    from manager.controllers.host import BackupLinks
+    from manager.controllers.host import BackupLinks, ReplicationLinks
     from manager.doctor.networks import NetworkDoctor
     from proto.proxywire import WireRequest
     from worker.history.recorder import Recorder
+    from worker.volumeholds import VolumeGate
 
 NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")
 """The kinds of networks that every node has. Others depend on its kernel."""
@@ -600,8 +601,20 @@ class BackupBackend(CoreBackend, Protocol):
         """Raise `ConflictError` if a manager of the cluster in a backup still responds."""
 
 
+class ReplicationBackend(BackupBackend, Protocol):
+    """Replicated volumes, and the migration of local ones."""
+
+    @property
+    def replication_links(self) -> ReplicationLinks:
+        """The connections between the leader and the copies of nodes."""
+
+    @property
+    def replicas(self) -> VolumeGate:
+        """This node's copies."""
+
+
 class Backend(
-    BackupBackend,
+    ReplicationBackend,
     ContainerBackend,
     VolumeBackend,
     ImageBackend,

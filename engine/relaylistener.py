@@ -31,8 +31,10 @@ from engine.serverlog import SERVER_LOGGER
 from proto.aliases import module_getattr
 from proto.backupwire import NODE_PATH
 from proto.errors import DeniedError, NotFoundError
+from proto.replication.wire import NODE_PATH as REPLICATION_PATH
 
 SHUTDOWN_SECONDS_MAX = 1.0
+_MANAGER_PATHS = frozenset({RELAY_PATH, NODE_PATH, REPLICATION_PATH})
 _HEADER_BYTES_MAX = 2 * 1024 * 1024  # A mandate has the caller's grants.
 
 
@@ -122,7 +124,7 @@ class RelayListener:
 def _check_for_task(request: web.Request) -> None:
     route = request[CALL].route
     is_for_nodes = route is not None and route.audience is Audience.NODES
-    is_for_manager = route is not None and route.path in {RELAY_PATH, NODE_PATH}
+    is_for_manager = route is not None and route.path in _MANAGER_PATHS
     if not (is_for_nodes or is_for_manager or is_relayed(request)):
         raise DeniedError("other nodes may only access task containers on this port")
     name = request.match_info.get("name")

@@ -23,6 +23,7 @@ from engine.backend import (
     ImageBackend,
     MembershipBackend,
     RelayBackend,
+    ReplicationBackend,
     VolumeBackend,
 )
 from engine.freshness import Freshness
@@ -102,6 +103,7 @@ image_backend_of: Callable[[web.Request], ImageBackend] = daemon_of
 membership_backend_of: Callable[[web.Request], MembershipBackend] = daemon_of
 health_backend_of: Callable[[web.Request], HealthBackend] = daemon_of
 backup_backend_of: Callable[[web.Request], BackupBackend] = daemon_of
+replication_backend_of: Callable[[web.Request], ReplicationBackend] = daemon_of
 relay_backend_of: Callable[[web.Request], RelayBackend] = daemon_of
 
 

@@ -19,6 +19,7 @@ from worker.networking import ContainerNetworks
 from worker.proxying import NodeProxy
 from worker.runtime.api import Runtime
 from worker.taskimages import FetchStored
+from worker.volumeholds import VolumeGate, lack_gate
 
 
 class Containers:
@@ -39,10 +40,12 @@ class Containers:
         fetch_stored: FetchStored | None = None,
         api_sockets: ApiSockets | None = None,
         proxy: NodeProxy | None = None,
+        gate: Callable[[], VolumeGate] = lack_gate,
     ) -> None:
         """Begin without an agent; `resources` refers to the agent while there is one."""
         self._config = config
         self._proxy = proxy
+        self._gate = gate
         self._api_sockets = api_sockets
         self._fetch_stored = fetch_stored
         self._resources = resources
@@ -87,6 +90,7 @@ class Containers:
             fetch_stored=self._fetch_stored,
             api_sockets=self._api_sockets,
             proxy=self._proxy,
+            gate=self._gate,
         )
 
     async def remove(self) -> None:

@@ -64,7 +64,7 @@ from proto.examination import Examination, ExaminationResult, MachineExamination
 from proto.ids import ContainerID, ImageID, NodeID, TaskID
 from proto.logs import LogOptions, LogRecord
 from proto.metrics import Family
-from proto.objects import BackupKeys, Node, NodeState, Object, Task
+from proto.objects import BackupKeys, Node, NodeState, Object, ReplicatedVolume, Task
 from worker.agent import Agent
 from worker.build.supervisor import BuildSupervisor
 from worker.container import prepared_from
@@ -90,7 +90,7 @@ from worker.standalone.containers import (
 )
 from worker.standalone.files import ContainerFiles
 from worker.summary import ContainerSummary
-from worker.volumeholds import FROZEN_FILE
+from worker.volumeholds import FROZEN_FILE, REPLICAS_DIRECTORY, VolumeGate
 from worker.volumeplugins import plugin_names
 from worker.volumes import VolumeStore
 
@@ -103,7 +103,7 @@ if TYPE_CHECKING:
     from proto.proxywire import WireRequest
 
 if TYPE_CHECKING:
-    from manager.controllers.host import BackupLinks
+    from manager.controllers.host import BackupLinks, ReplicationLinks
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from node.manager import Manager
@@ -198,6 +198,8 @@ class SwarmNode:
         self._parts.builds.start()
         if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
             self._parts.cluster_images()  # It removes what is not needed any more.
+        if (self.config.state_dir / REPLICAS_DIRECTORY).exists():
+            self._parts.replication()  # It renews leases, even without a leader.
         if any(self.config.scans_dir.glob("*")):
             self._parts.scanner()  # It removes the files of scans that were cut short.
         try:
@@ -224,12 +226,14 @@ class SwarmNode:
 
     async def announce_restart(self) -> None:
         """Tell the managers that the daemon is about to stop, and will be back."""
+        await self._parts.extend_leases(is_shutdown=False)
         await announce_restart(self._parts)
 
     async def shut_down(self) -> None:
         """Stop all containers, because the host shuts down."""
         stop_task = partial(self.stop_task, signal="", seconds=None)
         await HostShutdown(self._parts, self._runtime, self._clock, stop_task).run()
+        await self._parts.extend_leases(is_shutdown=True)
 
     async def close(self) -> None:
         """Stop working; containers go on."""
@@ -394,6 +398,10 @@ class SwarmNode:
         """Check the cluster and all its nodes; only the leader can."""
         manager = self._managing()
         checks = await manager.check_cluster()
+        if len(manager.store.view().table(ReplicatedVolume)):
+            from manager.replication.problems import check_volumes  # noqa: PLC0415 -- only then
+
+            checks = [*checks, *check_volumes(manager.store.view())]
         if not len(manager.store.view().table(BackupKeys)):
             return checks
         from manager.backups.problems import check_backups  # noqa: PLC0415 -- only with a target
@@ -542,6 +550,16 @@ class SwarmNode:
     def backup_links(self) -> BackupLinks:
         """This node's part in backups to a target."""
         return self._parts.backup_links()
+
+    @property
+    def replication_links(self) -> ReplicationLinks:
+        """The connections between the leader and the copies of replicated volumes."""
+        return self._parts.replication_links()
+
+    @property
+    def replicas(self) -> VolumeGate:
+        """This node's copies of replicated volumes."""
+        return self._parts.replication()
 
     async def check_restore(self, request: RestoreRequest) -> None:
         """Raise `ConflictError` if a manager of the cluster in a backup still responds."""

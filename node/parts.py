@@ -63,6 +63,7 @@ if TYPE_CHECKING:
     from node.manager import Manager
     from node.portwatch import PortWatch
     from node.taskapi import TaskCalls
+    from worker.replication.service import Replication
 else:
     cli, engine = LateName("cli"), LateName("engine")
 
@@ -111,6 +112,8 @@ class Parts:
         self._cluster_images: ClusterImages | None = None
         self._scanner: Scanner | None = None
         self._backup_links: host.BackupLinks | None = None
+        self._replication: Replication | None = None
+        self._replication_links: host.ReplicationLinks | None = None
         self._task_calls: TaskCalls | None = None
         self._port_watch: PortWatch | None = None
         self.make_app: Callable[[], web.Application] | None = None
@@ -182,6 +185,7 @@ class Parts:
                 lambda task_id, client: self.task_calls().serve(task_id, client),
             ),
             proxy=self.proxy,
+            gate=self.replication,
         )
         self.managing = Managing(
             config,
@@ -232,7 +236,7 @@ class Parts:
     async def _stop(self) -> None:
         await self.disk.close()
         await self.builds.close()
-        for part in (self._port_watch, self._task_calls):
+        for part in (self._port_watch, self._task_calls, self._replication):
             if part is not None:
                 await part.close()
         await self.managing.stop()
@@ -271,7 +275,7 @@ class Parts:
     def backup_links(self) -> host.BackupLinks:
         """Return this node's part in backups to a target; its code is loaded at the first call."""
         if self._backup_links is None:
-            from engine.backups.links import NodeLinks  # noqa: PLC0415 -- see above
+            from engine.backups.links import BackupNodeLinks  # noqa: PLC0415 -- see above
             from worker.backups.service import VolumeBackups  # noqa: PLC0415 -- see above
 
             resources, config = self.resources, self.config
@@ -281,10 +285,33 @@ class Parts:
                 (config.state_dir, config.run_dir),
                 self._clock,
             )
-            self._backup_links = NodeLinks(
+            self._backup_links = BackupNodeLinks(
                 volumes, lambda: self.managing.manager, self.certificate.source
             )
         return self._backup_links
+
+    def replication(self) -> Replication:
+        """Return this node's copies of replicated volumes; the code is loaded at the first call."""
+        if self._replication is None:
+            from node.replication import start_replication  # noqa: PLC0415 -- see above
+
+            self._replication = start_replication(self, self._clock)
+        return self._replication
+
+    def replication_links(self) -> host.ReplicationLinks:
+        """Return the connections between the leader and the copies of nodes."""
+        if self._replication_links is None:
+            from engine.replication.links import ReplicationNodeLinks  # noqa: PLC0415 -- only then
+
+            self._replication_links = ReplicationNodeLinks(
+                lambda own: self.replication().serve(own), lambda: self.managing.manager
+            )
+        return self._replication_links
+
+    async def extend_leases(self, *, is_shutdown: bool) -> None:
+        """Keep the tasks of replicated volumes answering while this daemon is away."""
+        if self._replication is not None:
+            await self._replication.extend_leases(is_shutdown=is_shutdown)
 
     def _roots(self) -> bytes:
         credentials = self.certificate.credentials

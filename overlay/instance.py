@@ -25,7 +25,9 @@ _SUFFIX_CHARACTERS = 8
 # With `swmesh-` before them they are the 15 characters that a link's name may have.
 _SUFFIX = re.compile(rf"[a-z0-9]{{0,{_SUFFIX_CHARACTERS}}}")
 _LINK = re.compile(r"(gwbr|swmesh|swtun|swtu2|swpx|swpe)(-[a-z0-9]+)?")
-_TABLE = re.compile(r"swarm(_mesh|_overlay|_ports|_bridges|_proxy)?(-(?P<suffix>[a-z0-9]+))?")
+_TABLE = re.compile(
+    r"swarm(_mesh|_overlay|_ports|_bridges|_proxy|_replication)?(-(?P<suffix>[a-z0-9]+))?"
+)
 _BRIDGE_ALIAS = "swarm gateway bridge"
 # The kernel keeps 255 bytes of an alias.
 _DIRECTORY_CHARACTERS_MAX = 200
@@ -138,6 +140,11 @@ class Instance(msgspec.Struct, frozen=True):
     def proxy_table(self) -> str:
         """The nftables table of these links."""
         return self._named("swarm_proxy")
+
+    @property
+    def replication_table(self) -> str:
+        """The nftables table that exists while the node sends or receives volumes."""
+        return self._named("swarm_replication")
 
     @property
     def container_alias(self) -> str:

@@ -28,6 +28,7 @@ Topic = Literal[
     "images",
     "proxy",
     "backups",
+    "volumes",
     "alerts",
 ]
 

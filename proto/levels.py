@@ -104,6 +104,8 @@ BACKUPS_LEVEL = 12
 
 GIT_LEVEL = 13
 """From this level on stacks have variables and follow git, and services poll their tags."""
+REPLICATION_LEVEL = 13
+"""From this level on a cluster has replicated volumes, and a node sends and receives volumes."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -197,6 +199,9 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Stack variables, stacks from git, and polled tags.
             *("StackVariables", "StackRevision.variables", "StackSource", "SourceSpec"),
             *("GitCredentials", "GitDeployment", "PolledTag"),
+            # Replicated volumes.
+            *("ReplicatedVolume", "VolumeOperation", "VolumeOrigin", "VolumeProblem"),
+            *("VolumeSettings", "VolumeSnapshot", "VolumeStandby", "Quota.volume_bytes"),
         ),
         worker_level_min=1,
     ),

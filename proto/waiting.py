@@ -38,6 +38,15 @@ async def until_first(*works: Coroutine[Any, Any, Any]) -> None:
         await cancel_tasks(tasks)
 
 
+async def run_together(*works: Coroutine[Any, Any, Any]) -> None:
+    """Run coroutines until all have ended; after an error, cancel the others and raise it."""
+    tasks = [asyncio.create_task(work) for work in works]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        await cancel_tasks(tasks)
+
+
 @asynccontextmanager
 async def timeout_without_pauses(seconds: float) -> AsyncIterator[None]:
     """Like `asyncio.timeout`, but a pause of this process counts as a quarter of the time at most.

@@ -17,7 +17,7 @@ from proto.choices import is_packed
 from proto.fixed_addresses import has_fixed_address
 from proto.ids import NodeID
 from proto.objects import Mount, Node, ServiceSpec, Task, TaskSpec, is_global, is_job
-from scheduler.filters import Candidate, TaskGroup
+from scheduler.filters import Candidate, TaskGroup, names_replicated_driver
 from scheduler.fleet import Fleet
 from scheduler.place import groups_of
 from scheduler.usage import Usage
@@ -52,7 +52,8 @@ def binding_of(spec: ServiceSpec, cluster_labels: Mapping[str, str] = _NO_LABELS
     for mount in spec.task.container.mounts:
         if _is_on_one_node(mount):
             return f"the data of its volume {mount.source} is local to the nodes of its tasks"
-    return ""
+    is_replicated = names_replicated_driver(spec.task)
+    return "its tasks run on the owner of their replicated volume" if is_replicated else ""
 
 
 def volumes_on_nodes(spec: TaskSpec) -> frozenset[str]:

@@ -13,7 +13,7 @@ from proto.collections import SHARED, SYSTEM, collection_of_node, is_within_any
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.imagestore import level_for_image
-from proto.levels import ACCESS_LEVEL
+from proto.levels import ACCESS_LEVEL, REPLICATION_LEVEL
 from proto.objects import (
     GenericResource,
     Node,
@@ -24,6 +24,7 @@ from proto.objects import (
     Service,
     TaskSpec,
 )
+from proto.objects.replication import REPLICATED_DRIVER, is_replicated_driver
 from proto.platform import architecture_of, os_of
 from scheduler.constraints import Constraint, parse_constraint
 from scheduler.packing import Left
@@ -177,7 +178,7 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
     is_ready = node.status.state is NodeState.READY
     if not is_ready or node.spec.availability is not NodeAvailability.ACTIVE:
         return NODE_UNAVAILABLE
-    if not needed_plugins(spec).issubset(node.description.engine.plugins):
+    if not _has_drivers(spec, node):
         return NO_PLUGIN
     if not all(constraint.matches(node) for constraint in constraints):
         return NO_CONSTRAINT
@@ -214,6 +215,20 @@ def needed_plugins(spec: TaskSpec) -> frozenset[tuple[str, str]]:
         for mount in spec.container.mounts
         if mount.type == "volume" and mount.volume_driver.name not in {"", "local"}
     )
+
+
+def _has_drivers(spec: TaskSpec, node: Node) -> bool:
+    engine = node.description.engine
+    missing = needed_plugins(spec).difference(engine.plugins)
+    if missing != {("Volume", REPLICATED_DRIVER)}:
+        return not missing
+    return engine.feature_level >= REPLICATION_LEVEL and names_replicated_driver(spec)
+
+
+def names_replicated_driver(spec: TaskSpec) -> bool:
+    """Tell whether a template has a mount whose driver can be the built-in `replicated`."""
+    drivers = (mount.volume_driver for mount in spec.container.mounts)
+    return any(is_replicated_driver(driver.name, driver.options) for driver in drivers)
 
 
 def first_refusal(one: Candidate, group: TaskGroup, lasting: str | None) -> str | None:

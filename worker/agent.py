@@ -82,6 +82,7 @@ from worker.task.phases import Phase
 from worker.task.shutdown import due_stops
 from worker.task.table import Remains, TaskTable
 from worker.taskimages import FetchStored
+from worker.volumeholds import VolumeGate, lack_gate
 from worker.volumerecord import NOBODY
 from worker.volumes import VolumeStore
 from worker.waits import NO_TASK, SHOWN_SECONDS
@@ -141,6 +142,7 @@ class Agent:
         fetch_stored: FetchStored | None = None,
         api_sockets: ApiSockets | None = None,
         proxy: NodeProxy | None = None,
+        gate: Callable[[], VolumeGate] = lack_gate,
     ) -> None:
         """Create the agent; `run` starts it.
 
@@ -149,7 +151,8 @@ class Agent:
         `guests` returns the containers without a task that are on networks of the cluster.
         `log_driver` is that of containers whose service names none. `measure` returns what a
         container uses. `fetch_stored` brings an image from the cluster's store. `api_sockets` has
-        those of tasks with a service account. `proxy` is the node's HTTPS proxy.
+        those of tasks with a service account. `proxy` is the node's HTTPS proxy. `gate` loads the
+        node's replicated volumes.
         """
         self._proxy = proxy
         self._api_sockets = api_sockets
@@ -198,7 +201,9 @@ class Agent:
             networks=self._networks,
             is_wanted=self._is_wanted,
             ports=self._ports,
+            gate=gate,
         )
+        self.gate = gate
         self.holds = self._runner.holds
         self.meter = UsageMeter(
             measure, self._running_tasks, partial(dispatcher.report_usage, node_id), clock

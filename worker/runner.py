@@ -93,7 +93,7 @@ from worker.task.events import (
 from worker.taskfiles import file_ids_of, files_of
 from worker.taskimages import FetchStored, TaskImages
 from worker.taskimages import Images as Images  # noqa: PLC0414 -- exported
-from worker.volumeholds import VolumeHolds
+from worker.volumeholds import VolumeGate, VolumeHolds, lack_gate
 from worker.volumes import VolumeStore
 from worker.waits import NO_TASK, SHOWN_SECONDS, Waits
 
@@ -140,14 +140,16 @@ class Runner:
         api_sockets: ApiSockets | None = None,
         is_wanted: Callable[[TaskID], bool] = lambda _: True,
         ports: PortWatcher | None = None,
+        gate: Callable[[], VolumeGate] = lack_gate,
     ) -> None:
         """Begin without running instructions.
 
         `networks` applies what the managers say of networks, for which new containers wait.
-        `is_wanted` tells whether a task is still to run.
+        `is_wanted` tells whether a task is still to run. `gate` loads the replicated volumes.
         """
         self._is_wanted = is_wanted
         self._ports = ports
+        self._gate = gate
         self._api_sockets = api_sockets
         self._networks = networks
         self._runtime = runtime
@@ -295,6 +297,9 @@ class Runner:
             names = named_volumes(assignment, Templates(assignment, self._node))
             with self.waits.on(task_id, "a backup or restore of its volume"):
                 await self._cancellable(task_id, self.holds.wait_until_free(names))
+        if replicas := self._list_replicas(assignment):
+            with self.waits.on(task_id, "this node to own its replicated volume, with a lease"):
+                await self._cancellable(task_id, self._gate().wait_for_volumes(task_id, replicas))
         async with self._entered(task_id):
             if task_id in self._cancelled:
                 raise asyncio.CancelledError
@@ -313,6 +318,12 @@ class Runner:
             await self._networks.reach(known, SHOWN_SECONDS)
         await self._networks.reach_targets(container_id_of(task_id), SHOWN_SECONDS)
         return PrepareDone(task_id, prepared, pull_error)
+
+    def _list_replicas(self, assignment: Assignment) -> list[str]:
+        if not assignment.spec.task.container.mounts:
+            return []
+        names = named_volumes(assignment, Templates(assignment, self._node))
+        return self._volumes.list_replica_ids(names)
 
     @asynccontextmanager
     async def _entered(self, task_id: TaskID) -> AsyncIterator[None]:
@@ -353,6 +364,8 @@ class Runner:
             if node_network_of(assignment.task) != "host" and not access.has_host_ids:
                 own = await self._runtime.make_namespaces(container_id)
             netns_path, address = await self._connected(assignment, container_id, own)
+        if replicas := self._list_replicas(assignment):
+            await self._gate().fence_task(task_id, netns_path, replicas)
         prepared = prepared_of(
             assignment.spec.task.container,
             image.config,

@@ -7,12 +7,50 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from pathlib import Path
+from typing import Protocol
 
-from proto.ids import ContainerID
+from proto.errors import PreconditionError
+from proto.ids import ContainerID, TaskID
 
 FROZEN_FILE = "frozen.json"
 """In the run directory, while a backup has frozen containers."""
+
+
+REPLICAS_DIRECTORY = "replicas"
+"""In the state directory, once the node has had a copy of a replicated volume."""
+
+
+class VolumeGate(Protocol):
+    """The node's copies of replicated volumes, by their IDs; see `worker.replication`."""
+
+    async def wait_for_volumes(self, task_id: TaskID, volume_ids: Collection[str]) -> None:
+        """Wait until this node owns some volumes, with their data and a lease."""
+
+    async def fence_task(
+        self, task_id: TaskID, namespace: str, volume_ids: Collection[str]
+    ) -> None:
+        """Let a task's network work only while its volumes have leases."""
+
+    def owns(self, volume_id: str) -> bool:
+        """Tell whether this node has the writable state of a volume."""
+
+    def read_state(self, volume_id: str) -> contextlib.AbstractAsyncContextManager[Path]:
+        """Provide a snapshot of a volume's present content."""
+
+    def stage_state(
+        self, volume_id: str, content: Path
+    ) -> contextlib.AbstractAsyncContextManager[Callable[[], Awaitable[None]]]:
+        """Copy a directory into a volume, and provide the function that makes it the state."""
+
+    async def remove_orphan(self, volume_id: str) -> None:
+        """Delete a copy of a volume that the node's cluster does not have."""
+
+
+def lack_gate() -> VolumeGate:
+    """Stand for the gate of a node that cannot have replicated volumes."""
+    raise PreconditionError("this node cannot keep replicated volumes")
 
 
 class VolumeHolds:

@@ -19,6 +19,7 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     """A volume of this node; an anonymous one is removed with the container `owner`.
 
     The `mountpoint` of a plugin's volume is where its last user has found it.
+    `replica_id` is the ID of a replicated volume, whose content `worker.replication` keeps.
     """
 
     name: str
@@ -29,11 +30,12 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     created_at: float = 0.0
     owner: ContainerID = NOBODY
     collection: str = ROOT
+    replica_id: str = ""
 
     @property
     def reaches_host(self) -> bool:
         """Whether it is more than a directory that the daemon has created for it."""
-        return not self.is_local or bool(self.options)
+        return not self.replica_id and (not self.is_local or bool(self.options))
 
     @property
     def access(self) -> VolumeAccess:
@@ -53,4 +55,6 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_mounted(self) -> bool:
         """Whether it is only there while a container uses it."""
+        if self.replica_id:
+            return False
         return not self.is_local or bool(self.options and not directory_of(self.options))

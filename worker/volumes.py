@@ -172,6 +172,49 @@ class VolumeStore:
             self._write(changed)
         return changed
 
+    def put_replicated(self, volume: Volume) -> bool:
+        """Store the record of a replicated volume; return False if another one has its name."""
+        with _RECORDS_LOCK:
+            stored = self._read(volume.name)
+            if stored is not None and stored.replica_id != volume.replica_id:
+                return False
+            if stored != volume:
+                self._write(volume)
+        return True
+
+    def list_replica_ids(self, names: Iterable[str]) -> list[str]:
+        """Return the IDs of the replicated volumes among some names, sorted."""
+        found = (self._read(name) for name in names if is_volume_name(name))
+        return sorted(volume.replica_id for volume in found if volume and volume.replica_id)
+
+    def create_staging(self) -> Path:
+        """Create a directory for `install`. If the daemon ends before that, the next deletes it."""
+        staging = self._root / f"{_DELETING}{secrets.token_hex(8)}"
+        self._root.mkdir(mode=0o701, parents=True, exist_ok=True)
+        staging.mkdir(mode=0o701)
+        return staging
+
+    def install(self, volume: Volume, directory: Path) -> None:
+        """Make a directory with `DATA` a local volume, in one step.
+
+        Raises:
+            ConflictError: the name is taken.
+        """
+        check_volume_name(volume.name)
+        target = self._root / volume.name
+        record = msgspec.json.encode(msgspec.structs.replace(volume, mountpoint=str(target / DATA)))
+        with _RECORDS_LOCK:
+            if target.exists():
+                raise name_taken(volume.name)
+            replace_file(directory / _RECORD, record, mode=0o644)
+            directory.rename(target)
+            sync_directory(self._root)
+
+    def rename(self, volume: Volume, name: str, labels: Mapping[str, str]) -> None:
+        """Give an unused local volume another name and other labels; a repetition completes it."""
+        directory = self._root / volume.name
+        self.install(msgspec.structs.replace(volume, name=name, labels=labels), directory)
+
     def is_slow(self, request: VolumeRequest) -> bool:
         """Tell whether `resolve` may wait for a plugin or a file system."""
         if request.driver not in {"", LOCAL_DRIVER} or request.options:
@@ -204,6 +247,9 @@ class VolumeStore:
         Raises:
             SwarmError: see `create`; or the volume cannot be mounted.
         """
+        known = self._read(request.name) if is_volume_name(request.name) else None
+        if known is not None and known.replica_id:
+            return _resolve_replicated(request, known, ownership, is_task=user == NOBODY)
         driver = request.driver or self._driver_of(request)
         if driver not in {request.driver, LOCAL_DRIVER} and not ownership.has_host_access:
             raise name_taken(request.name)
@@ -320,7 +366,9 @@ class VolumeStore:
             NotFoundError: the volume does not exist, or not any more.
         """
         known = self._read(name) if is_volume_name(name) else None
-        if known is not None and (known.is_local or self._mounts.is_used(known)):
+        if known is not None and (
+            known.is_local or known.replica_id or self._mounts.is_used(known)
+        ):
             return known
         for driver in plugin_names() if known is None else (known.driver,):
             try:
@@ -340,6 +388,7 @@ class VolumeStore:
             volume.name
             for volume in known
             if volume.driver == plugin.name
+            and not volume.replica_id
             and volume.name not in listed
             and not self._mounts.is_used(volume)
             and not plugin.has(volume.name)
@@ -379,7 +428,7 @@ class VolumeStore:
         """
         try:
             volume = self.find(name)
-            if volume.is_local:
+            if volume.is_local or volume.replica_id:
                 return
             if self._read(name) is None:
                 self._write(volume)  # It goes the way of all volumes.
@@ -488,7 +537,13 @@ class VolumeStore:
     def _read(self, name: str) -> Volume | None:
         record = self._root / name / _RECORD
         try:
-            return msgspec.json.decode(record.read_bytes(), type=Volume)
+            volume = msgspec.json.decode(record.read_bytes(), type=Volume)
+            if volume.name == name or not volume.is_local:
+                return volume
+            # `rename` has written the record, and not moved the directory yet.
+            return msgspec.structs.replace(
+                volume, name=name, mountpoint=str(record.with_name(DATA))
+            )
         except (FileNotFoundError, NotADirectoryError):
             return None
         except (OSError, msgspec.MsgspecError) as error:
@@ -517,6 +572,18 @@ class VolumeStore:
             raise RuntimeFailedError(
                 f"cannot create volume {volume.name}: {error.strerror}"
             ) from error
+
+
+def _resolve_replicated(
+    request: VolumeRequest, volume: Volume, ownership: Ownership, *, is_task: bool
+) -> VolumePath:
+    check_mount(request, ownership, volume)
+    is_plain = request.driver in {"", LOCAL_DRIVER} and not request.options
+    if not is_plain and request.driver != volume.driver:
+        raise ConflictError(f"volume {volume.name} already exists with driver {volume.driver}")
+    if not is_task:
+        raise ConflictError(f"volume {volume.name} is replicated, so only a service can mount it")
+    return VolumePath(path=volume.mountpoint, record=str(Path(volume.mountpoint).parent))
 
 
 def _no_volume(name: str) -> NotFoundError:

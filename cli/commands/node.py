@@ -122,6 +122,10 @@ def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
     from cli.commands import node_drain  # noqa: PLC0415 -- only here
     from proto.choices import DRAIN_ORDER  # noqa: PLC0415 -- only here
 
+    if flags.is_on("migrate-volumes"):
+        from cli.commands.replication.moving import evacuate  # noqa: PLC0415 -- only here
+
+        evacuate(console, [common.own_node(console, reference) for reference in arguments])
     drained: list[str] = []
     # The tasks that the user expects to be replaced without an interruption.
     moving: list[Any] = []
@@ -249,6 +253,7 @@ UPDATE = with_collection(
 DRAIN = Spec(
     _drain,
     (
+        Flag("migrate-volumes", "", "First move the local volumes of services to other nodes"),
         Flag(
             "start-first",
             "",

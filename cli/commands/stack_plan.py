@@ -26,6 +26,7 @@ def send_plan(
     """Send a deployment or a rollback, with --dry-run only to get its plan; return the plan."""
     is_dry_run = flags.is_on("dry-run")
     query = {"dryRun": "1" if is_dry_run else None, "revision": revision}
+    query["volumes"] = "1" if flags.is_on("volumes") else None
     try:
         return console.engine.post(path, body, query=query)
     except DaemonError:

@@ -71,6 +71,10 @@ def _rollback(console: Console, flags: Flags, arguments: list[str]) -> None:
         for spec in found["Services"]:
             image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
             auths[spec["Name"]] = registry_headers(flags, image)["X-Registry-Auth"]
+    if flags.is_on("volumes"):
+        from cli.commands.replication.operations import check_support  # noqa: PLC0415 -- only here
+
+        check_support(console)
     path = stack_path(stack, "rollback")
     plan = send_plan(console, flags, path, {"RegistryAuths": auths}, revision)
     report_plan(console, flags, stack, plan)
@@ -88,6 +92,11 @@ HISTORY = Spec(
     most=1,
 )
 DIFF = Spec(_diff, (), "STACK [REVISION]", least=1, most=2)
+_VOLUMES = Flag("volumes", "", "Also return replicated volumes to their data of that revision")
 ROLLBACK = Spec(
-    _rollback, (*DEPLOYING, WITH_REGISTRY_AUTH), "[OPTIONS] STACK [REVISION]", least=1, most=2
+    _rollback,
+    (*DEPLOYING, _VOLUMES, WITH_REGISTRY_AUTH),
+    "[OPTIONS] STACK [REVISION]",
+    least=1,
+    most=2,
 )

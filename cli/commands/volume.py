@@ -22,7 +22,12 @@ def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
     form = flags.text("format")
     if flags.is_on("quiet") and form in {"", "table"}:
         form = "{{.Name}}"  # a volume has no other ID
-    console.write(render(EVERYWHERE if is_everywhere else VIEW, rows, form))
+    view = EVERYWHERE if is_everywhere else VIEW
+    if any(row["Scope"] == "global" and row["Driver"] == "replicated" for row in rows):
+        from cli.commands.replication.listing import add_copies  # noqa: PLC0415 -- only then
+
+        view, rows = add_copies(console, view, rows)
+    console.write(render(view, rows, form))
 
 
 def _inspect(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -48,12 +53,17 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
-    if COLLECTION.name not in flags:
-        raise InvalidError("nothing to update: name the new collection with --collection")
+    if COLLECTION.name not in flags and "opt" not in flags:
+        raise InvalidError("nothing to update: name the new collection with --collection, or --opt")
 
     def move(name: str) -> None:
-        answer = console.engine.call("POST", f"/volumes/v1/{quoted(name)}/move", {})
-        common.print_warnings(console, answer)
+        if "opt" in flags:
+            from cli.commands.replication.operations import send_change  # noqa: PLC0415 -- only then
+
+            send_change(console, "update", {"Name": name, "Options": as_mapping(flags.many("opt"))})
+        if COLLECTION.name in flags:
+            answer = console.engine.call("POST", f"/volumes/v1/{quoted(name)}/move", {})
+            common.print_warnings(console, answer)
         console.line(name)
 
     common.each(arguments, move)
@@ -119,8 +129,11 @@ CREATE = with_node(
         )
     )
 )
+_NEW_OPTION = Flag("opt", "map", "Change an option of a replicated volume", "o", many=True)
 UPDATE = with_node(
-    with_collection(Spec(_update, (), "--collection PATH VOLUME [VOLUME...]", least=1, most=None))
+    with_collection(
+        Spec(_update, (_NEW_OPTION,), "[OPTIONS] VOLUME [VOLUME...]", least=1, most=None)
+    )
 )
 REMOVE = with_node(
     Spec(

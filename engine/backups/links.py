@@ -2,38 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import socket
-from collections.abc import AsyncIterator, Callable
-from http import HTTPStatus
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.gate.call import CALL
-from engine.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
-from engine.remote.client import open_socket
-from engine.remote.messages import encode_request, parse_status
-from engine.requests import STREAMS, backup_backend_of, body_bytes
-from engine.takeover import Answered, detached
-from nodeport.relay.api import enlarge_buffer
+from engine.nodelinks import NodeLinks, accept_leader
+from engine.requests import backup_backend_of
 from pki.identity import Credentials
 from proto.backupwire import NODE_PATH
-from proto.errors import DeniedError, UnavailableError
-from proto.ids import NodeID
-from proto.waiting import cancel_tasks
-from worker.backups.channel import SILENCE_SECONDS_MAX
 from worker.backups.service import VolumeBackups
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager
-    from manager.store import Store
-
-_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\n\r\n"
 
 
-class NodeLinks:
+class BackupNodeLinks(NodeLinks):
     """Implements `manager.controllers.host.BackupLinks`."""
 
     def __init__(
@@ -43,84 +27,14 @@ class NodeLinks:
         find_credentials: Callable[[], Credentials],
     ) -> None:
         """Use this node's volumes, and its manager while it has one."""
-        self._volumes = volumes
-        self._find_manager = find_manager
+        super().__init__(NODE_PATH, volumes.serve, find_manager)
         self._find_credentials = find_credentials
-
-    def _require_manager(self) -> Manager:
-        if (manager := self._find_manager()) is None:
-            raise UnavailableError("this node is not a manager any more")
-        return manager
-
-    def store(self) -> Store:
-        """Return the cluster's state."""
-        return self._require_manager().store
 
     def credentials(self) -> Credentials:
         """Return this node's certificate and key."""
         return self._find_credentials()
 
-    async def serve(self, own: socket.socket) -> None:
-        """Carry out the leader's order on a socket."""
-        await self._volumes.serve(own)
-
-    @contextlib.asynccontextmanager
-    async def connect(self, node_id: NodeID) -> AsyncIterator[socket.socket]:
-        """Provide a socket that a node serves."""
-        manager = self._require_manager()
-        if node_id == manager.node_id:
-            async with self._connect_self() as own:
-                yield own
-            return
-        if manager.connector is None:
-            raise UnavailableError("this node is not a manager any more")
-        voucher = header_of(Voucher(Principal("node", name="manager"), manager.node_id))
-        first = encode_request("POST", NODE_PATH, {PRINCIPAL_HEADER: voucher}, b"")
-        async with open_socket(await manager.connector.connect_node(node_id), first) as own:
-            if parse_status(await _read_head(own)) != HTTPStatus.OK:
-                raise UnavailableError("the node has not accepted the connection for a backup")
-            enlarge_buffer(own)
-            yield own
-
-    @contextlib.asynccontextmanager
-    async def _connect_self(self) -> AsyncIterator[socket.socket]:
-        own, other = socket.socketpair()
-        with own, other:
-            own.setblocking(False)
-            other.setblocking(False)
-            serving = asyncio.create_task(self.serve(other))
-            serving.add_done_callback(lambda _: other.close())
-            try:
-                yield own
-            finally:
-                await _stop_serving(serving)
-
-
-async def _stop_serving(serving: asyncio.Task[None]) -> None:
-    await cancel_tasks([serving])
-    if not serving.cancelled():
-        serving.result()
-
-
-async def _read_head(own: socket.socket) -> bytes:
-    """Read as much as `_HEAD` has; the node sends nothing more before the first message."""
-    head, loop = b"", asyncio.get_running_loop()
-    with contextlib.suppress(OSError):
-        async with asyncio.timeout(SILENCE_SECONDS_MAX):
-            while len(head) < len(_HEAD) and (piece := await loop.sock_recv(own, len(_HEAD))):
-                head += piece
-    return head
-
 
 async def serve_leader(request: web.Request) -> web.StreamResponse:
     """Turn a manager's connection into one for an order; see `worker.backups.messages`."""
-    if request[CALL].principal.kind != "node" or not request[CALL].via:
-        raise DeniedError(f"only a manager may call {NODE_PATH}")
-    await body_bytes(request)
-    with request.app[STREAMS].held():
-        async with detached(request) as (own, _):
-            with own, contextlib.suppress(ConnectionError):
-                enlarge_buffer(own)
-                await asyncio.get_running_loop().sock_sendall(own, _HEAD)
-                await backup_backend_of(request).backup_links.serve(own)
-    return Answered()
+    return await accept_leader(request, backup_backend_of(request).backup_links.serve)

@@ -129,6 +129,7 @@ async def roll_back(request: web.Request) -> web.StreamResponse:
         {name: registry_auth_in(value) for name, value in auths.items()},
         _origin(request),
         is_dry_run=flag(request, "dryRun"),
+        restores_volumes=flag(request, "volumes"),
     )
     return await _planned(request, change)
 
@@ -173,6 +174,7 @@ async def diff(request: web.Request) -> web.StreamResponse:
 
 
 _DRY_RUN = {"dryRun": "With 1, return the plan and change nothing."}
+_VOLUMES = {"volumes": "With 1, replicated volumes return to their data of that revision."}
 _REVISION = {"revision": "The revision's number; by default the previous one that has not failed."}
 ROUTES = (
     Route(
@@ -201,10 +203,10 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_rollback_in),
-        audited_query=("revision", "dryRun"),
+        audited_query=("revision", "dryRun", "volumes"),
         doc=Doc(
             "Deploy an earlier revision of a stack again, as a new revision.",
-            query=_REVISION | _DRY_RUN,
+            query=_REVISION | _DRY_RUN | _VOLUMES,
             request=WireRollback,
             response=WirePlan,
         ),

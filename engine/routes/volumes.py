@@ -30,7 +30,7 @@ from engine.filters import (
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import require_this_node, rights_of, state_of
-from engine.gate.route import Body, Consistency, Doc, Route, on_any_node
+from engine.gate.route import NODE_PARAMETER, Body, Consistency, Doc, Route, on_any_node
 from engine.gate.targets import (
     created,
     in_path,
@@ -50,10 +50,13 @@ from engine.requests import (
     flag,
     json_response,
     once_per_request,
+    replication_backend_of,
     volume_backend_of,
 )
 from manager.access.backupcommands import require_backup_commands
 from manager.access.places import asked_collection
+from manager.store import View
+from manager.store.replicated import find_volume, has_plugin
 from proto.choices import backup_labels_in
 from proto.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
 from proto.errors import (
@@ -63,13 +66,18 @@ from proto.errors import (
     NotImplementedYetError,
     RuntimeFailedError,
 )
+from proto.objects import ReplicatedVolume
+from proto.objects.replication import REPLICATED_DRIVER
 from proto.validation.fields import Field, check_fields
 from proto.validation.mounts import check_backup_labels, check_volume_driver, check_volume_options
 from worker.container import ANONYMOUS_LABEL
 from worker.files import tree
 from worker.volumeaccess import may_mount, name_taken
+from worker.volumeplugins import plugin_names
 from worker.volumerecord import LOCAL_DRIVER, Volume
 from worker.volumes import DATA, VolumeStore
+
+# ruff: noqa: PLC0415 -- A cluster without users or replicated volumes loads none of their code.
 
 # From this version on, a prune only removes anonymous volumes, unless the client asks for all.
 _PRUNES_ANONYMOUS = (1, 42)
@@ -102,7 +110,21 @@ def volume_resource(volume: Volume) -> Resource:
     return Resource("volume", volume.name, volume.name, volume.labels, volume.collection)
 
 
+def _find_cluster_state(request: web.Request) -> View | None:
+    """Return the state for a request that concerns replicated volumes too: one for no node."""
+    is_for_node = NODE_PARAMETER in request.query or request[CALL].mandate is not None
+    backend = daemon_of(request)
+    return backend.control().view() if backend.is_manager and not is_for_node else None
+
+
+def _find_replicated(request: web.Request, name: str) -> ReplicatedVolume | None:
+    view = _find_cluster_state(request)
+    return None if view is None else find_volume(view, name)
+
+
 async def _lookup(request: web.Request, name: str) -> Resource:
+    if (row := _find_replicated(request, name)) is not None:
+        return Resource("volume", name, name, row.labels, row.collection)
     try:
         return volume_resource(await _found(request))
     except RuntimeFailedError:
@@ -117,10 +139,16 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 
     # A plugin may not answer, or have thousands of volumes: nobody else waits for this thread.
     found, warnings = await jobthread.begin(backend.volumes.listed)
+    view, shared = _find_cluster_state(request), set[str]()
+    if view is not None and len(view.table(ReplicatedVolume)):
+        from engine.replication import volumes as replicated
+
+        found, in_use, shared = replicated.add_replicated(view, found, in_use)
     visible = visibility_of(request).rows(found, volume_resource)
 
     def converted() -> Json:
         shown = [volume_to_json(volume) for volume in select_volumes(visible, filters, in_use)]
+        shown = [row | {"Scope": "global"} if row["Name"] in shared else row for row in shown]
         return {"Volumes": shown, "Warnings": list(warnings) or None}
 
     return json_response(await asyncio.to_thread(converted))
@@ -128,6 +156,10 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a volume."""
+    if _find_replicated(request, request.match_info["name"]) is not None:
+        from engine.replication import volumes as replicated
+
+        return await replicated.inspect(request)
     return json_response(volume_to_json(await _found(request)))
 
 
@@ -155,8 +187,22 @@ async def create(request: web.Request) -> web.StreamResponse:
     collection = new_collection(request, "volume.create", labels)
     require_backup_commands(rights_of(request), collection, labels)
     check = _existing_check(request, collection, labels)
+    if await _is_replicated(request, wanted):
+        from engine.replication import volumes as replicated
+
+        return await replicated.create(
+            request,
+            Volume(
+                name=wanted.Name,
+                driver=wanted.Driver,
+                labels=labels,
+                options=wanted.DriverOpts or {},
+                collection=collection,
+            ),
+            check,
+        )
     if not rights_of(request).is_admin:
-        from engine.local.hostaccess import check_volume  # noqa: PLC0415 -- only with users
+        from engine.local.hostaccess import check_volume
 
         require_this_node(request)
         check_volume(request, collection, wanted)
@@ -183,6 +229,22 @@ async def create(request: web.Request) -> web.StreamResponse:
     return json_response(volume_to_json(volume), 201)
 
 
+async def _is_replicated(request: web.Request, wanted: _Wanted) -> bool:
+    """Tell whether a request means a replicated volume, and not one of a plugin with that name."""
+    view = _find_cluster_state(request)
+    if view is not None and find_volume(view, wanted.Name) is not None:
+        return True
+    if wanted.Driver != REPLICATED_DRIVER or REPLICATED_DRIVER in await jobthread.begin(
+        plugin_names
+    ):
+        return False
+    if view is None:
+        raise InvalidError(
+            "a replicated volume belongs to the cluster: create it on a manager, without --node"
+        )
+    return not has_plugin(view)
+
+
 def _existing_check(
     request: web.Request, collection: str, labels: Mapping[str, str]
 ) -> Callable[[Volume], None]:
@@ -204,8 +266,14 @@ async def move(request: web.Request) -> web.StreamResponse:
     """Put a volume into another collection. Containers that have mounted it keep it."""
     if not request.query.get(COLLECTION_PARAMETER):
         raise InvalidError(f"moving a volume requires the parameter {COLLECTION_PARAMETER}")
+    if _find_replicated(request, request.match_info["name"]) is not None:
+        from engine.replication import volumes as replicated
+
+        return await replicated.move(request, new_collection(request, "volume.create"))
     collection, volume = new_collection(request, "volume.create"), await _found(request)
     rights_of(request).require("volume.move", volume.collection)
+    if volume.replica_id:
+        raise InvalidError(f"volume {volume.name} belongs to the cluster: change it on a manager")
     require_backup_commands(rights_of(request), collection, volume.labels)
     moved = volume_backend_of(request).volumes.move(volume, collection)
     request.app[JOURNAL].volume_changed("update", moved.name, moved.driver, collection)
@@ -232,6 +300,10 @@ def _warn_of_lost_access(request: web.Request, volume: Volume) -> list[str]:
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a volume that no container uses."""
     backend, name = volume_backend_of(request), request.match_info["name"]
+    if _find_replicated(request, name) is not None:
+        from engine.replication import volumes as replicated
+
+        return await replicated.remove(request)
     try:
         volume = await _found(request)
     except NotFoundError:
@@ -243,6 +315,8 @@ async def remove(request: web.Request) -> web.StreamResponse:
         volume = Volume(name=name)
     rights_of(request).require("volume.remove", volume.collection)
     _refuse_used(request, name)
+    if volume.replica_id:
+        await replication_backend_of(request).replicas.remove_orphan(volume.replica_id)
     remove_by_plugin = partial(
         backend.volumes.remove_by_plugin, name, is_forced=flag(request, "force")
     )

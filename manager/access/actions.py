@@ -76,6 +76,7 @@ ADMIN_ONLY = _actions(
     certificate="renew",
     alert="configure",
     backup="configure relay",
+    volume="relay",
 )
 """No role can have these, because they give control of the cluster or show all of it."""
 
@@ -104,7 +105,7 @@ _WORKLOADS = _actions(
     stack="deploy rollback",
     container="create start stop restart kill pause unpause rename update remove prune attach",
     network="create validate remove prune connect disconnect",
-    volume="create move remove prune use",
+    volume="create move remove prune use update snapshot restore promote",
     secret="create update remove use",
     config="create update remove use",
     image="create load save tag push remove prune publish unpublish use scan sign",
@@ -126,6 +127,7 @@ _CONTROL = _actions(
     grant="list create remove",
     trust="update",
     backup="remove",
+    volume="migrate",
 )
 GRANTABLE = _VIEW | _WORKLOADS | _CONTROL
 """Roles give these on collections."""
@@ -138,7 +140,7 @@ HANDLER_CHECKED = _actions(
     service="create validate",
     network="create validate prune",
     container="create prune",
-    volume="create prune",
+    volume="create prune update snapshot restore promote migrate",
     secret="create",
     config="create",
     collection="create",

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from manager.access.allowlist import ANY, LABELLED, NESTED, AllowList, Found, Only, Rule, allowed
 from manager.access.servicelist import (
     ADDED_CAPABILITIES,
+    PLAIN_VOLUME,
     PROCESS_LIMIT,
     SAFE_LOG_DRIVERS,
     SHARED_RULES,
@@ -68,6 +69,7 @@ CONTAINERS = AllowList(
         **SHARED_RULES,
         Mount: {
             **SHARED_RULES[Mount],
+            "volume_driver": PLAIN_VOLUME,
             "tmpfs_options": Only(
                 "tmpfs options that affect the host",
                 lambda options: all(words and words[0] in _TMPFS_OPTIONS for words in options),

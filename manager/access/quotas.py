@@ -20,6 +20,7 @@ from proto.objects import (
     Quota,
     ReplicatedJobMode,
     ReplicatedMode,
+    ReplicatedVolume,
     Service,
     ServiceSpec,
 )
@@ -133,6 +134,30 @@ def check_services(view: View, changed: Iterable[tuple[Service | None, Service |
         old, new = (total(side.get(path, ())) for side in sides)
         if any(after > before for before, after in zip(old, new, strict=True)):
             _check(path, quota, usage_in(view, path), old, new)
+
+
+def count_volume_bytes(view: View, subtree: str) -> int:
+    """Return the size of all copies of the replicated volumes in a collection and below it."""
+    return sum(
+        row.settings.size_bytes * row.settings.copies
+        for row in view.table(ReplicatedVolume)
+        if not row.is_removed and is_within(row.collection, subtree)
+    )
+
+
+def check_volumes(view: View, collection: str) -> None:
+    """Reject a replicated volume that `view` has already, if it exceeds a quota.
+
+    Raises:
+        DeniedError: the message names the quota.
+    """
+    for path, quota in quotas_over(view, collection):
+        limit, wanted = quota.volume_bytes, count_volume_bytes(view, path)
+        if limit is not None and wanted > limit:
+            raise DeniedError(
+                f"quota exceeded: the copies of the replicated volumes of collection {path} would "
+                f"come to {wanted / 2**20:.10g} MiB, but its quota is {limit / 2**20:.10g} MiB"
+            )
 
 
 def check_containers(

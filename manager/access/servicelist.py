@@ -44,6 +44,7 @@ from proto.objects import (
     Ulimit,
     UpdateConfig,
 )
+from proto.objects.replication import is_replicated_driver
 from proto.text import printable
 
 SAFE_SYSCTLS = frozenset(
@@ -86,6 +87,14 @@ def _is_plain_volume(driver: Driver) -> bool:
     return driver.name in {"", "local"} and not driver.options
 
 
+def _is_safe_volume(driver: Driver) -> bool:
+    # `manager.control.replicated` asks for host access if the name leads to a plugin.
+    return _is_plain_volume(driver) or is_replicated_driver(driver.name, driver.options)
+
+
+PLAIN_VOLUME = Only("a volume with a driver or with driver options", _is_plain_volume)
+
+
 def _is_outside_proc(name: str) -> bool:
     # A relative name is below / or /run/secrets; `..` leads from both to the same top directory.
     return posixpath.normpath("/" + name.lstrip("/")).split("/")[1] != "proc"
@@ -111,7 +120,7 @@ SHARED_RULES: Rules = {
         "bind_read_only_non_recursive": _BIND,
         "bind_read_only_force_recursive": _BIND,
         "volume_labels": LABELLED,
-        "volume_driver": Only("a volume with a driver or with driver options", _is_plain_volume),
+        "volume_driver": PLAIN_VOLUME._replace(test=_is_safe_volume),
         "tmpfs_options": Only(
             "tmpfs options other than exec and noexec",
             lambda options: all(

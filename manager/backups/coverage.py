@@ -9,6 +9,7 @@ from manager.store import View
 from proto.backuplabels import ENABLED
 from proto.objects import BackupSet, Mount, Node, Service
 from proto.objects.backups import CLUSTER_SET_ID
+from proto.objects.replication import is_replicated_driver
 from proto.states import TaskState
 
 
@@ -48,6 +49,8 @@ def _describe_unsupported(mount: Mount) -> str:
         return ""
     if not mount.source:
         return f"the anonymous volume at {mount.target}"
+    if is_replicated_driver(driver.name, driver.options):
+        return ""
     if driver.name not in {"", "local"}:
         return f"volume {mount.source}, which belongs to the plugin {driver.name}"
     return f"volume {mount.source}, which has mount options" if driver.options else ""

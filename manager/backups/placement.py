@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from manager.backups.jobs import AWAITED_RETRY_SECONDS, list_open, queue_job
 from manager.backups.retention import find_last_good
 from manager.backups.sets import describe_volume, find_set, list_services
+from manager.control.replicated import convert_restored
 from manager.store import Transaction, View
+from manager.store.left_data import move_homes
 from proto.ids import NodeID, new_id
 from proto.levels import BACKUPS_LEVEL
-from proto.objects import BackupJob, BackupSet, Node, NodeState, Task, TaskSpec, is_job
+from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec
 from proto.objects.backups import RESTORE
-from proto.states import TaskState
 from scheduler import eligible
 from worker.backups.messages import VolumeFacts
 
@@ -97,7 +98,10 @@ def adopt_volume(tx: Transaction, row: BackupSet, node: Node, facts: VolumeFacts
     if facts.name != row.name or (other is not None and other.id == row.id):
         return
     if node.id != row.node_id:
-        _move_homes(tx, row, node.id)
+        mounting = {service.id for service in list_services(tx, row)}
+        users = [user for user in row.users if user.service_id in mounting]
+        move_homes(tx, row.name, users, row.node_id, node.id)
+    convert_restored(tx, node, facts.name, facts.created_at, facts.collection)
     row = replace(row, is_awaited=False, destination=NodeID(""), error="", failures=0)
     if facts.collection != row.collection or (other is not None and other.foreign is not None):
         tx.update(replace(row, is_present=False))  # That volume has backups of its own.
@@ -105,25 +109,3 @@ def adopt_volume(tx: Transaction, row: BackupSet, node: Node, facts: VolumeFacts
     if other is not None:
         tx.delete(BackupSet, other.id)
     tx.update(describe_volume(row, node, facts))
-
-
-def _move_homes(tx: Transaction, row: BackupSet, node_id: NodeID) -> None:
-    """Make a node the home of the slots that had a volume; see `manager.store.left_data`."""
-    for service in list_services(tx, row):
-        slots = {user.slot for user in row.users if user.service_id == service.id and user.slot}
-        tx.update(replace(service, homes={**service.homes, **dict.fromkeys(slots, node_id)}))
-        for task in list(tx.tasks.find("service_id", service.id)):
-            if task.slot not in slots:
-                continue
-            if task.status.state <= TaskState.PENDING and not task.node_id:
-                tx.update(replace(task, home=node_id))
-            elif task.node_id == row.node_id and not is_job(service.spec.mode):
-                tx.delete(Task, task.id)  # It would lead the next ones back to the lost node.
-    cluster = tx.require_cluster()
-    left = tuple(
-        replace(old, homes={s: node_id if n == row.node_id else n for s, n in old.homes.items()})
-        if row.name in old.volumes
-        else old
-        for old in cluster.left_data
-    )
-    tx.update(replace(cluster, left_data=left))

@@ -14,8 +14,10 @@ from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services
 from manager.control.nodes import with_removed
 from manager.control.references import find_node
+from manager.control.replicated import forget_copies, is_lost
 from manager.store import Transaction, View
 from manager.store.backups import get_target
+from manager.store.replicated import store_volume
 from manager.store.volume_homes import is_excluded
 from proto.backupwire import RecoveryPlan
 from proto.collections import SYSTEM, is_within_any
@@ -29,7 +31,9 @@ from proto.objects import (
     NodeDescription,
     NodeRole,
     NodeSpec,
+    ReplicatedVolume,
     Service,
+    VolumeOperation,
     ownership_of,
 )
 from proto.objects.backups import CLUSTER_SET_ID
@@ -86,6 +90,7 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         tx.delete(Node, node.id)
         cluster = tx.require_cluster()
         tx.update(replace(cluster, removed_nodes=with_removed(cluster, node, now=now)))
+    _forget_lost_copies(tx)
     heirs = [node for node in lost if node.name == hostname or len(state.nodes) == 1]
     labels = heirs[0].spec.labels if heirs else {}
     own = Node(
@@ -101,6 +106,19 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         warnings=(*warnings, *(f"no backup of {what}" for what in list_excluded(view))),
     )
     return Recovery(view, labels, plan)
+
+
+def _forget_lost_copies(tx: Transaction) -> None:
+    """Let replicated volumes without a kept copy begin anew, and the others use that copy."""
+    for row in list(tx.table(ReplicatedVolume)):
+        if not row.is_removed and is_lost(tx, row):
+            store_volume(tx, forget_copies(row))
+        elif not row.is_removed:
+            for found in [s for s in tx.table(BackupSet) if s.is_awaited and s.name == row.name]:
+                tx.update(replace(found, is_awaited=False))
+    used = {row.operation_id for row in tx.table(ReplicatedVolume)}
+    for operation in [found for found in tx.table(VolumeOperation) if found.id not in used]:
+        tx.delete(VolumeOperation, operation.id)
 
 
 def _find_former(state: View, name: str) -> Node:

@@ -14,7 +14,9 @@ from manager.backups.jobs import CANCELLED, end_job, list_open, queue_job, requi
 from manager.backups.placement import choose_node
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, mark_gone
+from manager.control.replicated import is_lost
 from manager.store import Transaction, View
+from manager.store.replicated import find_volume
 from proto.backupwire import VolumeChoice
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import new_id
@@ -129,7 +131,9 @@ def plan_restore(
     rights.require("backup.restore", row.collection, f"volume {row.name}")
     if choice.to:
         rights.require("volume.create", row.collection)
-    node = node or _choose_destination(view, row)
+    node = node or _find_owner(view, name) or _choose_destination(view, row)
+    if (owner := _find_owner(view, name)) is not None and owner.id != node.id:
+        raise ConflictError(f"volume {name} is replicated: restore it on its owner {owner.name}")
     if node.id != row.node_id and not rights.may_schedule(node):
         raise denial(rights.name, SCHEDULE, "that node")
     if node.status.state is NodeState.DOWN:
@@ -143,6 +147,20 @@ def plan_restore(
             f"{row.title} still exists: restore it there, or make another volume with --to"
         )
     return row, entry, node
+
+
+def _find_owner(view: View, name: str) -> Node | None:
+    """Return the owner of a replicated volume; None for a local one, or one without any copy."""
+    row = find_volume(view, name)
+    if row is None or is_lost(view, row):
+        return None
+    owner = view.nodes.get(row.owner)
+    if owner is None or owner.status.state is NodeState.DOWN:
+        raise PreconditionError(
+            f"the owner of volume {name} is down: run swarm volume promote {name} first, or remove "
+            "all nodes that had its copies"
+        )
+    return owner
 
 
 def _choose_backup(

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.left_data import homes_of
+from manager.store.replicated import find_volume, list_kept_names
 from proto.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.errors import InvalidError
 from proto.ids import NodeID, new_id
 from proto.objects import BackupSet, Node, Service, VolumeUser
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.schedules import Schedule
-from scheduler import volumes_on_nodes
 from worker.backups.messages import VolumeFacts
 
 USERS_MAX = 100
@@ -48,7 +48,7 @@ def list_services(view: View, row: BackupSet) -> list[Service]:
     return [
         service
         for service in filter(None, services)
-        if any(name == row.name or "{{" in name for name in volumes_on_nodes(service.spec.task))
+        if any(name == row.name or "{{" in name for name in list_kept_names(service.spec.task))
     ]
 
 
@@ -80,7 +80,10 @@ def mark_missing(tx: Transaction, node_id: NodeID, volumes: Mapping[str, VolumeF
     for row in list_sets_on(tx, node_id):
         facts = volumes.get(row.name)
         is_missing = facts is None or facts.created_at != row.volume_created_at
-        if is_missing and row.is_present and not row.is_awaited:
+        # A replicated volume may be on its way to or from this node.
+        shared = find_volume(tx, row.name)
+        is_shared = shared is not None and shared.volume_created_at == row.volume_created_at
+        if is_missing and row.is_present and not row.is_awaited and not is_shared:
             mark_gone(tx, row)
 
 
@@ -94,7 +97,13 @@ def record_volume(
     tx: Transaction, node: Node, facts: VolumeFacts, rng: random.Random, *, is_wanted: bool = False
 ) -> None:
     """Update a volume's set. It gets one if a service uses it, or a label or a user wants that."""
-    row = find_set(tx, node.id, facts)
+    row, shared = find_set(tx, node.id, facts), find_volume(tx, facts.name)
+    if (
+        shared is not None
+        and shared.volume_created_at == facts.created_at
+        and shared.owner != node.id
+    ):
+        return
     users = [user for user in facts.users if user.service_id in tx.services]
     if row is None:
         users = users or list(_find_stopped_users(tx, node.id, facts.name))

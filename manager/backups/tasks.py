@@ -16,6 +16,7 @@ from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (
     BackupJob,
     BackupSet,
+    Driver,
     Mount,
     Placement,
     ResourceRequirements,
@@ -80,7 +81,7 @@ def create_helper(tx: Transaction, job: BackupJob, service: Service, path: str) 
     """
     task, name = service.spec.task, name_staging_volume(job.id)
     mounts = tuple(
-        replace(mount, source=name, volume_labels=UNSCHEDULED)
+        replace(mount, source=name, volume_labels=UNSCHEDULED, volume_driver=Driver())
         if mount.target == path
         else _isolate_mount(mount)
         for mount in task.container.mounts

@@ -10,6 +10,7 @@ from manager.control.routes import warn_of_opened_routes
 from manager.store import View
 from manager.store.left_data import homes_of
 from manager.store.missing_images import refuse_missing_image
+from manager.store.replicated import list_local_names
 from manager.store.volume_homes import follow_constraints, homing_for, is_bound, is_excluded
 from proto.collections import SYSTEM, collection_of_node
 from proto.objects import Node, Service, is_global, ownership_of
@@ -111,7 +112,7 @@ def _warn_of_no_node(view: View, service: Service, former: Service | None) -> li
 def warn_of_left_data(view: View, service: Service, former: Service | None) -> list[str]:
     """Say so if a service's new constraints make its tasks start on empty volumes."""
     task = service.spec.task
-    if not is_bound(task) or is_global(service.spec.mode):
+    if not list_local_names(view, task) or is_global(service.spec.mode):
         return []
     # Constraints that were added while the service had no volume take effect on its data now.
     known = service.homing

@@ -7,13 +7,14 @@ from typing import NamedTuple
 
 import msgspec
 
+from manager.access.caller import rights_in
 from manager.access.places import default_node_collections
 from manager.store import View
 from manager.store.left_data import homes_of
-from manager.store.volume_homes import is_bound
+from manager.store.replicated import list_local_names
 from proto.collections import SHARED, SYSTEM, collection_of_node
 from proto.errors import PreconditionError
-from proto.objects import Node, NodeAvailability, Service, is_global
+from proto.objects import Node, NodeAvailability, ReplicatedVolume, Service, is_global
 from proto.states import TaskState
 from scheduler import eligible, meets_constraints
 
@@ -53,14 +54,14 @@ def check_evictions(old: Mapping[str, Node], after: View, *, force: bool) -> lis
                 excluded[service.id] = service
             elif is_drained and former.spec.availability is not NodeAvailability.DRAIN:
                 drained[service.id] = service
-    evictions = _classify(excluded.values(), new.values())
+    evictions = _classify(after, excluded.values(), new.values())
     if evictions.waiting and not force:
         raise PreconditionError(
             f"this would stop {_name(after, evictions.waiting)}, whose tasks could no longer use "
             "the node with their local volumes: move the data or change the services first, or "
             "run the swarm command with --force to let them wait for that node"
         )
-    return _describe(after, _classify({**excluded, **drained}.values(), new.values()))
+    return _describe(after, _classify(after, {**excluded, **drained}.values(), new.values()))
 
 
 def warn_of_first_worker(view: View) -> list[str]:
@@ -80,8 +81,8 @@ def warn_of_first_worker(view: View) -> list[str]:
         for service in _services_on(view, node)
         if _keeps(node, service) and not _keeps(closed[node.id], service)
     }.values()
-    waiting = [service for service in services if is_bound(service.spec.task)]
-    moving = [service for service in services if not is_bound(service.spec.task)]
+    waiting = [service for service in services if list_local_names(view, service.spec.task)]
+    moving = [service for service in services if not list_local_names(view, service.spec.task)]
     return [
         f"when the first worker joins, {warning}; to keep them on the managers, first run: swarm "
         "access update --schedule-on-managers"
@@ -94,15 +95,21 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
     emptied = [
         service
         for service in view.services
-        if is_bound(service.spec.task)
+        if list_local_names(view, service.spec.task)
         and not is_global(service.spec.mode)
         and node.id in homes_of(view, service).values()
     ]
     others = [other for other in view.nodes if other.id != node.id]
     evictions = _classify(
-        (service for service in _services_on(view, node) if not is_bound(service.spec.task)), others
+        view,
+        (
+            service
+            for service in _services_on(view, node)
+            if not list_local_names(view, service.spec.task)
+        ),
+        others,
     )
-    warnings = _describe(view, evictions)
+    warnings = [*_describe(view, evictions), *_warn_of_owned(view, node)]
     if emptied:
         warnings.append(
             f"node {node.name} has the local volumes of {_name(view, emptied)}: the tasks start "
@@ -127,17 +134,25 @@ def _services_on(view: View, node: Node) -> Iterator[Service]:
     return filter(None, map(view.services.get, sorted(used)))
 
 
+def _warn_of_owned(view: View, node: Node) -> Iterator[str]:
+    for row in view.table(ReplicatedVolume):
+        if row.owner == node.id and rights_in(view).knows("volume", row.collection):
+            has_copy = any(standby.is_complete and not standby.is_lost for standby in row.standbys)
+            effect = "loses its last writes" if has_copy else "has no other copy, and is lost"
+            yield f"the replicated volume {row.name} {effect}"
+
+
 def _keeps(node: Node, service: Service) -> bool:
     is_paused = node.spec.availability is NodeAvailability.PAUSE
     return is_paused or meets_constraints(service.spec.task, node)
 
 
-def _classify(services: Iterable[Service], nodes: Iterable[Node]) -> Evictions:
+def _classify(view: View, services: Iterable[Service], nodes: Iterable[Node]) -> Evictions:
     found, candidates = Evictions([], [], []), list(nodes)
     for service in services:
         if is_global(service.spec.mode):
             found.stopping.append(service)
-        elif is_bound(service.spec.task):
+        elif list_local_names(view, service.spec.task):
             found.waiting.append(service)
         elif eligible(service.spec.task, candidates):
             found.moving.append(service)

@@ -36,11 +36,13 @@ from proto.objects import (
     Node,
     Ownership,
     RegistryAuth,
+    ReplicatedVolume,
     Service,
     ServiceSpec,
     spec_version_id,
     with_ownership,
 )
+from proto.objects.replication import REPLICATED_DRIVER
 from proto.pacing import Breaks
 from scheduler import NodeAnswer
 
@@ -59,6 +61,7 @@ def write_update(tx: Transaction, service: Service) -> list[str]:
     former = tx.services.get(service.id)
     assert former is not None
     warnings = check_disruption(tx, service, former)
+    _admit_volumes(tx, service, former)
     tx.update(service, is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
@@ -68,9 +71,18 @@ def write_update(tx: Transaction, service: Service) -> list[str]:
 def write_creation(tx: Transaction, service: Service) -> list[str]:
     """Store a new service with its first spec version; the rest is as in `write_update`."""
     warnings = check_disruption(tx, service, None)
+    _admit_volumes(tx, service, None)
     tx.create(service)
     tx.create(changes.spec_version_of(service))
     return warnings
+
+
+def _admit_volumes(tx: Transaction, service: Service, former: Service | None) -> None:
+    drivers = (mount.volume_driver.name for mount in service.spec.task.container.mounts)
+    if len(tx.table(ReplicatedVolume)) or REPLICATED_DRIVER in drivers:
+        from manager.control.replicated import admit_mounts  # noqa: PLC0415 -- only then
+
+        admit_mounts(tx, service, former)
 
 
 def delete_service(tx: Transaction, service: Service) -> None:

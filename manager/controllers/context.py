@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 if TYPE_CHECKING:
     import socket
 
-    from manager.controllers.host import BackupLinks, Directories, Manager
+    from manager.controllers.host import BackupLinks, Directories, Manager, ReplicationLinks
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from manager.store import View
@@ -32,6 +32,9 @@ class Services(Protocol):
 
     def backup_links(self) -> BackupLinks:
         """Return the connections with the volumes of nodes."""
+
+    def replication_links(self) -> ReplicationLinks:
+        """Return the connections with the nodes that have copies of volumes."""
 
     def find_deployer(self) -> str:
         """Return the module of the process that deploys a commit."""

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
     from manager.control import Control
     from manager.logbroker.connector import Connector
+    from manager.replication.observations import Observations
     from manager.store import Store
     from nodeport.remotes import Remotes
     from pki.identity import Credentials
@@ -64,6 +65,25 @@ class BackupLinks(Protocol):
 
     async def serve(self, own: socket.socket) -> None:
         """Carry out the leader's order on a socket."""
+
+
+class ReplicationLinks(Protocol):
+    """The connections between the leader and the nodes with copies of volumes.
+
+    Attributes:
+        observations: what the leader's loop knows, while it runs.
+    """
+
+    observations: Observations | None
+
+    def store(self) -> Store:
+        """Return the cluster's state; only on a manager."""
+
+    def connect(self, node_id: NodeID) -> AbstractAsyncContextManager[socket.socket]:
+        """Provide a socket that a node serves, be it this one; it does not block."""
+
+    async def serve(self, own: socket.socket) -> None:
+        """Serve a connection of the leader."""
 
 
 class Identity(Protocol):

@@ -11,11 +11,13 @@ from proto.objects import (
     ClusterImage,
     Delivery,
     PrivateCA,
+    ReplicatedVolume,
     Repository,
     ScanReport,
     Service,
     StackSource,
     StorageSettings,
+    VolumeOperation,
     VulnDatabase,
 )
 
@@ -75,6 +77,12 @@ def _load_backups() -> Loop:
     return keep_backups
 
 
+def _load_replication() -> Loop:
+    from manager.controllers.replication.loop import keep_volumes
+
+    return keep_volumes
+
+
 def _load_git() -> Loop:
     from manager.controllers.git.loop import keep_following
 
@@ -102,6 +110,7 @@ CERTIFICATES = Controller("certificates", (PrivateCA,), _load_certificates)
 ALERTS = Controller("alerts", (Cluster,), _load_alerts)
 LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
 BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
+REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _load_replication)
 GIT = Controller("git", (StackSource,), _load_git)
 TAGS = Controller(
     "tags", (Service,), _load_tags, is_needed=lambda view: bool(view.services.count("polled", True))
@@ -109,5 +118,5 @@ TAGS = Controller(
 
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
-    *(ALERTS, LOCAL_ALERTS, BACKUPS, GIT, TAGS),
+    *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, GIT, TAGS),
 )

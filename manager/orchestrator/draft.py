@@ -32,6 +32,7 @@ from manager.orchestrator.plan import (
 from manager.orchestrator.quiet import Partition, Versions, leftovers, partition, partition_of_job
 from manager.orchestrator.rules import ModeRules
 from manager.orchestrator.times import Times
+from manager.store.replicated import VolumePin
 from proto.choices import DRAIN_DELAY
 from proto.errors import InvariantViolationError
 from proto.ids import NodeID, TaskID, new_id
@@ -89,6 +90,7 @@ class Draft:
             kept: the same tasks as those of `state`, as earlier passes have divided them.
         """
         self.is_partial = False
+        self.pin: VolumePin | None = None
         self.cluster_labels = cluster_labels or {}
         self._rules = rules
         self.state = state

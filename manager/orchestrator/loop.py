@@ -36,6 +36,7 @@ from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
+from manager.orchestrator.pins import list_affected
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.scheduled import has_due_run, next_run, write_runs
 from manager.orchestrator.standby import COUNTED_MAX, Standby, count_usage
@@ -50,13 +51,14 @@ from manager.orchestrator.storing import (
 from manager.orchestrator.times import ClockWatch, Times
 from manager.store.history import unused_specs
 from manager.store.occupancy import most_important_first, priority_in, residents_in
+from manager.store.replicated import find_pin
 from manager.store.store import Store
 from manager.store.tables import View
 from manager.store.watch import Change, Event, Resync, Watch
 from proto.clock import Clock
 from proto.errors import InvalidError, NotFoundError, PreconditionError, SwarmError
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.objects import Cluster, Node, Service, Task, is_job
+from proto.objects import Cluster, Node, ReplicatedVolume, Service, Task, VolumeOperation, is_job
 from scheduler import Usage
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -64,6 +66,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # What says that one change cannot be made, and nothing about others.
 _REFUSED = (InvalidError, NotFoundError, PreconditionError)
 
+_WATCHED = (Service, Task, Node, Cluster, ReplicatedVolume, VolumeOperation)
 # How long the loop waits after a write failed, for example because the disk is full.
 RETRY_SECONDS = 1.0
 # How long it leaves a service alone whose pass has met a bug, unless the service changes.
@@ -144,7 +147,7 @@ class Orchestrator:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        async with self._store.watch(Service, Task, Node, Cluster) as watch:
+        async with self._store.watch(*_WATCHED) as watch:
             self._usage = None
             while True:
                 try:
@@ -254,9 +257,10 @@ class Orchestrator:
             case Node():
                 if _matters(event):
                     self._mark_concerned(changed.id)
-            case Cluster():
-                if _matters(event):
-                    self._mark_all(self._store.view())
+            case Cluster() if _matters(event):
+                self._mark_all(self._store.view())
+            case ReplicatedVolume() | VolumeOperation():
+                self._offer_room(list_affected(self._store.head(), changed))
             case _:
                 pass
 
@@ -426,6 +430,7 @@ class Orchestrator:
         update_obstacle = update_obstacle_of(view, service_id)
         self._dependents.set(service_id, obstacle or update_obstacle)
         nodes, addresses = self._nodes_of(view), AddressAllocator(view)
+        service = view.services.get(service_id)
         plan = step(
             state_of(view, service_id, None if kept is None else kept.tasks),
             nodes=nodes,
@@ -441,6 +446,7 @@ class Orchestrator:
             residents=residents_in(view),
             feature_level=view.feature_level,
             kept=kept,
+            pin=None if service is None else find_pin(view, service),
         )
         took = self._clock.monotonic() - began
         asked = (self._wakes.get(service_id), plan.wake_at, next_run(view, service_id))

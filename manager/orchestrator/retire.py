@@ -4,6 +4,7 @@ A task that is given up gets the desired state SHUTDOWN, and its slot may get an
 are
 
 * tasks that have ended;
+* tasks whose volumes are moved, restored or on another node (`pins`);
 * tasks on a node that is DOWN, drained, shutting down or removed, unless `moving` lets them run on.
   Their state stays the last one that the node has reported. After the removal of a node there will
   be no other report, so its tasks are ORPHANED;
@@ -18,6 +19,7 @@ from __future__ import annotations
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.evicting import await_successor
 from manager.orchestrator.moving import may_leave_late
+from manager.orchestrator.pins import awaits_volume, must_leave
 from manager.orchestrator.plan import is_wanted, number_of, slot_of
 from manager.orchestrator.update import is_dirty
 from proto.objects import Node, NodeAvailability, Task, TaskSpec
@@ -49,6 +51,10 @@ def retire(draft: Draft) -> None:
         if task.status.state.is_terminal:
             draft.want(task, TaskState.SHUTDOWN)
         elif not task.node_id:
+            continue
+        elif must_leave(draft.pin, task):
+            _dismiss(draft, task)
+        elif awaits_volume(draft.pin, task):
             continue
         elif task.node_id not in draft.nodes.keeping and not may_leave_late(draft, task):
             _dismiss(draft, task)

@@ -28,6 +28,7 @@ from manager.allocator.endpoints import allocate_places
 from manager.allocator.growth import grow
 from manager.orchestrator.dependencies import Dependents, obstacle_of, update_obstacle_of
 from manager.orchestrator.nodes import Nodes
+from manager.orchestrator.pins import foresee_pin
 from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
 from manager.orchestrator.scheduled import has_due_run, write_runs
 from manager.orchestrator.step import step
@@ -220,6 +221,7 @@ class Simulation:
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
             residents=residents_in(view),
             feature_level=view.feature_level,
+            pin=foresee_pin(view, service_id),
         )
         self._short.pop(service_id, None)
         if plan.is_short:

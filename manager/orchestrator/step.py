@@ -24,10 +24,12 @@ from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.moving import move
 from manager.orchestrator.nodes import Nodes
+from manager.orchestrator.pins import avoid_closed_node, follow_owner
 from manager.orchestrator.plan import ServicePlan, ServiceState, is_over, is_wanted, slot_of
 from manager.orchestrator.preemption import is_waiting_for_others, preempt
 from manager.orchestrator.reconcile import reconcile
 from manager.orchestrator.times import Times
+from manager.store.replicated import PLUGIN, VolumePin
 from proto.choices import is_packed
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
@@ -46,6 +48,7 @@ from scheduler import (
     needs_of,
     with_gpus,
 )
+from scheduler.filters import names_replicated_driver
 
 NO_LABELS: Mapping[str, str] = {}
 UNROUTED_REJECTIONS = 1_000
@@ -89,6 +92,7 @@ def step(
     times: Times | None = None,
     kept: KeptSlots | None = None,
     feature_level: int = FEATURE_LEVEL,
+    pin: VolumePin | None = None,
 ) -> ServicePlan:
     """Return all changes that one service needs.
 
@@ -110,6 +114,7 @@ def step(
         times: what is known about the clock; None if nobody has set it.
         kept: the tasks of a large service as earlier passes have divided them; the same plan.
         feature_level: that of the cluster, which limits what a plan may store.
+        pin: what replicated or moving volumes demand of the tasks.
     """
     mode = mode_of(state.service.spec.mode) if state.service is not None else None
     draft = Draft(
@@ -119,12 +124,16 @@ def step(
         history_limit=history_limit,
         now=now,
         rng=rng,
-        is_thorough=is_thorough,
+        is_thorough=is_thorough or bool(pin and pin.names),
         times=times,
         cluster_labels=cluster_labels,
         kept=kept,
     )
     draft.residents = residents
+    draft.pin = pin
+    if pin is not None and pin.reason:
+        obstacle = obstacle or Obstacle((), pin.reason)
+        update_obstacle = Obstacle((), pin.reason) if pin.is_update_held else update_obstacle
     draft.obstacle = obstacle
     if update_obstacle is not None:
         draft.update_waits = update_obstacle.reason
@@ -234,7 +243,9 @@ def _place(  # noqa: PLR0917 -- all that a decision depends on
         draft.is_partial = True
     if refused:
         home = _home_of(draft, group, refused[0])
-        preempt(draft, group, refused, usage, home=home.id if home and is_bound(group.spec) else "")
+        only = home.id if home and is_bound(group.spec) else ""
+        if draft.pin is None or not draft.pin.closed:
+            preempt(draft, group, refused, usage, home=(draft.pin and draft.pin.node_id) or only)
     return placed
 
 
@@ -281,8 +292,20 @@ def _decide(
     draft: Draft, group: TaskGroup, tasks: list[Task], nodes: Nodes, usage: Usage
 ) -> Iterator[Decision]:
     """Yield the decisions; each is to be counted in `usage` before the next is asked for."""
+    pin = draft.pin
+    if pin is not None and pin.node_id:
+        yield from follow_owner(pin, group, tasks, nodes.by_id, usage)
+        return
+    for decision in _decide_freely(draft, group, tasks, nodes, usage):
+        yield decision if pin is None else avoid_closed_node(pin, decision)
+
+
+def _decide_freely(
+    draft: Draft, group: TaskGroup, tasks: list[Task], nodes: Nodes, usage: Usage
+) -> Iterator[Decision]:
     stayed = set()
-    home = _home_of(draft, group, tasks[0]) if tasks else None
+    is_carried = draft.pin is not None and draft.pin.names and not draft.pin.has_local
+    home = _home_of(draft, group, tasks[0]) if tasks and not is_carried else None
     for decision in stay(group, tasks, home, usage) if home is not None else ():
         stayed.add(decision.task_id)
         yield decision
@@ -303,6 +326,10 @@ def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) 
     if draft.nodes.without_proxy and route_labels(_labels_of(draft, spec)):
         # These nodes come last, since the proxies could not reach the tasks there.
         rejections.update(dict.fromkeys(draft.nodes.without_proxy, UNROUTED_REJECTIONS))
+    if draft.pin is None and names_replicated_driver(spec.task):
+        # The driver is a plugin then, and the scheduler's filter cannot tell.
+        lacking = (n.id for n in draft.nodes.all if PLUGIN not in n.description.engine.plugins)
+        rejections.update(dict.fromkeys(lacking, UNROUTED_REJECTIONS))
     return TaskGroup(
         service_id=ServiceID(draft.state.service_id),
         spec=with_gpus(spec.task),

@@ -49,6 +49,7 @@ from proto.restarts import is_replaced, restart_delay_seconds
 from proto.states import TaskState
 from proto.updates import UPDATE_HELD_TOO_LONG, UPDATE_IN_PROGRESS, UPDATE_RESUMED
 from scheduler import must_be_replaced
+from scheduler.filters import names_replicated_driver
 
 _FAILURES = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
 _HELD = "; it "
@@ -88,7 +89,7 @@ def is_start_first(service: Service) -> bool:
 
 def has_lone_volume(service: Service) -> bool:
     """Tell whether the service's tasks write to a volume that only one of a slot may have."""
-    return any(
+    return names_replicated_driver(service.spec.task) or any(
         VOLUME_WRITERS.of(mount.volume_labels) == "one" and not mount.read_only
         for mount in service.spec.task.container.mounts
     )

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from manager.store.tables import View
+from manager.store.transaction import Transaction
+from proto.ids import NodeID
 from proto.objects import BackupKeys, BackupSet, BackupTarget, Service, ownership_of
 from proto.objects.backups import KEYS_ID, TARGET_ID
 from scheduler import volumes_on_nodes
@@ -39,3 +43,19 @@ def find_awaited_volume(view: View, service: Service) -> BackupSet | None:
         )
     )
     return min(found, key=lambda row: row.name, default=None)
+
+
+def move_backup_set(
+    tx: Transaction, name: str, created_at: float | None, source: NodeID, destination: NodeID
+) -> None:
+    """Let the backups of a volume follow it to another node; `created_at` may be unknown."""
+    node, sets = tx.nodes.get(destination), tx.table(BackupSet)
+    for row in list(sets.find("volume", (source, name))):
+        if node is None or not (
+            row.volume_created_at == created_at or (created_at is None and row.is_present)
+        ):
+            continue
+        for other in list(sets.find("volume", (destination, name))):
+            if other.volume_created_at == row.volume_created_at and not other.entries:
+                tx.delete(BackupSet, other.id)  # That node has reported its copy meanwhile.
+        tx.update(replace(row, node_id=destination, node_name=node.name, is_present=True))

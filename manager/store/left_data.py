@@ -7,7 +7,7 @@ of the former one's slots.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import accumulate
 
 import msgspec
@@ -17,7 +17,8 @@ from manager.store.transaction import Transaction
 from manager.store.volume_homes import homing_for, is_bound
 from proto.ids import NodeID
 from proto.levels import HOMING_LEVEL, LEFT_DATA_LEVEL
-from proto.objects import LeftData, Service, ServiceSpec, Task, is_global
+from proto.objects import LeftData, Service, ServiceSpec, Task, VolumeUser, is_global, is_job
+from proto.states import TaskState
 from scheduler import volumes_on_nodes
 
 HOMES_MAX = 1000
@@ -89,3 +90,28 @@ def left_data_for(view: View, spec: ServiceSpec) -> LeftData | None:
     known = view.cluster.left_data if volumes and view.cluster is not None else ()
     found = (one for one in known if one.name == spec.name and not volumes.isdisjoint(one.volumes))
     return next(found, None)
+
+
+def move_homes(
+    tx: Transaction, name: str, users: Sequence[VolumeUser], source: NodeID, destination: NodeID
+) -> None:
+    """Make a node the home of the slots that had a volume on another one."""
+    replace = msgspec.structs.replace
+    for service in filter(None, map(tx.services.get, sorted({user.service_id for user in users}))):
+        slots = {user.slot for user in users if user.service_id == service.id and user.slot}
+        tx.update(replace(service, homes={**service.homes, **dict.fromkeys(slots, destination)}))
+        for task in list(tx.tasks.find("service_id", service.id)):
+            if task.slot not in slots:
+                continue
+            if task.status.state <= TaskState.PENDING and not task.node_id:
+                tx.update(replace(task, home=destination))
+            elif source in {task.node_id, task.home} and not is_job(service.spec.mode):
+                tx.delete(Task, task.id)  # It would lead the next ones back to the source.
+    cluster = tx.require_cluster()
+    left = tuple(
+        replace(old, homes={s: destination if n == source else n for s, n in old.homes.items()})
+        if name in old.volumes
+        else old
+        for old in cluster.left_data
+    )
+    tx.update(replace(cluster, left_data=left))

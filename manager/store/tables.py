@@ -72,6 +72,7 @@ from proto.objects import (
     ProxySettings,
     ProxyTargets,
     RegistrySettings,
+    ReplicatedVolume,
     Repository,
     RepositoryManifest,
     Role,
@@ -87,6 +88,7 @@ from proto.objects import (
     Task,
     TrustPolicy,
     UploadedBlob,
+    VolumeOperation,
     VulnDatabase,
     WebSettings,
     spec_version_id,
@@ -277,6 +279,13 @@ NODES = TableSpec(
         _COLLECTION,
     ),
 )
+
+
+def _volume_names(service: Service) -> tuple[str, ...]:
+    mounts = service.spec.task.container.mounts
+    return tuple(sorted({m.source for m in mounts if m.type == "volume" and m.source}))
+
+
 SERVICES = TableSpec(
     3,
     "services",
@@ -305,6 +314,7 @@ SERVICES = TableSpec(
             lambda service: (True,) if UPDATE_ON_PUSH.label in service.spec.labels else (),
         ),
         Index("polled", lambda row: (True,) if UPDATE_POLL.label in row.spec.labels else ()),
+        Index("volume", _volume_names),
         Index("routed", lambda service: (True,) if route_labels(service.spec.labels) else ()),
         Index(
             "route",
@@ -520,6 +530,20 @@ GIT_DEPLOYMENTS = TableSpec(
     ),
 )
 POLLED_TAGS = TableSpec(63, "polled_tags", "polled tag", PolledTag)
+REPLICATED_VOLUMES = TableSpec(
+    55,
+    "replicated_volumes",
+    "volume",
+    ReplicatedVolume,
+    (Index("name", lambda row: () if row.is_removed else (row.name,), lambda row: row.name),),
+)
+VOLUME_OPERATIONS = TableSpec(
+    56,
+    "volume_operations",
+    "operation",
+    VolumeOperation,
+    (Index("state", lambda row: (row.state,)),),
+)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -536,6 +560,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     EXPIRED_NAMES,
     *(BACKUP_TARGETS, BACKUP_KEYS, BACKUP_SETS, BACKUP_JOBS),
     *(STACK_VARIABLES, STACK_SOURCES, GIT_DEPLOYMENTS, POLLED_TAGS),
+    *(REPLICATED_VOLUMES, VOLUME_OPERATIONS),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

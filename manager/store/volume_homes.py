@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 
 from proto.choices import VOLUME_STAY
 from proto.ids import NodeID
-from proto.objects import Homing, Node, TaskSpec
+from proto.objects import Homing, Mount, Node, TaskSpec
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
 from scheduler.filters import constraints_of
@@ -20,11 +20,13 @@ from scheduler.filters import constraints_of
 
 def is_bound(spec: TaskSpec) -> bool:
     """Tell whether tasks wait for the node with their data, and do not begin without it."""
-    return any(
-        VOLUME_STAY.of(mount.volume_labels) == "true"
-        for mount in spec.container.mounts
-        if mount.source in volumes_on_nodes(spec)
-    )
+    names = volumes_on_nodes(spec)
+    return any(is_mount_bound(mount) for mount in spec.container.mounts if mount.source in names)
+
+
+def is_mount_bound(mount: Mount) -> bool:
+    """Tell the same of one local volume."""
+    return VOLUME_STAY.of(mount.volume_labels) == "true"
 
 
 def is_excluded(spec: TaskSpec, node: Node) -> bool:

@@ -20,6 +20,7 @@ from worker.diskspace import reserve_bytes
 from worker.files import tree
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logs import paths
+from worker.volumeholds import REPLICAS_DIRECTORY
 
 _BLOCK_BYTES = 512
 _NAME_CHARACTERS_MAX = 120
@@ -76,7 +77,10 @@ def _list_parts(config: DaemonConfig) -> Iterator[Part]:
     volumes = config.worker_dir / "volumes"
     for path in _list_directory(volumes):
         yield diskusage.VOLUMES, f"volume {path.name}", path
-    known = {*whole, config.containers_dir, config.worker_dir, volumes}
+    replicas = config.state_dir / REPLICAS_DIRECTORY
+    for path in _list_directory(replicas):
+        yield diskusage.VOLUMES, f"replicated volume {path.name}", path
+    known = {*whole, replicas, config.containers_dir, config.worker_dir, volumes}
     for path in (*_list_directory(config.state_dir), *_list_directory(config.worker_dir)):
         if path not in known:
             yield diskusage.OTHER, str(path), path

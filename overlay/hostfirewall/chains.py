@@ -29,6 +29,7 @@ class Openings(msgspec.Struct, frozen=True):
         user_bridges: the bridges of user-defined networks, in place of the instance's own bridge.
         proxy_ports: the TCP ports of the node's HTTPS proxy; empty if it only leads the proxies to
             its tasks, and None while the cluster's proxy is off.
+        volume_ports: the TCP port for the data of volumes, while the node sends or receives any.
     """
 
     instance: Instance
@@ -36,6 +37,7 @@ class Openings(msgspec.Struct, frozen=True):
     links: tuple[str, ...] = ()
     user_bridges: tuple[str, ...] = ()
     proxy_ports: tuple[int, ...] | None = None
+    volume_ports: tuple[int, ...] = ()
 
     @property
     def bridges(self) -> tuple[str, ...]:

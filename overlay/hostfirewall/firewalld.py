@@ -59,7 +59,8 @@ def files(openings: Openings, other_zones: Iterable[str]) -> dict[str, str]:
     if openings.udp_ports is not None:
         first, last = openings.udp_ports
         proxy = "".join(
-            f'  <port port="{n}" protocol="tcp"/>\n' for n in openings.proxy_ports or ()
+            f'  <port port="{n}" protocol="tcp"/>\n'
+            for n in (*(openings.proxy_ports or ()), *openings.volume_ports)
         )
         found[policy_file(instance)] = (
             f'{_HEADER}<policy target="CONTINUE">\n'

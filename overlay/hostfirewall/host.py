@@ -121,7 +121,11 @@ class FirewallOpenings:
     ) -> None:
         port = underlay_rules.port_of(self._instance, found.listing)
         port = port if self._instance.has_peers else None
-        openings = Openings(self._instance, port, links, self._user_bridges, self._proxy_ports())
+        notes = Table("inet", self._instance.replication_table).notes()
+        openings = Openings(
+            *(self._instance, port, links, self._user_bridges, self._proxy_ports()),
+            volume_ports=tuple(int(note.split()[1]) for note in notes),
+        )
 
         def changes_of(head: nftables.ChainHead) -> str:
             return nftables.changes(head, nftables.read_chain(head, nft.list_json), openings)

@@ -133,12 +133,14 @@ def _transaction(commands: list[str]) -> str:
 
 def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
     if hook != "forward":
+        tcp = [f" -p tcp -m tcp --dport {port} -j ACCEPT" for port in openings.volume_ports]
         if openings.udp_ports is None:
-            return []
+            return tcp
         first, last = openings.udp_ports
         untracked = "-m conntrack --ctstate UNTRACKED"
         return [
             f" -p udp -m udp --dport {first}:{last} {untracked} -j ACCEPT",
+            *tcp,
             *_proxy_rules(openings, hook),
         ]
     bridges, mesh = openings.bridges, openings.instance.mesh_link

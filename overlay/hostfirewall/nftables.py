@@ -117,7 +117,8 @@ def _rules(openings: Openings, hook: Hook) -> list[str]:
     if hook != "forward":
         ports = openings.udp_ports
         udp = [] if ports is None else [f"udp dport {ports[0]}-{ports[1]} ct state untracked"]
-        return udp + _proxy_rules(openings, hook)
+        tcp = [f"tcp dport {port}" for port in openings.volume_ports]
+        return udp + tcp + _proxy_rules(openings, hook)
     mesh, names = openings.instance.mesh_link, ", ".join(f'"{name}"' for name in openings.bridges)
     bridges = f"{{ {names} }}" if len(openings.bridges) > 1 else names
     # The networks of dockerd need no exception here, since its own chains see the packet too.

@@ -117,6 +117,15 @@ from proto.objects.registry import (
     Webhook,
     content_id,
 )
+from proto.objects.replication import (
+    ReplicatedVolume,
+    VolumeOperation,
+    VolumeOrigin,
+    VolumeProblem,
+    VolumeSettings,
+    VolumeSnapshot,
+    VolumeStandby,
+)
 from proto.objects.scanning import Dismissal, ScanReport, VulnDatabase
 from proto.objects.signin import ApiToken, IdentityProvider, WebSettings
 from proto.objects.spec import (
@@ -310,6 +319,7 @@ __all__ = [
     "RemovedNode",
     "ReplicatedJobMode",
     "ReplicatedMode",
+    "ReplicatedVolume",
     "Repository",
     "RepositoryManifest",
     "ResourceRequirements",
@@ -346,6 +356,12 @@ __all__ = [
     "UpdateState",
     "UpdateStatus",
     "UploadedBlob",
+    "VolumeOperation",
+    "VolumeOrigin",
+    "VolumeProblem",
+    "VolumeSettings",
+    "VolumeSnapshot",
+    "VolumeStandby",
     "VolumeUser",
     "VulnDatabase",
     "WebSettings",

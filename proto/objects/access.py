@@ -99,6 +99,7 @@ class Quota(Stored, frozen=True):
     memory_bytes: int | None = None
     tasks: int | None = None
     ports: int | None = None
+    volume_bytes: int | None = None
 
 
 class Collection(Stored, frozen=True):

@@ -54,6 +54,7 @@ from proto.objects.registry import (
     RetentionRule,
     UploadedBlob,
 )
+from proto.objects.replication import ReplicatedVolume, VolumeOperation
 from proto.objects.scanning import Dismissal, ScanReport, VulnDatabase
 from proto.objects.signin import ApiToken, IdentityProvider, WebSettings
 from proto.objects.spec import (
@@ -704,6 +705,8 @@ Object = (
     | BackupKeys
     | BackupSet
     | BackupJob
+    | ReplicatedVolume
+    | VolumeOperation
 )
 
 ObservedObject = Cluster | Node | Service

@@ -132,6 +132,7 @@ class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
     labels: Mapping[str, str] = {}
     users: tuple[VolumeUser, ...] = ()
     obstacle: str = ""
+    is_replicated: bool = False
 
 
 class Inventory(Message, frozen=True):

@@ -64,6 +64,9 @@ async def restore_backup(session: Session, order: RestoreBackup) -> Volume:
     await until_first(fill(session, restic, order), _watch_disk(host))
     staging = volumes.inspect(name_staging_volume(order.job_id))
     await jobthread.begin(partial(sync_volume, Path(staging.path)))
+    if volume is not None and volume.replica_id:
+        await _install_in_replica(session, volume, staging, order.job_id)
+        return volume
     async with session.stop_tasks(order.name):
         # Nothing is awaited from here to the exchange, so no container starts in between.
         for container in host.find_standalone(order.name):
@@ -74,6 +77,21 @@ async def restore_backup(session: Session, order: RestoreBackup) -> Volume:
         swapping.exchange_content(staging, volume, order.former_name)
     await discard_staging(host, order.job_id)
     return volume
+
+
+async def _install_in_replica(
+    session: Session, volume: Volume, staging: Volume, job_id: str
+) -> None:
+    """Make the staged files the state of a replicated volume, which keeps the former one."""
+    host = session.host
+    session.begin_step("copying the files into the volume")
+    async with (
+        host.agent.gate().stage_state(volume.replica_id, Path(staging.path)) as install,
+        session.stop_tasks(volume.name),
+    ):
+        await install()
+        swapping.write_receipt(volume, job_id)
+    await discard_staging(host, job_id)
 
 
 async def _watch_disk(host: Host) -> None:

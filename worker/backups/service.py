@@ -129,6 +129,7 @@ def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> m.VolumeFacts:
         labels=volume.labels,
         users=users,
         obstacle=find_obstacle(volume),
+        is_replicated=bool(volume.replica_id),
     )
 
 
@@ -143,5 +144,6 @@ def _list_volumes(host: Host, volumes: list[Volume]) -> m.Inventory:
         )
         for volume in volumes
         if not volume.owner and ANONYMOUS_LABEL not in volume.labels
+        if not volume.replica_id or host.agent.gate().owns(volume.replica_id)
     )
     return m.Inventory(tuple(found), find_missing_program("restic"))

@@ -51,6 +51,11 @@ def is_restored_by(volume: Volume, job_id: str) -> bool:
     return receipt.exists() and receipt.read_text() == job_id
 
 
+def write_receipt(volume: Volume, job_id: str) -> None:
+    """Do step 3."""
+    replace_file(Path(volume.path).with_name(_RECEIPT), job_id.encode())
+
+
 def exchange_content(staging: Volume, volume: Volume, former_name: str) -> None:
     """Do steps 1 and 2."""
     new, old = Path(staging.path), Path(volume.path)
@@ -73,7 +78,7 @@ def finish_swap(volumes: VolumeStore, job_id: str, now: float) -> None:
         if content.stat().st_ino != mark.inode:
             volume = find_volume(volumes, mark.name)
             if volume is not None:
-                replace_file(Path(volume.path).with_name(_RECEIPT), job_id.encode())
+                write_receipt(volume, job_id)
             _keep_content(volumes, content, mark.former_name, (volume or staging).collection, now)
     volumes.remove(staging.name)
 

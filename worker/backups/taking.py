@@ -33,6 +33,8 @@ _MARGIN_SECONDS = 1.0
 
 def find_obstacle(volume: Volume) -> str:
     """Say why a volume cannot be backed up or restored; "" if it can."""
+    if volume.replica_id:
+        return ""
     if not volume.is_local:
         return f"it belongs to the plugin {volume.driver}"
     return "it has mount options" if volume.options else ""
@@ -49,6 +51,8 @@ async def take_backup(session: Session, order: TakeBackup) -> Snapshot:
     restic, now = session.open_restic(order.password), host.clock.wall()
     if order.method == DUMP:
         return replace(await _save_dump(session, restic, order), taken_at=now)
+    if replica_id := host.agent.volumes.inspect(order.name).replica_id:
+        return await _save_replica(session, restic, order, replica_id)
     started = host.clock.monotonic()
     await jobthread.begin(partial(changes.sync_volume, path))
     session.begin_step("reading the files")
@@ -67,6 +71,23 @@ async def take_backup(session: Session, order: TakeBackup) -> Snapshot:
         snapshot = await _save_at_rest(session, restic, order, first.snapshot, since_ns)
     _find_content(host, order)
     return snapshot
+
+
+async def _save_replica(
+    session: Session, restic: Restic, order: TakeBackup, replica_id: str
+) -> Snapshot:
+    """Read a snapshot of a replicated volume. Only the method `stop` disturbs its tasks."""
+    host = session.host
+    async with contextlib.AsyncExitStack() as stack:
+        is_stopping = order.method == STOP
+        async with session.stop_tasks(order.name) if is_stopping else contextlib.nullcontext():
+            now = host.clock.wall()
+            path = await stack.enter_async_context(host.agent.gate().read_state(replica_id))
+        session.begin_step("reading a snapshot")
+        # A write through a memory map need not change a file's times, so all files are read.
+        outcome = await restic.save_directory(path, "", session.report)
+    _check_complete(outcome, may_vanish=False)
+    return replace(outcome.snapshot, taken_at=now)
 
 
 def _find_content(host: Host, order: TakeBackup) -> Path:

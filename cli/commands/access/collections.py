@@ -17,6 +17,7 @@ _QUOTA_MEMBERS = {
     "quota-memory": "MemoryBytes",
     "quota-tasks": "Tasks",
     "quota-ports": "Ports",
+    "quota-volumes": "VolumeBytes",
 }
 
 
@@ -33,6 +34,7 @@ _FLAGS = (
     _quota_flag("memory", "bytes", "the sum of the memory limits of its tasks", parse_bytes),
     _quota_flag("tasks", "uint", "the number of its tasks", unsigned),
     _quota_flag("ports", "uint", "the number of its published ports", unsigned),
+    _quota_flag("volumes", "bytes", "all copies of its replicated volumes", parse_bytes),
 )
 
 
@@ -48,6 +50,7 @@ def _row(collection: Any) -> Row:
         "Memory": used("MemoryBytes", binary_size),
         "Tasks": used("Tasks"),
         "Ports": used("Ports"),
+        "Volumes": used("VolumeBytes", binary_size),
         "Description": collection["Description"],
     }
 
@@ -55,7 +58,10 @@ def _row(collection: Any) -> Row:
 _COLLECTIONS = Objects(
     "/collections",
     "COLLECTION",
-    {field: field.upper() for field in ("Path", "CPU", "Memory", "Tasks", "Ports", "Description")},
+    {
+        field: field.upper()
+        for field in ("Path", "CPU", "Memory", "Tasks", "Ports", "Volumes", "Description")
+    },
     _row,
 )
 

@@ -33,6 +33,7 @@ class WireQuota(Wire, frozen=True, omit_defaults=True):
     memory_bytes: int | None = None
     tasks: int | None = None
     ports: int | None = None
+    volume_bytes: int | None = None
 
 
 class WireCollection(Wire, frozen=True):
@@ -57,9 +58,11 @@ _change_in = decoder(WireCollectionChange)
 
 
 def _to_json(view: View, row: Collection) -> WireCollection:
-    from manager.access.quotas import usage_in
+    from manager.access.quotas import count_volume_bytes, usage_in
 
     used = usage_in(view, row.id)._asdict() if row.quota != Quota() else {}
+    if row.quota.volume_bytes is not None:
+        used["volume_bytes"] = count_volume_bytes(view, row.id)
     return WireCollection(
         i_d=row.id,
         path=row.id,

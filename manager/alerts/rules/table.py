@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from manager.alerts.conditions import Condition
 from manager.alerts.rules import advisories, lapses, nodes, services
 from manager.alerts.situation import Situation
-from proto.objects import BackupTarget, PolledTag, PrivateCA, StackSource
+from proto.objects import BackupTarget, PolledTag, PrivateCA, ReplicatedVolume, StackSource
 
 Rule = Callable[[Situation], Iterable[Condition]]
 
@@ -28,6 +28,14 @@ def _find_backup_problems(situation: Situation) -> Iterable[Condition]:
     return backups.find_backup_problems(situation)
 
 
+def _find_volume_problems(situation: Situation) -> Iterable[Condition]:
+    if not len(situation.view.table(ReplicatedVolume)):
+        return ()
+    from manager.alerts.rules import replication  # noqa: PLC0415 -- only with such volumes
+
+    return replication.find_volume_problems(situation)
+
+
 def _find_following_problems(situation: Situation) -> Iterable[Condition]:
     if not any(len(situation.view.table(kind)) for kind in (StackSource, PolledTag)):
         return ()
@@ -44,6 +52,7 @@ RULES: tuple[Rule, ...] = (
     advisories.find_vulnerable_services,
     lapses.find_failing_channels,
     _find_backup_problems,
+    _find_volume_problems,
     _find_following_problems,
 )
 """Applied after each change of the state."""

@@ -37,6 +37,7 @@ from proto.objects import (
     Node,
     NodeSpec,
     Quota,
+    ReplicatedVolume,
     StackSource,
     StackVariables,
     TrustPolicy,
@@ -135,6 +136,9 @@ def _contents(view: View, path: str) -> list[str]:
     counts["followed stacks"] = sum(row.collection == path for row in view.table(StackSource))
     counts["volumes with backups"] = sum(
         row.collection == path and bool(row.entries) for row in view.table(BackupSet)
+    )
+    counts["replicated volumes"] = sum(
+        row.collection == path and not row.is_removed for row in view.table(ReplicatedVolume)
     )
     counts["collections"] = sum(
         row.id != ROOT and parent_of(row.id) == path for row in view.collections

@@ -38,6 +38,7 @@ from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.proxy.traefik import traefik_warnings
 from manager.store import Transaction, View
 from manager.store.privileges import refuse_disallowed
+from manager.store.replicated import find_volume
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -116,7 +117,9 @@ class _Application:
         tx, deployment = self._tx, self._deployment
         specs = [wanted.spec for wanted in deployment.services]
         own = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
-        self._problems += obstacles.volume_obstacles((row.spec for row in own), specs, self._stack)
+        self._problems += obstacles.volume_obstacles(
+            (row.spec for row in own), specs, self._stack, lambda name: bool(find_volume(tx, name))
+        )
         for name in deployment.external_networks:
             self._attempt("network", name, self._check_external, name)
         # A subnet from the pool must not take the place of one that the file names.

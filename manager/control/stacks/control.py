@@ -34,7 +34,7 @@ from manager.store.sources import cancel_deployment
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
 from proto.levels import STACK_LEVEL
-from proto.objects import RegistryAuth, StackRevision
+from proto.objects import RegistryAuth, ReplicatedVolume, StackRevision
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
@@ -169,6 +169,7 @@ class StackControl:
         *,
         is_dry_run: bool = False,
         review: Review | None = None,
+        restores_volumes: bool = False,
     ) -> Outcome:
         """Deploy a revision again, as a new one; 0 means the previous one.
 
@@ -189,6 +190,7 @@ class StackControl:
             action="stack.rollback",
             is_dry_run=is_dry_run,
             review=review,
+            restores_volumes=restores_volumes,
         )
 
     async def _run(
@@ -202,6 +204,7 @@ class StackControl:
         is_dry_run: bool,
         review: Review | None,
         steps: Steps | None = None,
+        restores_volumes: bool = False,
     ) -> Outcome:
         def change(tx: Transaction) -> Outcome:
             view = self._store.head()
@@ -214,7 +217,9 @@ class StackControl:
             deployment, named = deployment_in(view), origin
             if steps is not None:
                 named = origin._replace(description=steps.admit(target, deployment))
+            notes = _restore_volumes(target, deployment) if restores_volumes else []
             outcome = _deploy(target, view, deployment, checks, named, rng=self._rng, review=review)
+            outcome = outcome._replace(warnings=(*outcome.warnings, *notes))
             if steps is not None:
                 steps.record(target, outcome.revision)
             if deployment.restores:
@@ -245,6 +250,10 @@ def _deploy(
     new = state_of(tx, stack)
     if new != old:
         record_found(tx, stack, old, view)
+        if len(view.table(ReplicatedVolume)):
+            from manager.control.replicated import snapshot_stack  # noqa: PLC0415 -- only then
+
+            snapshot_stack(tx, view, stack)
     number = record(tx, deployment, old, new, origin)
     trim(tx, stack)
     return Outcome(
@@ -253,6 +262,12 @@ def _deploy(
         followers=tuple(applied.followers),
         warnings=tuple(dict.fromkeys(applied.warnings)),
     )
+
+
+def _restore_volumes(tx: Transaction, deployment: Deployment) -> list[str]:
+    from manager.control.replicated import restore_stack_volumes  # noqa: PLC0415 -- only then
+
+    return restore_stack_volumes(tx, deployment.stack, deployment.restores)
 
 
 def _earlier_attempt(view: View, stack: str, origin: Origin) -> Outcome | None:

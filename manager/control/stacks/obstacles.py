@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
@@ -12,6 +12,7 @@ from manager.store import View
 from proto.mtu import mtu_of
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Driver, Network, NetworkSpec, Service, ServiceSpec, SubnetConfig
+from proto.objects.replication import is_replicated_driver
 from proto.subnets import completed_subnet
 
 _DEFAULT_VOLUME_DRIVER = "local"
@@ -86,18 +87,27 @@ def _key(config: SubnetConfig) -> tuple[object, ...]:
 
 
 def volume_obstacles(
-    present: Iterable[ServiceSpec], wanted: Iterable[ServiceSpec], stack: str
+    present: Iterable[ServiceSpec],
+    wanted: Iterable[ServiceSpec],
+    stack: str,
+    is_replicated: Callable[[str], bool] = lambda _: False,
 ) -> Iterator[str]:
     """Yield a problem for each volume that services use now, and would use with other options.
 
     Nodes keep a volume as it was created, so new options would be ignored or fail the tasks.
     """
+    wanted = list(wanted)
     known: dict[str, list[Driver]] = {}
     for name, driver in _volumes(present):
         if driver not in known.setdefault(name, []):
             known[name].append(driver)
     changed = {name for name, driver in _volumes(wanted) if driver not in known.get(name, [driver])}
     for name in sorted(changed):
+        if is_replicated(name):
+            continue  # Its options can change, and a mount need not name its driver.
+        if any(n == name and is_replicated_driver(d.name, d.options) for n, d in _volumes(wanted)):
+            yield f"volume {name} is a local volume: run `swarm volume convert {name}` first"
+            continue
         yield (
             f"volume {name}: the driver and options of an existing volume cannot be changed: give "
             f"it a new name in the file, or run `swarm stack rm --wait {stack}`, then `swarm "

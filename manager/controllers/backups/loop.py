@@ -19,13 +19,13 @@ from manager.controllers.backups.work import Work
 from manager.controllers.context import Context
 from manager.store import Transaction, View
 from manager.store.backups import get_target
+from manager.store.replicated import list_kept_names
 from proto.errors import NotLeaderError, SwarmError, reason_of
 from proto.ids import NodeID
 from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget, NodeState
 from proto.objects.backups import RUNNING
 from proto.states import TaskState
 from proto.waiting import until_first
-from scheduler import volumes_on_nodes
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -49,7 +49,7 @@ async def keep_backups(context: Context) -> None:
 def _list_volume_tasks(view: View) -> dict[NodeID, set[str]]:
     found: dict[NodeID, set[str]] = {}
     for service in view.services:
-        if volumes_on_nodes(service.spec.task):
+        if list_kept_names(service.spec.task):
             for task in view.tasks.find("service_id", service.id):
                 if task.status.running_at or task.status.state is TaskState.COMPLETE:
                     found.setdefault(task.node_id, set()).add(task.id)

@@ -20,6 +20,7 @@ from manager.controllers.backups.repository import Repository, require_set
 from manager.controllers.backups.state import save_state
 from manager.controllers.context import Context
 from manager.store import Transaction
+from manager.store.replicated import find_volume
 from proto.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
 from proto.collections import is_within_any
 from proto.errors import (
@@ -216,8 +217,11 @@ class Work:
         )
         assistance = self._assist(repository, node, Access.READ)
         result = await send_order(self._links, node, order, m.Restored, assistance)
+        shared = find_volume(self._store.view(), job.name)
         message = f"backup {entry.id[:12]} is restored to {job.name} on {node.name}"
-        if result.has_former:
+        if shared is not None and shared.origin is None and shared.owner == node.id:
+            message += f"; swarm volume snapshot ls {job.name} has the former content"
+        elif result.has_former:
             message += f"; the former content is in volume {former_name}"
 
         def finish(tx: Transaction) -> None:

@@ -1,0 +1,1 @@
+"""The commands for replicated volumes, and for moving local ones."""

@@ -1,0 +1,72 @@
+"""`swarm volume migrate`, `convert` and `promote`, and the volumes' part of `swarm node drain`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+
+from cli.commands.replication.operations import follow_operation, send_change
+from cli.errors import CommandError
+from cli.flags import Flag, Flags
+from cli.keyvalues import as_mapping
+from cli.program import Console, Spec
+from proto.text import duration_seconds, quoted
+
+OPTION = Flag("opt", "map", "Set an option: size, copies, interval or max-loss", "o", many=True)
+_FROM = Flag("from", "string", "The node of a local volume whose name several have")
+
+
+def _migrate(console: Console, flags: Flags, arguments: list[str]) -> None:
+    name, node = arguments
+    body = {"Name": name, "Node": node, "From": flags.text("from")}
+    follow_operation(console, send_change(console, "migrate", body))
+
+
+def evacuate(console: Console, nodes: Sequence[str]) -> None:
+    """Migrate the local volumes of services off some nodes, one service after the other."""
+    for node in nodes:
+        body = {"From": node, "Avoid": list(nodes)}
+        while (operation := send_change(console, "evacuate", body))["Volumes"]:
+            follow_operation(console, operation)
+
+
+def _convert(console: Console, flags: Flags, arguments: list[str]) -> None:
+    body = {
+        "Name": arguments[0],
+        "From": flags.text("from"),
+        "Options": as_mapping(flags.many("opt")),
+    }
+    follow_operation(console, send_change(console, "convert", body))
+
+
+def _promote(console: Console, flags: Flags, arguments: list[str]) -> None:
+    body: dict[str, object] = {"Name": arguments[0]}
+    limit = duration_seconds(flags["max-loss"]) if "max-loss" in flags else None
+    if "max-loss" in flags and not limit:
+        raise CommandError(f"invalid --max-loss {quoted(flags['max-loss'])}: use 30s or 5m")
+    plan = send_change(console, "promote", body | {"DryRun": True})
+    console.line(f"{', '.join(plan['Volumes'])}: {plan['Message']}")
+    if flags.is_on("dry-run"):
+        return
+    if limit is None and not flags.is_on("force"):
+        console.write("Continue without those writes? [y/N] ")
+        console.flush()
+        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+            raise CommandError("volume promote has been cancelled")
+    body["MaxLossSeconds"] = limit or plan["LossSeconds"]
+    follow_operation(console, send_change(console, "promote", body))
+
+
+MIGRATE = Spec(_migrate, (_FROM,), "[OPTIONS] VOLUME NODE", least=2, most=2)
+CONVERT = Spec(_convert, (_FROM, OPTION), "[OPTIONS] VOLUME", least=1, most=1)
+PROMOTE = Spec(
+    _promote,
+    (
+        Flag("dry-run", "", "Only show how much could be lost"),
+        Flag("force", "", "Do not prompt for confirmation", "f"),
+        Flag("max-loss", "duration", "Do not prompt, and fail if more could be lost"),
+    ),
+    "[OPTIONS] VOLUME",
+    least=1,
+    most=1,
+)

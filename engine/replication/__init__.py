@@ -1,0 +1,1 @@
+"""The API for replicated volumes, and for moving local ones."""

@@ -1,0 +1,1 @@
+"""The leader's loop for replicated volumes, and for moving local ones."""

@@ -1,0 +1,134 @@
+"""The leader's loop: keeps a connection with each node that has copies, and stores decisions."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable, Coroutine, Mapping
+from functools import partial
+
+import structlog
+
+from manager.controllers.context import Context
+from manager.controllers.replication.migrations import run_migration
+from manager.controllers.replication.nodes import NodeSession
+from manager.replication.groups import find_group, list_groups
+from manager.replication.observations import Observations
+from manager.replication.operations import list_expired
+from manager.replication.reconcile import reconcile_group
+from manager.store import Transaction
+from proto.errors import SwarmError
+from proto.ids import NodeID
+from proto.objects import Node, ReplicatedVolume, Service, VolumeOperation
+from proto.objects.replication import RUNNING
+from proto.waiting import until_first
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+TICK_SECONDS, BUSY_TICK_SECONDS = 1.0, 0.1
+PAUSE_SECONDS = 0.005
+"""Between two passes, so that a burst of reports causes one."""
+Work = Callable[[], Coroutine[object, object, None]]
+
+
+async def keep_volumes(context: Context) -> None:
+    """Place, move and promote replicated volumes, and migrate local ones, until cancelled."""
+    links = context.services.replication_links()
+    seen = links.observations = Observations(context.clock.monotonic(), secrets.token_hex(6))
+    try:
+        async with asyncio.TaskGroup() as group:
+            loop = _Loop(context, seen, group)
+            group.create_task(loop.decide())
+            await loop.watch()
+            await asyncio.Event().wait()  # The store is closed, and the manager cancels this.
+    finally:
+        links.observations = None
+
+
+class _Loop:
+    def __init__(self, context: Context, seen: Observations, group: asyncio.TaskGroup) -> None:
+        self._context = context
+        self._store = context.manager.store
+        self._seen = seen
+        self._group = group
+        self._is_due = asyncio.Event()
+        self._sessions: dict[NodeID, NodeSession] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+
+    async def watch(self) -> None:
+        async with self._store.watch(ReplicatedVolume, VolumeOperation, Node, Service) as watch:
+            while True:
+                self._follow_rows()
+                self._is_due.set()
+                if await anext(watch, None) is None:
+                    return
+
+    def _follow_rows(self) -> None:
+        """Keep a session with each node that has copies, and a task for each migration."""
+        view, rows = self._store.view(), dict[NodeID, list[ReplicatedVolume]]()
+        for row in view.table(ReplicatedVolume):
+            for node_id in (*row.members, *row.former):
+                if node_id in view.nodes:
+                    rows.setdefault(node_id, []).append(row)
+        # A node whose last copy is gone still has to hear of that.
+        for node_id in rows.keys() | self._sessions.keys():
+            session = self._sessions.get(node_id)
+            if node_id not in view.nodes or (session and session.is_idle and node_id not in rows):
+                del self._sessions[node_id]
+                self._seen.heard.pop(node_id, None)
+                continue
+            if session is None:
+                session = NodeSession(self._context, node_id, self._seen, self._is_due.set)
+                self._sessions[node_id] = session
+            session.direct(view, rows.get(node_id, []))
+        migrations = {
+            operation.id: partial(run_migration, self._context, operation.id)
+            for operation in view.table(VolumeOperation)
+            if not operation.is_tidy
+        }
+        self._run_only({**migrations, **{key: s.run for key, s in self._sessions.items()}})
+
+    def _run_only(self, works: Mapping[str, Work]) -> None:
+        for key in self._tasks.keys() - works.keys():
+            self._tasks.pop(key).cancel()
+        for key in works.keys() - self._tasks.keys():
+            self._tasks[key] = self._group.create_task(works[key]())
+
+    async def decide(self) -> None:
+        while True:
+            self._is_due.clear()
+            try:
+                await self._reconcile()
+            except SwarmError as error:
+                log.info("volumes_not_reconciled", error=error.message)
+                await asyncio.sleep(TICK_SECONDS)
+            is_busy = self._store.view().table(VolumeOperation).count("state", RUNNING)
+            tick = asyncio.sleep(BUSY_TICK_SECONDS if is_busy else TICK_SECONDS)
+            await until_first(self._is_due.wait(), tick)
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    async def _reconcile(self) -> None:
+        due = []
+        for group in list(list_groups(self._store.head())):
+            trial = Transaction(self._store.head(), self._context.clock.wall())
+            self._reconcile_group(trial, group.ids[0])
+            if trial.change_count:
+                due.append(group.ids[0])
+            await asyncio.sleep(0)
+        if due:
+            await self._store.batch(due, self._reconcile_group)
+        view = self._store.head()
+        if expired := list_expired(view, self._context.clock.wall()):
+            await self._store.batch(expired, _delete_operation)
+        kinds = (view.table(ReplicatedVolume), view.table(VolumeOperation))
+        self._seen.forget_others({row.id for table in kinds for row in table})
+
+    def _reconcile_group(self, tx: Transaction, volume_id: str) -> None:
+        if (row := tx.table(ReplicatedVolume).get(volume_id)) is not None:
+            self._seen.now = self._context.clock.monotonic()
+            reconcile_group(tx, find_group(tx, row), self._seen)
+
+
+def _delete_operation(tx: Transaction, operation_id: str) -> None:
+    if operation_id in tx.table(VolumeOperation):
+        tx.delete(VolumeOperation, operation_id)

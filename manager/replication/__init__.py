@@ -1,0 +1,1 @@
+"""The decisions about replicated volumes, and about moving local ones."""

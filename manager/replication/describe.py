@@ -1,0 +1,105 @@
+"""Describes replicated volumes and operations for clients. Pure."""
+
+from __future__ import annotations
+
+from gotext.timestamps import rfc3339
+from manager.replication.groups import name_node
+from manager.replication.observations import Observations
+from manager.replication.problems import UNAVAILABLE, limit_age
+from manager.replication.promotions import find_copy
+from manager.replication.requests import list_holders
+from manager.store import View
+from manager.store.replicated import is_up
+from proto.ids import NodeID
+from proto.objects import ReplicatedVolume, VolumeOperation
+from proto.objects.replication import RUNNING, TAKEN
+from proto.replication.options import format_settings
+from proto.replication.snapshots import get_kind, get_time
+from proto.replication.wire import WireCopy, WireOperation, WireReplicatedVolume, WireSnapshot
+
+TIDYING_SECONDS_MAX = 10.0
+"""How long a migration counts as running after its result, while its nodes clean up."""
+
+
+def describe_volume(view: View, row: ReplicatedVolume, seen: Observations) -> WireReplicatedVolume:
+    """Describe a volume with its copies and snapshots."""
+    owner = seen.find_owner_report(row)
+    snapshots = (
+        WireSnapshot(
+            name=snapshot.name,
+            kind=get_kind(snapshot.id),
+            created_at=rfc3339(get_time(snapshot.id)),
+            nodes=tuple(name_node(view, key) for key in list_holders(row, snapshot.id, seen)),
+            revision=snapshot.revision,
+        )
+        for snapshot in sorted(row.snapshots, key=lambda snapshot: get_time(snapshot.id))
+        if snapshot.state == TAKEN
+    )
+    return WireReplicatedVolume(
+        name=row.name,
+        collection=row.collection,
+        options=format_settings(row.settings),
+        state=_name_state(view, row),
+        owner=name_node(view, row.owner),
+        size_bytes=row.settings.size_bytes,
+        used_bytes=owner.used_bytes if owner is not None and owner.is_active else None,
+        copies=tuple(_describe_copy(view, row, node_id, seen) for node_id in row.members),
+        snapshots=tuple(snapshots),
+        problems=tuple(f"{problem.summary}. {problem.advice}" for problem in row.problems),
+    )
+
+
+def _name_state(view: View, row: ReplicatedVolume) -> str:
+    is_broken = any(problem.rule == UNAVAILABLE for problem in row.problems)
+    states = {
+        "promoting": row.is_revoked,
+        "unavailable": bool(row.owner) and (is_broken or not is_up(view, row.owner)),
+        "restoring": bool(row.restoring),
+        "moving": bool(row.successor),
+        "pending": not row.is_ready,
+    }
+    return next((state for state, holds in states.items() if holds), "ready")
+
+
+def _describe_copy(
+    view: View, row: ReplicatedVolume, node_id: NodeID, seen: Observations
+) -> WireCopy:
+    standby, report = row.find_standby(node_id), seen.find_report(row, node_id)
+    owner, confirmed = seen.find_owner_report(row), find_copy(row, node_id, seen)
+    link = None if owner is None else owner.links.get(node_id)
+    error = (report.error if report else "") or (link.error if link else "")
+    age = None
+    if confirmed is not None:
+        age = round(confirmed.age_seconds + seen.now - seen.heard[node_id].received_at, 1)
+    states = {
+        "lost": standby is not None and standby.is_lost,
+        "unreachable": report is None or not is_up(view, node_id),
+        "failed": report is not None and bool(report.error),
+        "copying": not row.is_ready if standby is None else confirmed is None,
+        "behind": age is not None and age > limit_age(row.settings),
+    }
+    return WireCopy(
+        node_id=node_id,
+        node=name_node(view, node_id),
+        role="owner" if standby is None else "standby",
+        state=next((state for state, holds in states.items() if holds), "ready"),
+        age_seconds=age,
+        used_bytes=report.used_bytes if report else 0,
+        sent_bytes=link.sent_bytes if link else 0,
+        error=error,
+    )
+
+
+def describe_operation(view: View, operation: VolumeOperation, now: float) -> WireOperation:
+    """Describe an operation at a time of day."""
+    is_tidying = not operation.is_tidy and now < operation.updated_at + TIDYING_SECONDS_MAX
+    is_ending = is_tidying and operation.state != RUNNING
+    return WireOperation(
+        id=operation.id,
+        kind=operation.kind,
+        volumes=operation.names,
+        node=name_node(view, operation.destination),
+        state=RUNNING if is_ending else operation.state,
+        message="cleaning up" if is_ending else operation.message,
+        loss_seconds=operation.loss_seconds,
+    )

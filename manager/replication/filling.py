@@ -1,0 +1,74 @@
+"""Follows an owner that fills a new volume, or returns one to a snapshot. Pure.
+
+A conversion has two steps. While the row is closed, the owner copies the local volume and leaves it
+as it is, so a failure only removes the row. Once the row is open, it renames the local volume.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from manager.replication import operations
+from manager.replication.groups import name_node
+from manager.replication.observations import Observations
+from manager.store import Transaction
+from manager.store.replicated import is_up
+from proto.objects import ReplicatedVolume, VolumeOperation
+from proto.objects.replication import FILL
+
+COPYING, SWITCHING = "copying", "switching"
+
+
+def begin_fill(tx: Transaction, row: ReplicatedVolume, operation_id: str) -> VolumeOperation:
+    """Have the owner of a volume copy its origin."""
+    assert row.origin is not None
+    is_conversion = bool(row.origin.former_name)
+    operation = VolumeOperation(
+        id=operation_id,
+        kind=FILL,
+        destination=row.owner,
+        phase=COPYING,
+        message=f"{'stopping the tasks, and ' if is_conversion else ''}copying the data",
+    )
+    return operations.begin_operation(tx, operation, [replace(row, is_closed=is_conversion)])
+
+
+def advance_fill(tx: Transaction, operation: VolumeOperation, seen: Observations) -> None:
+    """Take the next step of a conversion or a clone, if it is due."""
+    (row,), name = operations.list_rows(tx, operation), name_node(tx, operation.destination)
+    report = seen.find_owner_report(row, operation.serials[row.id])
+    if row.origin is None:
+        result = operation.message if operation.phase == SWITCHING else f"created on {name}"
+        operations.end_operation(tx, operation, result)
+    elif operation.phase == SWITCHING:
+        if row.owner not in tx.nodes:
+            operations.end_operation(tx, operation, "its node was removed", is_failed=True)
+    elif not is_up(tx, row.owner) or (report is not None and report.error):
+        reason = report.error if report is not None and report.error else "it is down"
+        operations.end_operation(tx, operation, f"node {name}: {reason}", is_failed=True)
+        operations.mark_removed(tx, row)
+    elif row.is_closed and report is not None and report.is_active:
+        former = row.origin.former_name
+        message = f"replicated; the local data is kept in volume {former} on {name}"
+        opened = [replace(row, is_closed=False)]
+        operations.begin_phase(tx, operation, opened, phase=SWITCHING, message=message)
+
+
+def advance_restore(tx: Transaction, operation: VolumeOperation, seen: Observations) -> None:
+    """End a restore when all owners have done it, or one cannot."""
+    kept = []
+    for row in operations.list_rows(tx, operation):
+        report = seen.find_owner_report(row, operation.serials[row.id])
+        if report is not None and report.replaced == row.replaced and report.final:
+            kept += [snapshot.name for snapshot in row.snapshots if snapshot.id == row.replaced]
+        elif not is_up(tx, row.owner) or (report is not None and report.error):
+            reason = report.error if report is not None and report.error else "it is down"
+            message = (
+                f"node {name_node(tx, row.owner)}: {reason}; a snapshot of the kind replaced in "
+                f"swarm volume snapshot ls {row.name} shows that the restore has happened"
+            )
+            operations.end_operation(tx, operation, message, is_failed=True)
+            return
+    if len(kept) == len(operation.names):
+        message = f"restored; the former state is the snapshot {kept[0]}"
+        operations.end_operation(tx, operation, message)

@@ -1,0 +1,113 @@
+"""Volumes that services link, which therefore have one owner; and the nodes that fit them. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from manager.replication.observations import Observations
+from manager.store import View
+from manager.store.left_data import homes_of
+from manager.store.replicated import (
+    list_local_names,
+    list_mounted,
+    list_users,
+    supports_replication,
+)
+from proto.ids import NodeID
+from proto.objects import Node, ReplicatedVolume, Service, TaskSpec
+from proto.objects.replication import NO_NODE
+from scheduler import eligible
+from scheduler.place import suits
+
+
+class Group(NamedTuple):
+    """Volumes, the oldest first, with the services that mount any of them."""
+
+    ids: tuple[str, ...]
+    services: tuple[Service, ...]
+
+    def read_rows(self, view: View) -> list[ReplicatedVolume]:
+        """Return the volumes as they are now."""
+        return list(filter(None, map(view.table(ReplicatedVolume).get, self.ids)))
+
+    def list_specs(self, view: View) -> list[TaskSpec]:
+        """Return the templates that a node has to suit."""
+        unused = (TaskSpec(ownership=row.ownership) for row in self.read_rows(view))
+        return [service.spec.task for service in self.services] or list(unused)
+
+    def is_suited(self, view: View, node: Node) -> bool:
+        """Tell whether the constraints and rights allow a node, whatever its state."""
+        return all(suits(spec, node) for spec in self.list_specs(view))
+
+    def list_eligible(self, view: View) -> list[NodeID]:
+        """Return the nodes that could run all services now, and keep copies."""
+        nodes = [n for n in view.nodes if supports_replication(n) and not n.is_shutting_down]
+        for spec in self.list_specs(view):
+            fitting = set(eligible(spec, nodes))
+            nodes = [node for node in nodes if node.id in fitting]
+        return sorted(node.id for node in nodes)
+
+    def find_anchor(self, view: View) -> NodeID:
+        """Return the node with the local volumes of its services; "" if they have none."""
+        bound = (s for s in self.services if list_local_names(view, s.spec.task))
+        homes = (home for service in bound for home in homes_of(view, service).values())
+        return min((home for home in homes if home in view.nodes), default=NO_NODE)
+
+
+def find_group(view: View, first: ReplicatedVolume) -> Group:
+    """Return the group of a volume."""
+    rows, services = {first.id: first}, dict[str, Service]()
+    rest = [] if first.is_removed else [first]
+    while rest:
+        row = rest.pop()
+        for service in list_users(view, row.name):
+            mounted = {other.id: other for other in list_mounted(view, service.spec.task)}
+            if row.id in mounted:
+                services[service.id] = service
+                rest += (other for key, other in mounted.items() if key not in rows)
+                rows |= mounted
+    ordered = sorted(rows.values(), key=lambda row: (row.created_at, row.id))
+    return Group(tuple(row.id for row in ordered), tuple(services[key] for key in sorted(services)))
+
+
+def list_groups(view: View) -> Iterator[Group]:
+    """Yield each group once."""
+    seen: set[str] = set()
+    for row in view.table(ReplicatedVolume):
+        if row.id not in seen:
+            group = find_group(view, row)
+            seen.update(group.ids)
+            yield group
+
+
+def choose_node(
+    view: View, group: Group, seen: Observations, rows: Sequence[ReplicatedVolume]
+) -> NodeID:
+    """Return a node for new copies of some volumes; "" if none fits.
+
+    It has other volumes of the group if possible, and otherwise the fewest bytes in copies.
+    """
+    free = [
+        node_id
+        for node_id in group.list_eligible(view)
+        if not any(
+            node_id in row.members or node_id in row.former or seen.is_refused(row, node_id)
+            for row in rows
+        )
+    ]
+    if not free:
+        return NO_NODE
+    shared = Counter(node_id for row in group.read_rows(view) for node_id in row.members)
+    load: Counter[NodeID] = Counter()
+    for row in view.table(ReplicatedVolume):
+        load.update(dict.fromkeys(row.members, row.settings.size_bytes))
+    refusals = {node_id for row in rows for node_id in seen.list_refusals(row)}
+    return min(free, key=lambda key: (key in refusals, -shared[key], load[key], key))
+
+
+def name_node(view: View, node_id: NodeID) -> str:
+    """Return a node's hostname, or the ID of a removed one."""
+    node = view.nodes.get(node_id)
+    return node_id if node is None else node.name

@@ -1,0 +1,269 @@
+"""Plans the migration of local volumes, and their conversion to replicated ones. Pure.
+
+Only a node knows its local volumes, so the caller asks the nodes first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from manager.access.rights import Rights
+from manager.control import replicated
+from manager.replication import filling, requests
+from manager.replication.groups import name_node
+from manager.store import Transaction, View
+from manager.store.backups import move_backup_set
+from manager.store.left_data import homes_of, move_homes
+from manager.store.replicated import find_volume, list_users, supports_replication
+from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
+from proto.ids import NodeID, ServiceID
+from proto.objects import (
+    Node,
+    Service,
+    TaskSpec,
+    VolumeOperation,
+    VolumeOrigin,
+    VolumeUser,
+    is_global,
+)
+from proto.objects.replication import DONE, FAILED, MIGRATE, RUNNING
+from proto.replication.options import parse_settings
+from proto.replication.snapshots import format_stamp
+from proto.replication.wire import VolumeChange
+from proto.text import quoted
+from scheduler import eligible
+from worker.backups.messages import VolumeFacts
+
+Inventories = Mapping[NodeID, Sequence[VolumeFacts]]
+"""The named volumes of the nodes that have responded."""
+
+
+def find_source(
+    view: View, rights: Rights, name: str, found: Inventories, named: Node | None
+) -> tuple[Node, VolumeFacts]:
+    """Return a local volume with its node. Of several, the only one that services use is meant."""
+    known = [
+        (node, facts)
+        for node in sorted(view.nodes, key=lambda node: node.name)
+        for facts in found.get(node.id, ())
+        if facts.name == name and rights.knows("volume", facts.collection)
+        if named is None or named.id == node.id
+    ]
+    if not known:
+        where = "any node that responds" if named is None else f"node {named.name}"
+        raise NotFoundError("volume", name, f"no such volume on {where}: {quoted(name)}")
+    used = [(node, facts) for node, facts in known if list_slots(view, node.id, facts)]
+    if len(used or known) > 1:
+        nodes = ", ".join(node.name for node, _ in used or known)
+        raise InvalidError(f"the name {name} belongs to volumes on {nodes}: choose with --from")
+    node, facts = (used or known)[0]
+    if not supports_replication(node):
+        raise PreconditionError(f"node {node.name} cannot do this: upgrade swarmd on it")
+    return node, facts
+
+
+def list_slots(view: View, node_id: NodeID, facts: VolumeFacts) -> set[tuple[ServiceID, int]]:
+    """Return the services and slots that have a volume of a node, stopped ones too."""
+    slots = {(u.service_id, u.slot) for u in facts.users if u.service_id in view.services}
+    for service in list_users(view, facts.name):
+        homes = homes_of(view, service).items()
+        slots |= {(service.id, slot) for slot, home in homes if home == node_id}
+    return slots
+
+
+def _list_services(view: View, slots: set[tuple[ServiceID, int]]) -> list[Service]:
+    return list(filter(None, map(view.services.get, sorted({key for key, _ in slots}))))
+
+
+def _link_volumes(
+    view: View, node_id: NodeID, first: VolumeFacts, volumes: Sequence[VolumeFacts]
+) -> tuple[list[VolumeFacts], set[tuple[ServiceID, int]]]:
+    """Return the local volumes that have to move with one, and the slots that use them."""
+    linked, slots = [first], list_slots(view, node_id, first)
+    rest = [v for v in volumes if v != first and find_volume(view, v.name) is None]
+    while more := [
+        facts
+        for facts in rest
+        if {key for key, _ in list_slots(view, node_id, facts)} & {key for key, _ in slots}
+    ]:
+        rest = [facts for facts in rest if facts not in more]
+        linked += (facts for facts in more if not facts.obstacle)
+        slots = slots.union(*(list_slots(view, node_id, facts) for facts in more))
+    return linked, slots
+
+
+def find_evacuee(view: View, node: Node, volumes: Sequence[VolumeFacts]) -> VolumeFacts | None:
+    """Return a local volume that keeps a task on a node and can be migrated; None if none does."""
+    for facts in volumes:
+        services = _list_services(view, list_slots(view, node.id, facts))
+        is_movable = not facts.obstacle and find_volume(view, facts.name) is None
+        if is_movable and services and not any(is_global(s.spec.mode) for s in services):
+            return facts
+    return None
+
+
+def _refuse_busy(view: View, node_id: NodeID, names: Sequence[str]) -> None:
+    for operation in view.table(VolumeOperation):
+        is_open = operation.state == RUNNING or not operation.is_tidy
+        is_there = node_id in {operation.source, operation.destination}
+        if is_open and is_there and (shared := set(names) & set(operation.names)):
+            raise ConflictError(f"an earlier operation on volume {min(shared)} has not ended yet")
+
+
+def request_migration(  # noqa: PLR0917 -- all that the plan depends on
+    tx: Transaction,
+    rights: Rights,
+    source: tuple[Node, VolumeFacts],
+    destination: Node | None,
+    found: Inventories,
+    operation_id: str,
+) -> VolumeOperation:
+    """Begin to migrate a volume and the others of its services; by default to any node."""
+    requests.require_level(tx)
+    node, first = source
+    rights.require("volume.migrate", first.collection, f"volume {first.name}")
+    if first.obstacle:
+        raise PreconditionError(f"volume {first.name} cannot be migrated: {first.obstacle}")
+    if destination is not None and destination.id == node.id:
+        message = f"it is on {node.name} already"
+        return VolumeOperation(
+            id="", kind=MIGRATE, names=(first.name,), state=DONE, message=message
+        )
+    volumes, slots = _link_volumes(tx, node.id, first, found[node.id])
+    for facts in volumes:
+        rights.require("volume.migrate", facts.collection, "a volume of the same service")
+    services, names = _list_services(tx, slots), [facts.name for facts in volumes]
+    for service in (service for service in services if is_global(service.spec.mode)):
+        raise PreconditionError(f"the task of the global service {service.spec.name} cannot move")
+    requests.require_restartable(tx, services)
+    destination = destination or _choose_destination(tx, rights, services, names, found)
+    requests.require_destination(tx, rights, destination)
+    if obstacle := _find_obstacle(services, names, destination, found):
+        raise PreconditionError(f"node {destination.name} {obstacle}")
+    for node_id in (node.id, destination.id):
+        _refuse_busy(tx, node_id, names)
+    operation = VolumeOperation(
+        id=operation_id,
+        kind=MIGRATE,
+        names=tuple(names),
+        collection=first.collection,
+        collections={facts.name: facts.collection for facts in volumes},
+        source=node.id,
+        destination=destination.id,
+        users=tuple(VolumeUser(key, slot) for key, slot in sorted(slots)),
+        is_tidy=False,
+        message="stopping the tasks",
+    )
+    return tx.create(operation)
+
+
+def _find_obstacle(
+    services: Sequence[Service], names: Sequence[str], node: Node, found: Inventories
+) -> str:
+    if not eligible(TaskSpec(), [node]):
+        return "is not active"
+    if unfit := [s.spec.name for s in services if not eligible(s.spec.task, [node])]:
+        return f"does not meet the constraints of service {unfit[0]}"
+    if node.id not in found:
+        return "does not respond"
+    taken = [facts.name for facts in found[node.id] if facts.name in names]
+    return f"has a volume named {taken[0]} already" if taken else ""
+
+
+def _choose_destination(
+    view: View,
+    rights: Rights,
+    services: Sequence[Service],
+    names: Sequence[str],
+    found: Inventories,
+) -> Node:
+    fitting = [
+        node
+        for node in view.nodes
+        if supports_replication(node) and rights.may_schedule(node)
+        if not _find_obstacle(services, names, node, found)
+    ]
+    if not fitting:
+        raise PreconditionError(
+            f"no other node can take volume {names[0]}: it has to be active, meet the constraints "
+            "of its services, and have no volume of this name"
+        )
+    return min(fitting, key=lambda node: (len(found[node.id]), node.id))
+
+
+def name_suffix(operation: VolumeOperation) -> str:
+    """Return what the names of the volumes that stay on the source end with."""
+    return f"-moved-{format_stamp(operation.created_at)}-{operation.id[:4]}"
+
+
+def end_migration(tx: Transaction, operation_id: str, error: str) -> None:
+    """Lead the tasks to the verified copies, or after an error back to the source."""
+    operation = tx.table(VolumeOperation).get(operation_id)
+    if operation is None or operation.state != RUNNING:
+        return
+    source, destination = name_node(tx, operation.source), name_node(tx, operation.destination)
+    if error or operation.destination not in tx.nodes:
+        message = f"{error or 'the destination was removed'}; it stays on {source}"
+        tx.update(replace(operation, state=FAILED, message=message))
+        return
+    tx.allow_parts()
+    for name in operation.names:
+        move_homes(tx, name, operation.users, operation.source, operation.destination)
+        move_backup_set(tx, name, None, operation.source, operation.destination)
+    kept = ", ".join(name + name_suffix(operation) for name in operation.names)
+    message = f"moved to {destination}; {source} keeps the former data as {kept}"
+    tx.update(replace(operation, state=DONE, message=message))
+
+
+def request_conversion(
+    tx: Transaction,
+    rights: Rights,
+    source: tuple[Node, VolumeFacts],
+    change: VolumeChange,
+    operation_id: str,
+) -> VolumeOperation:
+    """Begin to turn a local volume into a replicated one on the same node."""
+    requests.require_level(tx)
+    node, facts = source
+    for action in ("volume.update", "volume.create"):
+        rights.require(action, facts.collection, f"volume {facts.name}")
+    if facts.obstacle:
+        raise PreconditionError(f"volume {facts.name} cannot be converted: {facts.obstacle}")
+    _refuse_busy(tx, node.id, [facts.name])
+    row, services = find_volume(tx, facts.name), list_users(tx, facts.name)
+    for service in _list_services(tx, list_slots(tx, node.id, facts)) + services:
+        _check_conversion(tx, service, node, facts.name)
+    requests.require_restartable(tx, services)
+    if row is None:
+        ownership = requests.describe_ownership(rights, facts.collection)
+        settings = parse_settings(change.options)
+        row = replicated.create_volume(tx, facts.name, settings, labels={}, ownership=ownership)
+    elif (row.origin, row.owner, row.collection) == (VolumeOrigin(), node.id, facts.collection):
+        replicated.change_settings(
+            tx, row, settings := parse_settings(change.options, row.settings)
+        )
+        row = replace(row, settings=settings)
+    else:
+        raise ConflictError(f"volume {facts.name} is replicated already")
+    row = replace(
+        row,
+        owner=node.id,
+        origin=VolumeOrigin(former_name=replicated.name_converted(facts.name, tx.now)),
+        labels={**facts.labels, **row.labels},
+        volume_created_at=facts.created_at,
+    )
+    return filling.begin_fill(tx, row, operation_id)
+
+
+def _check_conversion(view: View, service: Service, node: Node, name: str) -> None:
+    mounts = [mount for mount in service.spec.task.container.mounts if mount.type == "volume"]
+    for mount in [m for m in mounts if m.source == name] or mounts:
+        replicated.check_service(service, mount)
+    homes = {home for home in homes_of(view, service).values() if home in view.nodes}
+    if others := sorted(homes - {node.id}):
+        raise PreconditionError(
+            f"service {service.spec.name} also has a volume of this name on "
+            f"{name_node(view, others[0])}, and all its tasks would get this one"
+        )

@@ -1,0 +1,112 @@
+"""What a leader knows beyond the stored rows: the nodes' reports, and its own promises. Pure.
+
+A new leader begins without any of it. Times are those of its monotonic clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from proto.ids import NodeID
+from proto.objects import ReplicatedVolume
+from proto.replication import leases, roles
+from proto.replication.leases import LEASE_SECONDS, Grant, LeaseRequest, Promise
+from proto.replication.reports import CopyReport, Heard
+
+REPORT_SECONDS_MAX = 10.0
+"""An older report does not describe a copy any more."""
+REFUSAL_SECONDS = 60.0
+"""How long a node that could not keep a copy is not asked again."""
+
+
+class Observations:
+    """The knowledge of one term.
+
+    Attributes:
+        now: the time of the present decision; the caller sets it.
+        heard: the last reports of each node.
+    """
+
+    def __init__(self, now: float, incarnation: str) -> None:
+        """Begin a term; `incarnation` is never used twice."""
+        self.now = self.began = now
+        self.heard: dict[NodeID, Heard] = {}
+        self._incarnation = incarnation
+        self._promises: dict[str, Promise] = {}
+        self._since: dict[str, dict[str, float]] = {}
+        self._refusals: dict[str, dict[NodeID, tuple[str, float]]] = {}
+
+    def forget_others(self, ids: Collection[str]) -> None:
+        """Keep only what concerns some volumes and operations."""
+        for known in (self._promises, self._since, self._refusals):
+            for key in [key for key in known if key not in ids]:
+                del known[key]
+
+    @property
+    def is_informed(self) -> bool:
+        """Whether all nodes that work have had the time to report."""
+        return self.now >= self.began + REPORT_SECONDS_MAX
+
+    def find_report(
+        self, row: ReplicatedVolume, node_id: NodeID, serial: int = 0
+    ) -> CopyReport | None:
+        """Return a node's recent report, if it has stored the row with `serial` or a later one."""
+        heard = self.heard.get(node_id)
+        if heard is None or self.now > heard.received_at + REPORT_SECONDS_MAX:
+            return None
+        report = heard.copies.get(row.id)
+        return report if report is not None and report.serial >= serial else None
+
+    def find_owner_report(self, row: ReplicatedVolume, serial: int = 0) -> CopyReport | None:
+        """Return the report that the owner has made in the present epoch."""
+        report = self.find_report(row, row.owner, serial)
+        return report if report is not None and report.epoch in {0, row.epoch} else None
+
+    def measure_condition(self, key: str, name: str, *, holds: bool) -> float:
+        """Return for how long a condition of a volume or an operation has held, if it does."""
+        since = self._since.setdefault(key, {})
+        if not holds:
+            since.pop(name, None)
+            return 0.0
+        return self.now - since.setdefault(name, self.now)
+
+    def note_refusal(self, row: ReplicatedVolume, node_id: NodeID, reason: str) -> None:
+        """Remember why a node cannot keep a copy."""
+        self._refusals.setdefault(row.id, {})[node_id] = reason, self.now
+
+    def is_refused(self, row: ReplicatedVolume, node_id: NodeID) -> bool:
+        """Tell whether a node has recently failed to keep a copy."""
+        found = self._refusals.get(row.id, {}).get(node_id)
+        return found is not None and self.now < found[1] + REFUSAL_SECONDS
+
+    def list_refusals(self, row: ReplicatedVolume) -> dict[NodeID, str]:
+        """Return the last reason of each node that has failed to keep a copy."""
+        return {key: reason for key, (reason, _) in self._refusals.get(row.id, {}).items()}
+
+    def get_promise(self, row: ReplicatedVolume) -> Promise:
+        """Return until when the owner may answer by the grants of this leader and former ones."""
+        if row.id not in self._promises:
+            until = self.began + max(LEASE_SECONDS, row.extension_seconds)
+            self._promises[row.id] = Promise(until, self._incarnation)
+        return self._promises[row.id]
+
+    def grant_lease(
+        self, rows: Iterable[ReplicatedVolume | None], node_id: NodeID, request: LeaseRequest
+    ) -> Grant | None:
+        """Grant a lease if the committed row and the newest proposed one both allow it.
+
+        A majority must have confirmed this leader since the request arrived.
+        """
+        promise = None
+        for row in rows:
+            if row is None or not roles.is_owner(row, node_id) or not leases.is_valid(request):
+                return None
+            if needs_extension(row, request):
+                return None
+            promise = self.get_promise(row)
+        return None if promise is None else promise.grant(request, self.now)
+
+
+def needs_extension(row: ReplicatedVolume, request: LeaseRequest) -> bool:
+    """Tell whether a lease is longer than the next leader would assume."""
+    return leases.is_extension(request.longest) and request.longest > row.extension_seconds

@@ -1,0 +1,113 @@
+"""Chooses the first owner of a volume, and keeps the number of its standbys. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from manager.replication.groups import Group, choose_node
+from manager.replication.observations import Observations
+from manager.replication.operations import add_standby, drop_standby
+from manager.store import View
+from manager.store.replicated import is_up
+from proto.ids import NodeID
+from proto.objects import BackupSet, ReplicatedVolume, VolumeOrigin, VolumeStandby
+from proto.objects.replication import NO_NODE
+from proto.replication.reports import NAME_TAKEN
+
+ABSENT_SECONDS_MAX = 60.0
+"""How long a standby may be down or fail before another is added."""
+
+
+def is_awaited(view: View, row: ReplicatedVolume) -> bool:
+    """Tell whether a volume without any copy waits for the restore of its backup."""
+    awaited = view.table(BackupSet).find("is_awaited", True)
+    return any(found.name == row.name for found in awaited)
+
+
+def place_owner(
+    view: View, row: ReplicatedVolume, group: Group, seen: Observations
+) -> ReplicatedVolume:
+    """Give an empty volume an owner, or another one as long as no task can have used it."""
+    if row.origin != VolumeOrigin() or is_awaited(view, row):
+        return row
+    if row.owner:
+        report = seen.find_owner_report(row)
+        error = "" if report is None else report.error
+        # Where a local volume has the name, an empty one elsewhere would hide its data.
+        if error == NAME_TAKEN or (not error and is_up(view, row.owner)):
+            return row
+        seen.note_refusal(row, row.owner, error or "it is down")
+        row = replace(row, owner=NO_NODE, former=(*row.former, row.owner), epoch=row.epoch + 1)
+    others = (other.owner for other in group.read_rows(view) if other.id != row.id)
+    bound = group.find_anchor(view) or next(filter(None, others), NO_NODE)
+    if not bound:
+        return replace(row, owner=choose_node(view, group, seen, [row]))
+    is_free = is_up(view, bound) and bound not in row.former and not seen.is_refused(row, bound)
+    return replace(row, owner=bound) if is_free else row
+
+
+def place_standbys(
+    view: View, row: ReplicatedVolume, group: Group, seen: Observations
+) -> ReplicatedVolume:
+    """Add and drop standbys of a volume whose owner works. None goes before another is complete."""
+    for standby in row.standbys:
+        row = _follow_standby(view, row, standby, seen)
+    good = [s for s in row.standbys if _is_good(view, row, s, group, seen)]
+    wanted = row.settings.copies - 1
+    if len(good) < wanted:
+        node_id = choose_node(view, group, seen, [row])
+        return add_standby(row, node_id) if node_id else row
+    shared = [node_id for other in group.read_rows(view) for node_id in other.members]
+    good.sort(
+        key=lambda standby: (
+            not _is_irreplaceable(row, standby.node_id, seen),
+            not standby.is_complete,
+            -shared.count(standby.node_id),
+            standby.since,
+        )
+    )
+    kept = good[:wanted]
+    if not all(standby.is_complete and is_up(view, standby.node_id) for standby in kept):
+        return row
+    for standby in (standby for standby in row.standbys if standby not in kept):
+        if not _is_irreplaceable(row, standby.node_id, seen):
+            row = drop_standby(row, standby.node_id)
+        elif not is_up(view, standby.node_id):
+            lost = (replace(s, is_lost=True) if s == standby else s for s in row.standbys)
+            row = replace(row, standbys=tuple(lost))
+    return row
+
+
+def _follow_standby(
+    view: View, row: ReplicatedVolume, standby: VolumeStandby, seen: Observations
+) -> ReplicatedVolume:
+    node_id = standby.node_id
+    report = seen.find_report(row, node_id, standby.since)
+    if report is None or not is_up(view, node_id):
+        return row
+    if standby.is_lost:
+        return add_standby(row, node_id, standby.succeeded_at)
+    if report.error and not standby.is_complete and not standby.succeeded_at:
+        seen.note_refusal(row, node_id, report.error)
+        return drop_standby(row, node_id)
+    return row
+
+
+def _is_good(
+    view: View, row: ReplicatedVolume, standby: VolumeStandby, group: Group, seen: Observations
+) -> bool:
+    """Tell whether a standby counts as one of the copies, now or soon."""
+    node, owner = view.nodes.get(standby.node_id), seen.find_owner_report(row)
+    link = None if owner is None else owner.links.get(standby.node_id)
+    is_absent = not is_up(view, standby.node_id) or (link is not None and bool(link.error))
+    seconds = seen.measure_condition(row.id, standby.node_id, holds=is_absent)
+    is_present = not standby.is_lost and seconds <= ABSENT_SECONDS_MAX
+    return is_present and node is not None and group.is_suited(view, node)
+
+
+def _is_irreplaceable(row: ReplicatedVolume, node_id: NodeID, seen: Observations) -> bool:
+    """Tell whether a standby may have snapshots that the owner lacks, such as unsent writes."""
+    report, owner = seen.find_report(row, node_id, row.serial), seen.find_owner_report(row)
+    if report is None or owner is None or not report.is_settled:
+        return True
+    return not set(report.snapshots) <= set(owner.snapshots)

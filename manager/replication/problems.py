@@ -1,0 +1,133 @@
+"""What is wrong with a replicated volume; its row has that for alerts and `doctor`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from manager.replication import promotions
+from manager.replication.groups import Group, name_node
+from manager.replication.observations import Observations
+from manager.replication.placement import is_awaited
+from manager.store import View
+from manager.store.replicated import is_up
+from proto.checks import Check
+from proto.objects import ReplicatedVolume, VolumeProblem, VolumeSettings
+from proto.replication.leases import LEASE_SECONDS
+from proto.replication.reports import NAME_TAKEN
+from proto.replication.wire import REPLICATION_PORT
+
+UNAVAILABLE, DEGRADED = "volume-unavailable", "volume-degraded"
+BEHIND, FAILED, FULL = "volume-behind", "volume-failed", "volume-full"
+FREE_SHARE_MIN = 0.1
+_LAG_SECONDS_MAX = 60.0
+_REASONS_MAX = 3
+
+
+def limit_age(settings: VolumeSettings) -> float:
+    """Return the age from which a copy is behind: it is late, or could not be promoted."""
+    late = 2 * settings.interval_seconds + _LAG_SECONDS_MAX
+    loss = settings.max_loss_seconds
+    return late if loss is None else min(late, loss - LEASE_SECONDS)
+
+
+def find_problems(
+    view: View, row: ReplicatedVolume, group: Group, seen: Observations
+) -> Iterator[VolumeProblem]:
+    """Yield a volume's problems, each rule once."""
+    owner = seen.find_owner_report(row)
+    if not row.owner:
+        reason = "it waits for its backup" if is_awaited(view, row) else "no node can keep it"
+        summary = f"{reason}{_describe_refusals(view, row, seen)}"
+        yield VolumeProblem(
+            UNAVAILABLE, summary, "See swarm doctor, and its services' constraints."
+        )
+    elif not is_up(view, row.owner):
+        yield _describe_outage(view, row, group, seen)
+    elif owner is not None and owner.error == NAME_TAKEN:
+        advice = f"Keep that one's data with swarm volume convert {row.name}, or remove it there."
+        yield VolumeProblem(UNAVAILABLE, f"node {name_node(view, row.owner)}: {NAME_TAKEN}", advice)
+    elif owner is not None and owner.error and not owner.is_active:
+        advice = f"Fix this, or run swarm volume promote {row.name}."
+        yield VolumeProblem(
+            UNAVAILABLE, f"node {name_node(view, row.owner)}: {owner.error}", advice
+        )
+    elif row.origin is None:
+        yield from _find_copy_problems(view, row, seen)
+
+
+def _describe_refusals(view: View, row: ReplicatedVolume, seen: Observations) -> str:
+    refusals = seen.list_refusals(row).items()
+    reasons = sorted(f"{name_node(view, key)}: {why}" for key, why in refusals if key in view.nodes)
+    return f" ({'; '.join(reasons[:_REASONS_MAX])})" if reasons else ""
+
+
+def _describe_outage(
+    view: View, row: ReplicatedVolume, group: Group, seen: Observations
+) -> VolumeProblem:
+    rows = [other for other in group.read_rows(view) if other.owner == row.owner]
+    candidates = promotions.list_candidates(view, rows, seen, {})
+    advice = f"Start that node again, or run swarm volume promote {row.name}."
+    if not candidates:
+        reason = "no other node has a complete copy"
+        reason += f" of each of {', '.join(r.name for r in rows)}" if len(rows) > 1 else ""
+        advice = "Start that node again, or remove it and restore a backup."
+    elif row.is_revoked:
+        reason = "a copy is being promoted"
+    elif unset := [other.name for other in rows if other.settings.max_loss_seconds is None]:
+        reason = f"volume {unset[0]} has no max-loss, so a person has to promote a copy"
+    elif group.find_anchor(view):
+        reason = "its services also need local volumes on that node"
+    elif not any(candidate.is_exact for candidate in candidates):
+        reason = "the age of its copy is not certain, since that node has rebooted"
+    else:
+        reason = "a promotion could lose more than max-loss allows"
+    summary = f"its owner {name_node(view, row.owner)} is down, and {reason}"
+    return VolumeProblem(UNAVAILABLE, summary, advice)
+
+
+def _find_copy_problems(
+    view: View, row: ReplicatedVolume, seen: Observations
+) -> Iterator[VolumeProblem]:
+    complete = [s.node_id for s in row.standbys if s.is_complete and not s.is_lost]
+    present = [node_id for node_id in complete if is_up(view, node_id)]
+    owner = seen.find_owner_report(row)
+    links = {} if owner is None else owner.links
+    cut = [f"{name_node(view, key)}: {link.error}" for key, link in links.items() if link.error]
+    why = f" ({min(cut)})" if cut else ""
+    if len(present) + 1 < row.settings.copies:
+        summary = f"it has {len(present) + 1} of {row.settings.copies} copies"
+        advice = "Start or join a node that meets its services' constraints, or lower its copies."
+        yield VolumeProblem(
+            DEGRADED, summary + (why or _describe_refusals(view, row, seen)), advice
+        )
+    reports = {key: report for key in row.members if (report := seen.find_report(row, key))}
+    limit = limit_age(row.settings)
+    if late := [key for key in present if key not in reports or reports[key].age_seconds > limit]:
+        advice = f"Check both nodes' disks, and TCP port {REPLICATION_PORT} between them."
+        yield VolumeProblem(
+            BEHIND, f"its copy on {name_node(view, late[0])} is behind{why}", advice
+        )
+    if failed := [(key, report.error) for key, report in reports.items() if report.error]:
+        node_id, error = failed[0]
+        yield VolumeProblem(FAILED, f"node {name_node(view, node_id)}: {error}", "Fix this there.")
+    if owner and owner.free_bytes < FREE_SHARE_MIN * (owner.used_bytes + owner.free_bytes):
+        advice = f"Remove snapshots, or run swarm volume update --opt size=SIZE {row.name}."
+        yield VolumeProblem(FULL, "it is nearly full", advice)
+
+
+def describe_problem(row: ReplicatedVolume, problem: VolumeProblem) -> str:
+    """Return a problem as a sentence without a full stop."""
+    return f"Volume {row.name}: {problem.summary}"
+
+
+def check_volumes(view: View) -> Iterator[Check]:
+    """Yield the checks of `swarm doctor`."""
+    rows = sorted(
+        (r for r in view.table(ReplicatedVolume) if not r.is_removed), key=lambda r: r.name
+    )
+    for row in rows:
+        for problem in row.problems:
+            yield Check("volumes", "warning", f"{describe_problem(row, problem)}.", problem.advice)
+    if rows and not any(row.problems for row in rows):
+        what = f"All replicated volumes have their copies (TCP port {REPLICATION_PORT})."
+        yield Check("volumes", "ok", what)

@@ -1,0 +1,304 @@
+"""Turns what a user asks of a replicated volume into rows. Pure.
+
+Each function raises a `SwarmError` that says why it refuses.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from manager.access.actions import SCHEDULE
+from manager.access.backupcommands import require_backup_commands
+from manager.access.quotas import check_volumes
+from manager.access.rights import Rights, denial
+from manager.control import replicated
+from manager.replication import filling, moves, operations, promotions
+from manager.replication.groups import find_group, name_node
+from manager.replication.observations import Observations
+from manager.store import Transaction, View
+from manager.store.replicated import find_volume, is_up, store_volume, supports_replication
+from proto.errors import ConflictError, InUseError, InvalidError, NotFoundError, PreconditionError
+from proto.ids import NodeID
+from proto.levels import REPLICATION_LEVEL
+from proto.names import is_volume_name
+from proto.objects import (
+    Node,
+    Ownership,
+    ReplicatedVolume,
+    Service,
+    VolumeOperation,
+    VolumeOrigin,
+    VolumeSnapshot,
+    is_job,
+)
+from proto.objects.replication import DONE, PROMOTE, REMOVED, TAKEN
+from proto.replication import snapshots
+from proto.replication.options import parse_settings
+from proto.replication.wire import VolumeChange
+from proto.restarts import is_moved
+from proto.states import TaskState
+from proto.text import quoted
+
+LOSS_JITTER_SECONDS = 2.0
+"""By how much the possible loss can differ between two reports of a standby."""
+SNAPSHOT_CHARACTERS_MAX = 100
+
+
+def require_level(view: View) -> None:
+    """Refuse a cluster whose upgrade is not complete."""
+    if view.feature_level < REPLICATION_LEVEL:
+        raise PreconditionError(
+            f"this requires feature level {REPLICATION_LEVEL}, but the cluster has level "
+            f"{view.feature_level}: finish the upgrade first"
+        )
+
+
+def find_known(view: View, rights: Rights, name: str) -> ReplicatedVolume | None:
+    """Return a replicated volume if it exists for a user."""
+    row = find_volume(view, name)
+    return row if row is not None and rights.knows("volume", row.collection) else None
+
+
+def require_volume(view: View, rights: Rights, name: str, action: str) -> ReplicatedVolume:
+    """Return a replicated volume on which a user has an action."""
+    if (row := find_known(view, rights, name)) is None:
+        raise NotFoundError("volume", name, f"no replicated volume is named {quoted(name)}")
+    rights.require(action, row.collection, f"volume {row.name}")
+    return row
+
+
+def describe_ownership(rights: Rights, collection: str) -> Ownership:
+    """Return the nodes that a user's volume may use while no service mounts it."""
+    nodes = rights.collections(SCHEDULE)
+    if not nodes and not (rights.has_default_nodes and rights.exact):
+        raise denial(rights.name, SCHEDULE, "any collection")
+    has_default_nodes = rights.has_default_nodes and not rights.is_admin
+    return Ownership(collection=collection, nodes=nodes, has_default_nodes=has_default_nodes)
+
+
+def require_restartable(view: View, services: Iterable[Service]) -> None:
+    """Refuse to stop tasks that would not start again."""
+    for service in services:
+        tasks = view.tasks.find("service_id", service.id)
+        if any(task.desired_state <= TaskState.RUNNING for task in tasks):
+            spec = service.spec
+            if not is_job(spec.mode) and not is_moved(spec.task.restart):
+                raise ConflictError(
+                    f"service {spec.name} has the restart condition none, so its task would not "
+                    "start again: scale it to 0 first"
+                )
+        is_running = any(task.status.state is TaskState.RUNNING for task in tasks)
+        if is_job(service.spec.mode) and is_running:
+            raise ConflictError(f"job {service.spec.name} uses the volume: wait for its end")
+
+
+def require_destination(view: View, rights: Rights, node: Node) -> None:
+    """Refuse a node that cannot take a user's volumes now."""
+    if not rights.may_schedule(node):
+        raise denial(rights.name, SCHEDULE, "that node")
+    if not is_up(view, node.id):
+        raise PreconditionError(f"node {node.name} is down")
+    if not supports_replication(node):
+        raise PreconditionError(f"node {node.name} cannot take volumes: upgrade swarmd on it")
+
+
+def update_options(tx: Transaction, rights: Rights, name: str, options: Mapping[str, str]) -> None:
+    """Change some options of a volume."""
+    row = require_volume(tx, rights, name, "volume.update")
+    replicated.change_settings(tx, row, parse_settings(options, row.settings))
+
+
+def change_collection(tx: Transaction, rights: Rights, name: str, collection: str) -> None:
+    """Put a volume into another collection."""
+    row = require_volume(tx, rights, name, "volume.move")
+    require_backup_commands(rights, collection, row.labels)
+    store_volume(tx, replace(row, collection=collection))
+    if collection != row.collection:
+        check_volumes(tx, collection)
+
+
+def remove_volume(tx: Transaction, rights: Rights, name: str) -> ReplicatedVolume:
+    """Have all copies of a volume deleted, which no service mounts, and return it."""
+    row = require_volume(tx, rights, name, "volume.remove")
+    if find_group(tx, row).services:
+        raise InUseError(f"remove {name}: volume is in use - a service mounts it")
+    if any(other.origin and other.origin.volume_id == row.id for other in _list_present(tx)):
+        raise InUseError(f"remove {name}: volume is in use - it is being cloned")
+    if (operation := tx.table(VolumeOperation).get(row.operation_id)) is not None:
+        operations.end_operation(tx, operation, f"volume {name} was removed", is_failed=True)
+    operations.mark_removed(tx, row)
+    return row
+
+
+def _list_present(view: View) -> list[ReplicatedVolume]:
+    return [row for row in view.table(ReplicatedVolume) if not row.is_removed]
+
+
+def request_move(
+    tx: Transaction, rights: Rights, name: str, node: Node, operation_id: str
+) -> VolumeOperation:
+    """Begin to move a volume, with those that its services mount too."""
+    group = find_group(tx, first := require_volume(tx, rights, name, "volume.migrate"))
+    rows = [row for row in group.read_rows(tx) if row.owner == first.owner]
+    for row in rows:
+        rights.require("volume.migrate", row.collection, "a volume of the same service")
+        replicated.require_idle(row)
+    if first.owner == node.id:
+        message = f"it is on {node.name} already"
+        return VolumeOperation(id="", names=(name,), state=DONE, message=message)
+    if not is_up(tx, first.owner):
+        raise PreconditionError(f"the owner of volume {name} is down: see swarm volume promote")
+    require_destination(tx, rights, node)
+    if group.find_anchor(tx):
+        raise PreconditionError(
+            f"the services of volume {name} also have a local volume: migrate that one, and this "
+            "one follows"
+        )
+    if node.id not in group.list_eligible(tx):
+        raise PreconditionError(
+            f"node {node.name} is not active, or the services of volume {name} may not run there"
+        )
+    require_restartable(tx, group.services)
+    return moves.begin_move(tx, rows, node.id, operation_id)
+
+
+def request_promotion(
+    tx: Transaction, rights: Rights, change: VolumeChange, seen: Observations, operation_id: str
+) -> VolumeOperation:
+    """Begin a promotion that loses no more than the user accepts, or only describe it."""
+    group = find_group(tx, first := require_volume(tx, rights, change.name, "volume.promote"))
+    rows = [row for row in group.read_rows(tx) if row.owner == first.owner]
+    report = seen.find_owner_report(first)
+    if is_up(tx, first.owner) and (report is None or report.is_active or not report.error):
+        raise PreconditionError(
+            f"node {name_node(tx, first.owner)}, which owns volume {first.name}, is not down: "
+            "swarm volume migrate moves it without a loss"
+        )
+    for row in rows:
+        rights.require("volume.promote", row.collection, "a volume of the same service")
+        replicated.require_idle(row)
+    if not (candidates := promotions.list_candidates(tx, rows, seen, {})):
+        names = " and ".join(row.name for row in rows)
+        raise PreconditionError(f"no node that responds has a complete copy of {names}")
+    chosen = promotions.choose_candidate(tx, group, candidates)
+    # An owner that is only cut off from the managers goes on until it is revoked.
+    growth = max(row.settings.interval_seconds for row in rows) * (chosen.fenced_at > seen.now)
+    loss = math.ceil(chosen.loss_seconds + growth + LOSS_JITTER_SECONDS)
+    guess = "" if chosen.is_exact else " (by its clock, since it has rebooted)"
+    message = f"the copy on {name_node(tx, chosen.node_id)} may lack the last {loss} s{guess}"
+    if change.dry_run:
+        return VolumeOperation(
+            id="",
+            kind=PROMOTE,
+            names=tuple(row.name for row in rows),
+            destination=chosen.node_id,
+            state=DONE,
+            loss_seconds=loss,
+            message=message,
+        )
+    if change.max_loss_seconds is None or not change.max_loss_seconds > 0:
+        raise InvalidError(f"say with MaxLossSeconds how much may be lost: {message}")
+    if chosen.loss_seconds > change.max_loss_seconds:
+        raise PreconditionError(f"more than {change.max_loss_seconds:g} s could be lost: {message}")
+    return promotions.begin_promotion(tx, rows, operation_id, change.max_loss_seconds)
+
+
+def _find_snapshot(row: ReplicatedVolume, name: str) -> VolumeSnapshot | None:
+    return next((s for s in row.snapshots if s.name == name and s.state != REMOVED), None)
+
+
+def _require_snapshot(row: ReplicatedVolume, name: str) -> VolumeSnapshot:
+    if (snapshot := _find_snapshot(row, name)) is None:
+        raise NotFoundError("snapshot", name, f"volume {row.name} has no snapshot {quoted(name)}")
+    return snapshot
+
+
+def list_holders(row: ReplicatedVolume, snapshot_id: str, seen: Observations) -> list[NodeID]:
+    """Return the nodes that report a snapshot, the owner first."""
+    reports = ((node_id, seen.find_report(row, node_id)) for node_id in row.members)
+    return [node_id for node_id, report in reports if report and snapshot_id in report.snapshots]
+
+
+def create_snapshot(
+    tx: Transaction, rights: Rights, change: VolumeChange, nonce: str
+) -> VolumeSnapshot:
+    """Have the owner take a snapshot; a repetition with the same nonce finds the first."""
+    row = require_volume(tx, rights, change.name, "volume.snapshot")
+    for snapshot in (found for found in row.snapshots if found.id.endswith(f".{nonce}")):
+        return snapshot
+    replicated.require_idle(row)
+    if not is_up(tx, row.owner):
+        raise PreconditionError(f"the owner of volume {row.name} is down")
+    kept = [snapshot for snapshot in row.snapshots if snapshot.state != REMOVED]
+    if len(kept) >= snapshots.SNAPSHOTS_MAX:
+        raise PreconditionError(f"a volume has at most {snapshots.SNAPSHOTS_MAX} snapshots")
+    snapshot_id = snapshots.format_snapshot_id(snapshots.MANUAL, tx.now, nonce)
+    name = change.snapshot or snapshots.name_snapshot(snapshot_id, frozenset(s.name for s in kept))
+    if not is_volume_name(name) or len(name) > SNAPSHOT_CHARACTERS_MAX:
+        raise InvalidError(
+            f"invalid snapshot name {quoted(name)}: use 2 to {SNAPSHOT_CHARACTERS_MAX} letters, "
+            "digits, dots, dashes and underscores"
+        )
+    if _find_snapshot(row, name) is not None:
+        raise ConflictError(f"volume {row.name} has a snapshot {name} already")
+    new = VolumeSnapshot(snapshot_id, name)
+    store_volume(tx, replace(row, snapshots=(*row.snapshots, new)))
+    return new
+
+
+def remove_snapshot(tx: Transaction, rights: Rights, change: VolumeChange) -> None:
+    """Have all nodes delete a snapshot."""
+    row = require_volume(tx, rights, change.name, "volume.snapshot")
+    gone = _require_snapshot(row, change.snapshot)
+    is_cloned = any(
+        other.origin and other.origin.snapshot == gone.id for other in _list_present(tx)
+    )
+    if is_cloned or gone.id == row.restoring or row.operation_id:
+        raise ConflictError(f"volume {row.name} is busy: see swarm volume inspect {row.name}")
+    kept = (replace(found, state=REMOVED) if found == gone else found for found in row.snapshots)
+    store_volume(tx, replace(row, snapshots=tuple(kept)))
+
+
+def request_restore(
+    tx: Transaction, rights: Rights, change: VolumeChange, seen: Observations, operation_id: str
+) -> VolumeOperation:
+    """Begin to return a volume to a snapshot."""
+    row = require_volume(tx, rights, change.name, "volume.restore")
+    snapshot = _require_snapshot(row, change.snapshot)
+    holders = list_holders(row, snapshot.id, seen)
+    if holders and row.owner not in holders and seen.find_owner_report(row) is not None:
+        name = name_node(tx, holders[0])
+        raise PreconditionError(
+            f"snapshot {snapshot.name} is only on {name}: run swarm volume migrate {row.name} "
+            f"{name} first, or clone the snapshot"
+        )
+    if snapshot.state != TAKEN:
+        raise ConflictError(f"snapshot {snapshot.name} is not taken yet")
+    require_restartable(tx, find_group(tx, row).services)
+    return replicated.begin_restore(tx, [(row, snapshot.id)], operation_id)
+
+
+def request_clone(
+    tx: Transaction, rights: Rights, change: VolumeChange, seen: Observations, operation_id: str
+) -> VolumeOperation:
+    """Begin a new volume from a snapshot, or from the present state, in the same collection."""
+    source = require_volume(tx, rights, change.name, "volume.use")
+    rights.require("volume.create", source.collection)
+    origin, owner = VolumeOrigin(volume_id=source.id), source.owner
+    if change.snapshot:
+        origin = replace(origin, snapshot=_require_snapshot(source, change.snapshot).id)
+        owner = next(iter(list_holders(source, origin.snapshot, seen)), owner)
+    else:
+        replicated.require_idle(source)
+    if not is_up(tx, owner):
+        raise PreconditionError(f"node {name_node(tx, owner)}, which has the data, is down")
+    replicated.refuse_local_name(tx, change.to)
+    row = replicated.create_volume(
+        *(tx, change.to, parse_settings(change.options, source.settings)),
+        labels={},
+        ownership=describe_ownership(rights, source.collection),
+    )
+    return filling.begin_fill(tx, replace(row, owner=owner, origin=origin), operation_id)

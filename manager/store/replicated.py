@@ -1,0 +1,207 @@
+"""What other features ask about replicated volumes, and how their rows are written. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from manager.store.tables import View
+from manager.store.transaction import Transaction
+from manager.store.volume_homes import is_mount_bound
+from proto.ids import NodeID
+from proto.levels import REPLICATION_LEVEL
+from proto.names import NAMESPACE_LABEL
+from proto.objects import (
+    Mount,
+    Node,
+    NodeState,
+    ReplicatedVolume,
+    Service,
+    TaskSpec,
+    VolumeOperation,
+)
+from proto.objects.replication import (
+    MIGRATE,
+    NO_NODE,
+    REPLICATED_DRIVER,
+    RUNNING,
+    WANTED,
+    is_replicated_driver,
+)
+from scheduler import eligible, volumes_on_nodes
+
+PLUGIN = ("Volume", REPLICATED_DRIVER)
+MOVE_RETRY_SECONDS = 60.0
+"""How long after a failed move the cluster tries another by itself."""
+
+
+class VolumePin(msgspec.Struct, frozen=True, kw_only=True):
+    """What the volumes of a service demand of its tasks.
+
+    Attributes:
+        node_id: the only node on which they may run; "" for any.
+        closed: a node on which none may run now.
+        is_leaving: whether tasks stay on `node_id` although it is drained or does not fit, since
+            its volumes are being sent ahead.
+        has_local: whether they also need the node of their local volumes.
+        reason: why no task may start now; "" if they may.
+        is_update_held: whether an update waits for that reason too.
+    """
+
+    names: tuple[str, ...] = ()
+    node_id: NodeID = NO_NODE
+    closed: NodeID = NO_NODE
+    is_leaving: bool = False
+    has_local: bool = False
+    reason: str = ""
+    is_update_held: bool = False
+
+
+def find_volume(view: View, name: str) -> ReplicatedVolume | None:
+    """Return the replicated volume with a name."""
+    return next(iter(view.table(ReplicatedVolume).find("name", name)), None)
+
+
+def find_mounted(view: View, mount: Mount) -> ReplicatedVolume | None:
+    """Return the replicated volume of a mount, which need not name the driver."""
+    driver = mount.volume_driver
+    is_plain = driver.name in {"", "local"} and not driver.options
+    if mount.type == "volume" and (is_plain or driver.name == REPLICATED_DRIVER):
+        return find_volume(view, mount.source)
+    return None
+
+
+def list_mounted(view: View, task: TaskSpec) -> list[ReplicatedVolume]:
+    """Return the replicated volumes of a template, sorted by name."""
+    found = {row.name: row for m in task.container.mounts if (row := find_mounted(view, m))}
+    return [found[name] for name in sorted(found)]
+
+
+def list_users(view: View, name: str) -> list[Service]:
+    """Return the services that mount a volume by its plain name."""
+    return sorted(view.services.find("volume", name), key=lambda service: service.id)
+
+
+def list_stack_volumes(view: View, stack: str) -> list[ReplicatedVolume]:
+    """Return the replicated volumes that the services of a stack mount, sorted by name."""
+    services = view.services.find("stack", stack) if stack else ()
+    found = {row.name: row for s in services for row in list_mounted(view, s.spec.task)}
+    return [found[name] for name in sorted(found)]
+
+
+def list_local_names(view: View, task: TaskSpec) -> frozenset[str]:
+    """Return the local volumes for whose node a template's tasks wait."""
+    names = volumes_on_nodes(task)
+    return frozenset(
+        mount.source
+        for mount in task.container.mounts
+        if mount.source in names and is_mount_bound(mount) and not find_mounted(view, mount)
+    )
+
+
+def has_plugin(view: View) -> bool:
+    """Tell whether a node has a plugin with the driver's name, which then gets new volumes."""
+    return any(PLUGIN in node.description.engine.plugins for node in view.nodes)
+
+
+def supports_replication(node: Node) -> bool:
+    """Tell whether a node's version can keep copies, and send and receive volumes."""
+    return node.description.engine.feature_level >= REPLICATION_LEVEL
+
+
+def is_up(view: View, node_id: NodeID) -> bool:
+    """Tell whether a node is in the cluster, and not marked down."""
+    node = view.nodes.get(node_id)
+    return node is not None and node.status.state is not NodeState.DOWN
+
+
+def find_address(view: View, node_id: NodeID) -> str:
+    """Return the address at which other nodes send volumes to a node; "" if it has none."""
+    node = view.nodes.get(node_id)
+    return "" if node is None else node.data_path_address
+
+
+def list_kept_names(task: TaskSpec) -> frozenset[str]:
+    """Return the volumes of a template whose data is on nodes: local and replicated ones."""
+    mounts = (m for m in task.container.mounts if m.type == "volume" and m.source)
+    names = (
+        m.source
+        for m in mounts
+        if is_replicated_driver(m.volume_driver.name, m.volume_driver.options)
+    )
+    return volumes_on_nodes(task).union(names)
+
+
+def store_volume(tx: Transaction, row: ReplicatedVolume) -> ReplicatedVolume:
+    """Store a changed row under its next serial, and return it."""
+    stored = tx.table(ReplicatedVolume).get(row.id)
+    assert stored is not None
+    row = msgspec.structs.replace(row, version=stored.version, updated_at=stored.updated_at)
+    if row == stored:
+        return stored
+    return tx.update(msgspec.structs.replace(row, serial=max(row.serial, stored.serial) + 1))
+
+
+def list_migrations(view: View) -> Iterator[VolumeOperation]:
+    """Yield the migrations of local volumes that are running."""
+    running = view.table(VolumeOperation).find("state", RUNNING)
+    return (operation for operation in running if operation.kind == MIGRATE)
+
+
+def find_pin(view: View, service: Service) -> VolumePin | None:
+    """Return what replicated or moving volumes demand of a service; None if nothing."""
+    for operation in list_migrations(view):
+        if any(user.service_id == service.id for user in operation.users):
+            return VolumePin(names=operation.names, closed=operation.source, has_local=True)
+    if not len(view.table(ReplicatedVolume)):
+        return None
+    rows = list_mounted(view, service.spec.task)
+    related = (*rows, *list_stack_volumes(view, service.spec.labels.get(NAMESPACE_LABEL, "")))
+    held = next(filter(None, map(_describe_hold, related)), "")
+    if not rows:
+        return VolumePin(reason=held, is_update_held=True) if held else None
+    owner = rows[0].owner
+    has_local = bool(list_local_names(view, service.spec.task))
+    is_closed = any(row.is_closed or row.is_revoked or row.owner != owner for row in rows)
+    return VolumePin(
+        names=tuple(row.name for row in rows),
+        node_id=owner,
+        closed=owner if is_closed else NO_NODE,
+        is_leaving=not has_local and all(_may_leave(view, service, row) for row in rows),
+        has_local=has_local,
+        reason=held or next(filter(None, (_describe_wait(view, row, owner) for row in rows)), ""),
+        is_update_held=bool(held),
+    )
+
+
+def _describe_hold(row: ReplicatedVolume) -> str:
+    if row.restoring:
+        return f"waiting for volume {row.name} to be restored from a snapshot"
+    if any(s.state == WANTED and s.id.startswith("update.") for s in row.snapshots):
+        return f"waiting for a snapshot of volume {row.name}"
+    return ""
+
+
+def _describe_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> str:
+    if row.is_revoked:
+        return f"waiting for a copy of volume {row.name} to be promoted"
+    if row.owner and not is_up(view, row.owner):
+        return f"the owner of volume {row.name} is down: see swarm volume promote {row.name}"
+    if row.is_closed or row.owner != owner:
+        return f"waiting for volume {row.name} to move"
+    if not row.is_ready:
+        problem = f": {row.problems[0].summary}" if row.problems else ""
+        return f"waiting for volume {row.name} to be prepared{problem}"
+    return ""
+
+
+def _may_leave(view: View, service: Service, row: ReplicatedVolume) -> bool:
+    """Tell whether a volume is being moved, or will be if its owner does not fit."""
+    node = view.nodes.get(row.owner)
+    if node is None or node.is_shutting_down or not is_up(view, node.id):
+        return False
+    if row.successor or row.move_failed_at:
+        return bool(row.successor)
+    others = [other for other in view.nodes if other.id != node.id and supports_replication(other)]
+    return bool(eligible(service.spec.task, others))

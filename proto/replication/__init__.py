@@ -1,0 +1,1 @@
+"""What managers, nodes and clients share about replicated volumes."""

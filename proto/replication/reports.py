@@ -1,0 +1,71 @@
+"""What a node tells the leader about its copy of a volume. Fields are only added. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from proto.ids import NodeID
+
+NAME_TAKEN = "it has another volume of this name"
+
+
+class LinkReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The owner's view of one standby.
+
+    Attributes:
+        error: why the last attempt has failed; they have failed for `failing_seconds`.
+        is_ahead: whether so much was sent for a move that the rest is small.
+        sent_bytes: all that this daemon has sent to it.
+    """
+
+    error: str = ""
+    failing_seconds: float = 0.0
+    is_ahead: bool = False
+    sent_bytes: int = 0
+
+
+class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One copy.
+
+    Attributes:
+        serial, epoch, owner: those of the row that the node has stored.
+        error: why it cannot keep the copy, or do what the row asks for.
+        is_deleted: whether a former member has deleted it.
+        is_settled: whether it has done all that this row asks for.
+        snapshots: the IDs of those that users see.
+        is_active: whether the owner has the writable state.
+        final: for a closed volume that no task uses, the snapshot with all its writes.
+        replaced: the snapshot that the owner's last restore has left.
+        head: a standby's newest complete snapshot, confirmed under the number `since`.
+        age_seconds: the time since then. It is a guess unless `is_age_exact`.
+        lease_seconds: until the end of the standby's promise; negative afterwards.
+    """
+
+    serial: int = 0
+    epoch: int = 0
+    owner: NodeID = NodeID("")
+    error: str = ""
+    is_deleted: bool = False
+    is_settled: bool = False
+    used_bytes: int = 0
+    free_bytes: int = 0
+    snapshots: tuple[str, ...] = ()
+    is_active: bool = False
+    final: str = ""
+    replaced: str = ""
+    links: Mapping[NodeID, LinkReport] = {}
+    head: str = ""
+    since: int = 0
+    age_seconds: float = 0.0
+    is_age_exact: bool = False
+    lease_seconds: float = 0.0
+
+
+class Heard(msgspec.Struct, frozen=True):
+    """A node's last reports, by volume. By the leader's clock they were made between two times."""
+
+    copies: Mapping[str, CopyReport]
+    not_before: float
+    received_at: float

@@ -1,0 +1,1 @@
+"""A node's copies of replicated volumes, and its part in moving local ones."""

@@ -1,0 +1,237 @@
+"""One copy of a volume on the disk: an image file with btrfs. All methods block.
+
+    <state>/replicas/<ID>/copy.json           the `CopyRecord`
+    <state>/replicas/<ID>/image               preallocated
+    <state>/replicas/<ID>/mnt/live/_data      what the owner's containers see
+    <state>/replicas/<ID>/mnt/<snapshot ID>   read-only
+
+A snapshot that was taken here is complete. One that was received is complete only if the record
+lists it, which is written after a sync: a power cut may leave it read-only without all its data.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Collection
+from pathlib import Path
+
+import msgspec
+
+from disk.files import sync_directory
+from disk.replace import replace_file
+from proto.errors import PreconditionError, ResourceExhaustedError, RuntimeFailedError
+from proto.objects import ReplicatedVolume
+from proto.replication.snapshots import is_snapshot_id
+from worker.diskspace import spare_bytes
+from worker.files import kernel, tree
+from worker.replication import btrfs
+from worker.runtime import syscalls
+from worker.volumes import DATA
+
+LIVE = "live"
+BUILDING, INCOMING, READING = "building", "incoming", "reading"
+"""Temporary subvolumes: a new state, one from a backup, and the state that a backup reads."""
+_RECORD = "copy.json"
+_MKFS_SECONDS_MAX = 120
+
+
+class Moment(msgspec.Struct, frozen=True):
+    """A time of this node. `uptime` means something only during the boot `boot_id`."""
+
+    boot_id: str = ""
+    uptime: float = 0.0
+    wall: float = 0.0
+
+
+class CopyRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node remembers of its copy.
+
+    Attributes:
+        received: the snapshots that have arrived whole.
+        head: the one that the owner has confirmed last, under the number `since`.
+        confirmed: the owner had no other writes until then.
+        promised: when a standby has granted an extension of `promised_seconds`.
+        has_live: whether the writable state was created; if so, it is never created again.
+        replaced: the snapshot that the last restore has left.
+    """
+
+    row: ReplicatedVolume
+    received: tuple[str, ...] = ()
+    head: str = ""
+    since: int = 0
+    confirmed: Moment = Moment()
+    promised: Moment = Moment()
+    promised_seconds: float = 0.0
+    has_live: bool = False
+    replaced: str = ""
+
+
+def check_support() -> None:
+    """Raise `PreconditionError` if this node cannot keep copies."""
+    if not (shutil.which("btrfs") and shutil.which("mkfs.btrfs")):
+        raise PreconditionError("it lacks the programs of btrfs: install the package btrfs-progs")
+    if not btrfs.LOOP_CONTROL.exists():
+        raise PreconditionError(f"it has no loop devices ({btrfs.LOOP_CONTROL} is missing)")
+
+
+class Image:
+    """The files of one copy.
+
+    Attributes:
+        root: where its file system is mounted.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        """Use a directory, which is created when it is needed."""
+        self.directory = directory
+        self.root = directory / "mnt"
+        self._file = directory / "image"
+
+    @property
+    def data(self) -> Path:
+        """The directory that the owner's containers mount."""
+        return self.root / LIVE / DATA
+
+    def read_record(self) -> CopyRecord | None:
+        """Return the record; None if there is none."""
+        path = self.directory / _RECORD
+        try:
+            return msgspec.json.decode(path.read_bytes(), type=CopyRecord)
+        except FileNotFoundError:
+            return None
+        except msgspec.DecodeError as error:
+            raise RuntimeFailedError(f"the record {path} is damaged: {error}") from error
+
+    def write_record(self, record: CopyRecord) -> None:
+        """Replace the record."""
+        if not self.directory.exists():
+            self.directory.parent.mkdir(mode=0o701, exist_ok=True)
+            self.directory.mkdir(mode=0o701)
+            sync_directory(self.directory.parent)
+        replace_file(self.directory / _RECORD, msgspec.json.encode(record))
+
+    def open(self, size_bytes: int, received: Collection[str]) -> set[str]:
+        """Create and mount the file system as needed, and return its complete snapshots."""
+        if not self._file.exists():
+            self._format(size_bytes)
+        if not os.path.ismount(self.root):
+            self.root.mkdir(mode=0o701, exist_ok=True)
+            btrfs.mount_image(self._file, self.root)
+        found = set()
+        for name in sorted(os.listdir(self.root)):  # noqa: PTH208 -- names
+            if is_snapshot_id(name):
+                state = btrfs.inspect_subvolume(self.root / name)
+                if state.is_read_only and (name in received or not state.is_received):
+                    found.add(name)
+                    continue
+            if name != LIVE:
+                self.delete(name)
+        return found
+
+    def _format(self, size_bytes: int) -> None:
+        check_support()
+        draft = self._file.with_suffix(".new")
+        draft.unlink(missing_ok=True)
+        try:
+            self._allocate(draft, size_bytes)
+            options = ("--quiet", "--nodiscard", "--metadata=single", "--data=single")
+            done = subprocess.run(
+                ["mkfs.btrfs", *options, str(draft)],
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                check=False,
+                timeout=_MKFS_SECONDS_MAX,
+            )
+            if done.returncode:
+                raise RuntimeFailedError(f"mkfs.btrfs has failed: {done.stderr.strip()}")
+            draft.rename(self._file)
+        except subprocess.TimeoutExpired as error:
+            raise RuntimeFailedError("mkfs.btrfs has not ended") from error
+        finally:
+            draft.unlink(missing_ok=True)
+        sync_directory(self.directory)
+
+    def _allocate(self, file: Path, size_bytes: int) -> None:
+        descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            if spare_bytes(self.directory) < size_bytes - os.fstat(descriptor).st_size:
+                raise ResourceExhaustedError("its disk has too little free space for the volume")
+            os.posix_fallocate(descriptor, 0, size_bytes)
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def grow(self, size_bytes: int) -> None:
+        """Give the mounted file system at least a size."""
+        if self._file.stat().st_size < size_bytes:
+            self._allocate(self._file, size_bytes)
+        btrfs.grow_to_image(self.root, size_bytes)
+
+    def measure(self) -> tuple[int, int]:
+        """Return the used and the free bytes."""
+        found = os.statvfs(self.root)
+        return (found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize
+
+    def has(self, name: str) -> bool:
+        """Tell whether a subvolume exists."""
+        return (self.root / name).exists()
+
+    def delete(self, *names: str) -> None:
+        """Delete subvolumes."""
+        for name in names:
+            btrfs.delete_subvolume(self.root / name)
+
+    def take_snapshot(self, name: str) -> None:
+        """Snapshot the writable state, unless that was done before a crash."""
+        if not self.has(name):
+            btrfs.create_snapshot(self.root / LIVE, self.root / name)
+
+    def check_received(self, name: str) -> None:
+        """Write a received snapshot to the disk; raise `RuntimeFailedError` unless it is whole."""
+        btrfs.sync(self.root)
+        state = btrfs.inspect_subvolume(self.root / name)
+        if not (state.is_read_only and state.is_received):
+            raise RuntimeFailedError("the snapshot has not arrived whole")
+
+    def find_unchanged(self, names: Collection[str]) -> str:
+        """Return one of some snapshots that has the present state; "" if none has."""
+        states = {name: btrfs.inspect_subvolume(self.root / name) for name in names}
+
+        def find() -> str:
+            live = btrfs.inspect_subvolume(self.root / LIVE)
+            return next((name for name, state in states.items() if live.has_state_of(state)), "")
+
+        if not find():
+            return ""
+        btrfs.sync(self.root)  # Writes through a memory map count only once they are flushed.
+        return find()
+
+    def begin_state(self, name: str, snapshot: str = "") -> Path:
+        """Create a writable subvolume, empty or from a snapshot, and return its path."""
+        self.delete(name)
+        if snapshot:
+            btrfs.create_snapshot(self.root / snapshot, self.root / name, is_read_only=False)
+        else:
+            btrfs.create_subvolume(self.root / name)
+        return self.root / name
+
+    def install_state(self, name: str, replaced: str = "") -> None:
+        """Make a subvolume the writable state. A former one stays as the snapshot `replaced`."""
+        btrfs.sync(self.root)
+        if self.has(LIVE):
+            assert replaced
+            self.take_snapshot(replaced)
+            kernel.exchange_paths(str(self.root / name), str(self.root / LIVE))
+            self.delete(name)
+        else:
+            (self.root / name).rename(self.root / LIVE)
+        btrfs.sync(self.root)
+
+    def destroy(self) -> None:
+        """Delete the copy. The record goes last, so that the next daemon finishes this."""
+        syscalls.unmount_all(str(self.root))
+        self._file.unlink(missing_ok=True)
+        tree.remove(self.directory)

@@ -1,0 +1,149 @@
+"""What the leader and a node say, and what two nodes say. Fields are only added. Pure.
+
+The leader keeps one connection with each node that has copies, on which it sends `Directions` and
+gets `Status`. Each step of a migration has a connection of its own. Between nodes, a connection
+begins with `Hello` or `Transfer`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from proto.ids import NodeID
+from proto.objects import ReplicatedVolume
+from proto.replication.leases import Grant, LeaseRequest
+from proto.replication.reports import CopyReport
+from worker.backups.messages import Failed, Message, Progress, Text
+from worker.volumerecord import Volume
+
+
+class Directions(Message, frozen=True, kw_only=True, omit_defaults=True):
+    """The leader's message to a node.
+
+    Attributes:
+        clock: the leader's monotonic time, which the node repeats.
+        rows: all volumes of which the node has or had a copy; None if none has changed.
+        addresses: those of their nodes.
+        grants: the leases that the `Status` with the number `answers` has asked for, by volume.
+    """
+
+    clock: float
+    rows: tuple[ReplicatedVolume, ...] | None = None
+    addresses: Mapping[NodeID, str] = {}
+    answers: int = 0
+    grants: Mapping[str, Grant] = {}
+
+
+class Status(Message, frozen=True, kw_only=True, omit_defaults=True):
+    """A node's message to the leader, every second and after each change."""
+
+    number: int
+    clock: float
+    copies: Mapping[str, CopyReport] = {}
+    requests: Mapping[str, LeaseRequest] = {}
+
+
+class ReceiveVolumes(Message, frozen=True, kw_only=True):
+    """Has a node take local volumes from `source`. A higher `attempt` discards those before."""
+
+    operation_id: str
+    attempt: int
+    names: tuple[str, ...]
+    collections: Mapping[str, str]
+    source: NodeID
+
+
+class SendVolumes(Message, frozen=True, kw_only=True):
+    """Has a node send local volumes, once their tasks have ended."""
+
+    operation_id: str
+    names: tuple[str, ...]
+    destination: NodeID
+    address: str
+
+
+class DiscardVolumes(Message, frozen=True):
+    """Removes what a migration that has failed left on its destination."""
+
+    operation_id: str
+    names: tuple[str, ...]
+
+
+class RetireVolumes(Message, frozen=True):
+    """Appends a suffix to the names of the volumes that a migration left on its source."""
+
+    operation_id: str
+    names: tuple[str, ...]
+    suffix: str
+
+
+class Hello(Message, frozen=True, kw_only=True):
+    """An owner begins a connection with a standby, for leases or for snapshots."""
+
+    volume_id: str
+    epoch: int
+    since: int
+    held: float
+    is_for_leases: bool
+
+
+class Renew(Message, frozen=True):
+    """Asks a standby for `Renewed`."""
+
+    request: LeaseRequest
+
+
+class Renewed(Message, frozen=True):
+    """A standby's grant."""
+
+    grant: Grant
+
+
+class Ask(Message, frozen=True):
+    """Begins a round, and asks for `Have`."""
+
+
+class Have(Message, frozen=True):
+    """A standby's complete snapshots, and the one that it would be promoted from."""
+
+    snapshots: tuple[str, ...]
+    head: str
+
+
+class Send(Message, frozen=True):
+    """The stream of a snapshot follows; the answer is `Text`."""
+
+    snapshot: str
+    parent: str
+
+
+class Confirm(Message, frozen=True):
+    """Ends a round: `head` has all writes until its `Have`. The answer is `Text`.
+
+    `bases` are the snapshots for increments that the owner still has.
+    """
+
+    head: str
+    bases: tuple[str, ...]
+
+
+class Transfer(Message, frozen=True):
+    """The source of a migration begins a connection with its destination."""
+
+    operation_id: str
+
+
+class Content(Message, frozen=True):
+    """The archive of a volume follows, and then `Text` with its digest. The answer is `Text`."""
+
+    volume: Volume
+
+
+Step = ReceiveVolumes | SendVolumes | DiscardVolumes | RetireVolumes
+FromLeader = Directions | Step
+FromNode = Status | Progress | Text | Failed
+FromPeer = (
+    Hello | Renew | Renewed | Ask | Have | Send | Confirm | Transfer | Content | Progress | Text
+) | Failed
+LISTENING = "waiting for the source"
+"""The step from which a destination can be connected to."""

@@ -1,0 +1,237 @@
+"""What a node does while it owns a volume: its lease, its writable state, and its standbys."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import Counter
+
+import structlog
+
+from proto.errors import RuntimeFailedError, SwarmError, reason_of
+from proto.ids import NodeID
+from proto.objects.replication import WANTED
+from proto.replication import roles
+from proto.replication.leases import (
+    LEADER,
+    LEASE_SECONDS,
+    RENEW_SECONDS,
+    Grant,
+    Lease,
+    LeaseRequest,
+)
+from proto.replication.reports import LinkReport
+from proto.replication.snapshots import SYNC, UPDATE, get_kind, get_time
+from proto.waiting import cancel_tasks
+from worker.replication import btrfs
+from worker.replication.copy import Copy, run_blocking
+from worker.replication.image import BUILDING
+from worker.replication.sending import Link
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+FREE_SHARE_MIN = 0.15
+"""With less free space, automatic snapshots give way."""
+RELIEF_SECONDS = 3.0
+"""The pause between two such deletions, in which btrfs frees the space."""
+
+
+class Owner:
+    """The owner's work on one copy.
+
+    Attributes:
+        final: for a closed volume that no task uses, the snapshot with all its writes.
+    """
+
+    def __init__(self, copy: Copy) -> None:
+        """Begin with the lease that the fences have; `close` must follow."""
+        self.final = ""
+        self._copy = copy
+        self._host = copy.host
+        self._lease = Lease(self._host.fences.get_end(copy.row.id))
+        self._links: dict[tuple[NodeID, int, int], tuple[Link, list[asyncio.Task[None]]]] = {}
+        # A standby that has not been heard from may need any of these for an increment.
+        self._inherited: set[str] | None = None
+        self._newest = ""
+        self._relieved_at = -math.inf
+        self._is_granted = asyncio.Event()
+        self._fencing = asyncio.Lock()
+        self._enforcing = asyncio.create_task(self._enforce_lease())
+
+    async def close(self) -> None:
+        """Stop renewing the lease, and sending. The fences close by themselves."""
+        await cancel_tasks(
+            [self._enforcing, *(t for _, tasks in self._links.values() for t in tasks)]
+        )
+        self._links.clear()
+
+    @property
+    def lease_seconds(self) -> float:
+        """For how long its tasks can answer."""
+        return self._lease.enforced_until - self._host.clock.monotonic()
+
+    def report_links(self) -> dict[NodeID, LinkReport]:
+        """Describe the links with the standbys."""
+        return {link.node_id: link.report() for link, _ in self._links.values()}
+
+    # --- the lease ---
+
+    def ask_lease(self, grantor: str = LEADER) -> LeaseRequest:
+        """Return a request for a lease."""
+        is_restarting = self._host.leaving_seconds and not self._host.is_shutting_down
+        seconds = self._host.leaving_seconds if is_restarting else LEASE_SECONDS
+        standbys = roles.list_grantors(self._copy.row)
+        return self._lease.ask(grantor, seconds, standbys, self._host.clock.monotonic())
+
+    def take_lease(self, grantor: str, grant: Grant, asked_at: float) -> None:
+        """Count a grant."""
+        self._lease.take(grantor, grant, asked_at)
+        self._is_granted.set()
+
+    def renew_now(self) -> None:
+        """Ask the standbys for a lease now."""
+        for link, _ in self._links.values():
+            link.renew_now()
+
+    async def begin_fencing(self) -> None:
+        """Fence tasks that had no fence. This precedes storing a row with the first standby."""
+        async with self._fencing:
+            self._lease.begin_fencing(self._host.clock.monotonic())
+            await self._set_end(self._lease.find_end(()))
+
+    async def end_fencing(self) -> None:
+        """Remove the fences, after a row without standbys was stored."""
+        async with self._fencing:
+            if self._lease.enforced_until < math.inf:
+                await self._set_end(math.inf)
+
+    async def _set_end(self, end: float) -> None:
+        self._lease.enforced_until = max(self._lease.enforced_until, end)
+        await self._host.fences.set_end(self._copy.row.id, end)
+        self._lease.enforced_until = end
+
+    async def _enforce_lease(self) -> None:
+        while True:
+            await self._is_granted.wait()
+            self._is_granted.clear()
+            async with self._fencing:
+                row, had_lease = self._copy.row, self.lease_seconds > 0
+                end = self._lease.find_end(roles.list_grantors(row))
+                is_due = abs(end - self._lease.enforced_until) > RENEW_SECONDS * 0.9
+                is_valid = end > self._host.clock.monotonic()
+                if not (is_due and is_valid and roles.needs_lease(row, self._host.node_id())):
+                    continue
+                try:
+                    await self._set_end(end)
+                except (SwarmError, OSError) as error:
+                    log.warning("lease_not_enforced", volume=row.name, reason=reason_of(error))
+            if not had_lease:
+                self._host.changed()
+
+    # --- the writable state ---
+
+    async def follow_row(self) -> None:
+        """Do what the row asks for, with the writable state in place."""
+        copy, row = self._copy, self._copy.row
+        if self._inherited is None:
+            self._inherited = set(copy.bases)
+        await self._update_links()
+        async with copy.lock:
+            wanted = [
+                s.id for s in row.snapshots if s.state == WANTED and s.id not in copy.snapshots
+            ]
+            for name in wanted:
+                await copy.take_snapshot(name)
+        if not row.is_closed or (row.restoring and copy.record.replaced != row.replaced):
+            self.final = ""
+        if row.is_closed and not self.final and not self._host.is_used(row.name):
+            await self._finish_writing()
+        for link, _ in self._links.values():
+            if wanted or link.node_id == row.successor:
+                link.wake()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it waits for the end of tasks."""
+        return self._copy.row.is_closed and not self.final
+
+    async def _finish_writing(self) -> None:
+        copy, row = self._copy, self._copy.row
+        if row.restoring and copy.record.replaced != row.replaced:
+            if row.restoring not in copy.snapshots:
+                raise RuntimeFailedError("the owner does not have the snapshot")
+            async with copy.lock:
+                await run_blocking(copy.image.begin_state, BUILDING, row.restoring)
+                await self.install_state(BUILDING, row.replaced)
+        final = await self.capture()
+        copy.pins -= Counter([final])
+        if copy.row.is_closed:
+            self.final = final
+        for link, _ in self._links.values():
+            link.wake()
+
+    async def install_state(self, name: str, replaced: str) -> None:
+        """Replace the writable state, which no task uses; the caller holds the lock."""
+        await run_blocking(self._copy.image.install_state, name, replaced)
+        self._copy.snapshots.add(replaced)
+        await self._copy.save(replaced=replaced)
+
+    # --- the standbys ---
+
+    async def _update_links(self) -> None:
+        row = self._copy.row
+        wanted = {(s.node_id, s.since, row.epoch): s for s in row.standbys if not s.is_lost}
+        for key in self._links.keys() - wanted.keys():
+            link, tasks = self._links.pop(key)
+            await cancel_tasks(tasks)
+            assert self._inherited is not None
+            self._inherited |= link.bases or set()
+        for key in wanted.keys() - self._links.keys():
+            link = Link(self._copy, self, wanted[key])
+            works = (link.send_snapshots(), link.renew_leases())
+            self._links[key] = link, [asyncio.create_task(work) for work in works]
+
+    async def capture(self) -> str:
+        """Return a snapshot with all writes until now, pinned once."""
+        copy = self._copy
+        async with copy.lock:
+            known = [self._newest] if self._newest in copy.snapshots else copy.bases
+            name = await run_blocking(copy.image.find_unchanged, known)
+            if not name:
+                await copy.take_snapshot(name := copy.name_snapshot(SYNC))
+            self._newest = name
+            copy.pins[name] += 1
+        return name
+
+    async def prune(self) -> None:
+        """Delete the snapshots for replication that no standby has."""
+        copy, links = self._copy, [link for link, _ in self._links.values()]
+        if len(links) == len(copy.row.standbys) and all(link.bases is not None for link in links):
+            self._inherited = set()
+        async with copy.lock:
+            kept = {self._newest, *(self._inherited or ())}.union(
+                *(link.bases or () for link in links)
+            )
+            await copy.delete_snapshots(name for name in copy.bases if name not in kept)
+
+    async def relieve(self, used_bytes: int, free_bytes: int) -> None:
+        """If space is short, delete the snapshot of an update, or one for an absent standby."""
+        copy, now = self._copy, self._host.clock.monotonic()
+        is_short = free_bytes < FREE_SHARE_MIN * (used_bytes + free_bytes)
+        if not is_short or now < self._relieved_at + RELIEF_SECONDS:
+            return
+        working = (link for link, _ in self._links.values() if not link.is_failing)
+        needed = {self.final, copy.row.restoring}.union(*(link.bases or () for link in working))
+        needed |= {s.id for s in copy.row.snapshots if s.state == WANTED}
+        spare = [
+            name
+            for name in copy.snapshots - needed
+            if get_kind(name) in {UPDATE, SYNC} and not copy.pins[name]
+        ]
+        if spare:
+            name = min(spare, key=lambda name: (get_kind(name) != UPDATE, get_time(name), name))
+            log.info("snapshot_gave_way", volume=copy.row.name, snapshot=name)
+            async with copy.lock:
+                await copy.delete_snapshots([name])
+            await run_blocking(btrfs.sync, copy.image.root)
+            self._relieved_at = self._host.clock.monotonic()

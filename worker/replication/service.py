@@ -1,0 +1,418 @@
+"""A node's copies: follows the leader, serves other nodes, and admits tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
+from pathlib import Path
+from typing import assert_never
+
+import msgspec
+import structlog
+
+from disk import jobthread
+from disk.replace import replace_file
+from overlay.hostfirewall.notes import note_replication_port
+from proto.errors import ConflictError, InvalidError, SwarmError, UnavailableError, reason_of
+from proto.ids import NodeID, TaskID
+from proto.objects import ReplicatedVolume
+from proto.replication import roles
+from proto.replication.leases import (
+    EXTENSION_SECONDS_MAX,
+    LEADER,
+    LEASE_SECONDS,
+    RENEW_SECONDS,
+    RESTART_SECONDS,
+    LeaseRequest,
+    is_extension,
+)
+from proto.replication.reports import CopyReport
+from proto.replication.snapshots import REPLACED, format_snapshot_id
+from proto.waiting import cancel_tasks, until_first
+from worker.backups.channel import Channel
+from worker.backups.messages import Failed, Message, Progress, Text
+from worker.replication import messages as m
+from worker.replication.copy import Copy, run_blocking
+from worker.replication.host import ReplicationHost
+from worker.replication.image import INCOMING, CopyRecord, Image
+from worker.replication.migrating import Migrations
+from worker.replication.peers import Peer, Port
+from worker.replication.replica import LOOK_SECONDS, Replica
+from worker.replication.trees import copy_tree
+from worker.runtime.api import NEW_NAMESPACE
+from worker.volumeholds import REPLICAS_DIRECTORY
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+LEAVING_SECONDS_MAX = 3.0
+"""How long a daemon that stops waits for its extensions."""
+HANDOVER_SECONDS_MAX = 20.0
+"""How long a host that shuts down waits until its volumes have moved."""
+PROGRESS_SECONDS = 0.2
+_ADDRESSES = "addresses.json"
+_DECODER: msgspec.json.Decoder[m.FromLeader] = msgspec.json.Decoder(m.FromLeader)
+
+
+class Replication:
+    """Implements `worker.volumeholds.VolumeGate`."""
+
+    def __init__(self, host: ReplicationHost, firewall_table: str) -> None:
+        """Take up the stored copies; `close` must follow."""
+        self._host = host
+        self._directory = host.state_dir / REPLICAS_DIRECTORY
+        self._firewall_table = firewall_table
+        self._replicas: dict[str, Replica] = {}
+        self._refusals: dict[str, CopyReport] = {}
+        self._listed: frozenset[str] | None = None
+        self._migrations = Migrations(host)
+        self._steps: dict[str, asyncio.Task[object]] = {}
+        self._port, self._port_error = Port(host.security, self._serve_peer), ""
+        self._is_noted: bool | None = None
+        self._following: asyncio.Task[object] | None = None
+        self._directing, self._opening = asyncio.Lock(), asyncio.Lock()
+        self._has_news = asyncio.Event()
+        host.changed = self._has_news.set
+        self._starting = asyncio.create_task(self._start())
+
+    async def _start(self) -> None:
+        # A node that is in no cluster has nothing to do with the copies that it once kept.
+        while not self._host.node_id():  # noqa: ASYNC110 -- the lifecycle has no event for it
+            await asyncio.sleep(RENEW_SECONDS / 10)
+        with contextlib.suppress(FileNotFoundError):
+            data = (self._directory / _ADDRESSES).read_bytes()
+            self._host.addresses = msgspec.json.decode(data, type=dict[NodeID, str])
+        for directory in sorted(self._directory.glob("*/")):
+            try:
+                if directory.is_dir() and (record := Image(directory).read_record()):
+                    self._add_replica(record)
+            except (SwarmError, OSError) as error:
+                log.error("copy_not_read", path=str(directory), reason=reason_of(error))  # noqa: TRY400 -- one line
+        await self._update_port()
+
+    def _add_replica(self, record: CopyRecord) -> None:
+        copy = Copy(self._host, Image(self._directory / record.row.id), record)
+        self._replicas[record.row.id] = Replica(copy, self._replicas.get)
+
+    async def close(self) -> None:
+        """Stop working. Mounts and fences stay for the next daemon."""
+        await cancel_tasks(filter(None, (self._starting, self._following, *self._steps.values())))
+        await self._port.close()
+        for replica in self._replicas.values():
+            await replica.close()
+
+    async def _update_port(self) -> None:
+        """Listen while this node is a standby or takes part in a migration."""
+        async with self._opening:
+            replicas = self._replicas.values()
+            is_needed = bool(self._steps) or any(replica.standby for replica in replicas)
+            is_used = is_needed or any(replica.copy.row.standbys for replica in replicas)
+            try:
+                if is_used != self._is_noted:
+                    await run_blocking(note_replication_port, self._firewall_table, is_used)
+                    self._is_noted = is_used
+                if is_needed:
+                    self._port.open()
+                else:
+                    await self._port.close()
+                self._port_error = ""
+            except SwarmError as error:
+                self._port_error = error.message
+
+    # --- the leader ---
+
+    async def serve(self, own: socket.socket) -> None:
+        """Serve a connection of the leader."""
+        channel = Channel(own, _DECODER, "the leader")
+        try:
+            first = await channel.receive()
+            await asyncio.shield(self._starting)
+            if isinstance(first, m.Directions):
+                await self._follow(channel, first)
+            else:
+                await channel.send(await self._run_step(channel, first))
+        except UnavailableError as error:
+            log.debug("replication_leader_lost", reason=error.message)
+
+    async def _follow(self, channel: Channel[m.FromLeader], directions: m.Directions) -> None:
+        """Follow the newest connection's directions, and report."""
+        asked: dict[int, tuple[float, dict[str, int]]] = {}
+        clock = directions.clock
+        await self._take_rows(directions)
+
+        async def listen() -> None:
+            nonlocal clock
+            while isinstance(message := await channel.receive(), m.Directions):
+                await self._take_rows(message)
+                clock = message.clock
+                asked_at, epochs = asked.pop(message.answers, (0.0, {}))
+                for volume_id in message.grants.keys() & epochs.keys() & self._replicas.keys():
+                    replica = self._replicas[volume_id]
+                    if replica.owner is not None and replica.copy.row.epoch == epochs[volume_id]:
+                        replica.owner.take_lease(LEADER, message.grants[volume_id], asked_at)
+
+        async def report() -> None:
+            for number in range(1, 1 << 62):
+                self._has_news.clear()
+                now = self._host.clock.monotonic()
+                # A grant replaces the one before, so only one request may be open.
+                is_open = any(now < at + LEASE_SECONDS / 2 for at, _ in asked.values())
+                requests = {} if is_open else self._ask_leases()
+                if requests:
+                    asked.clear()
+                    asked[number] = (
+                        now,
+                        {key: self._replicas[key].copy.row.epoch for key in requests},
+                    )
+                copies = self._report_copies()
+                await channel.send(
+                    m.Status(number=number, clock=clock, copies=copies, requests=requests)
+                )
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(RENEW_SECONDS):
+                        await self._has_news.wait()
+
+        former, self._following = (
+            self._following,
+            asyncio.create_task(until_first(listen(), report())),
+        )
+        following = self._following
+        try:
+            await cancel_tasks(filter(None, [former]))
+            await asyncio.wait([following])
+        finally:
+            await cancel_tasks([following])
+        if not following.cancelled():
+            following.result()
+
+    def _ask_leases(self) -> dict[str, LeaseRequest]:
+        own = self._host.node_id()
+        requests = {
+            volume_id: replica.owner.ask_lease()
+            for volume_id, replica in self._replicas.items()
+            if replica.owner is not None and roles.needs_lease(replica.copy.row, own)
+        }
+        return {key: request for key, request in requests.items() if request.held < math.inf}
+
+    def _report_copies(self) -> dict[str, CopyReport]:
+        copies = {}
+        for volume_id in (self._listed or frozenset()) & self._replicas.keys():
+            replica = self._replicas[volume_id]
+            report = replica.report()
+            if replica.standby is not None and self._port_error:
+                report = msgspec.structs.replace(report, error=self._port_error)
+            copies[volume_id] = report
+        return copies | self._refusals
+
+    async def _take_rows(self, directions: m.Directions) -> None:
+        if directions.rows is None:
+            if self._port_error:
+                await self._update_port()
+            return
+        async with self._directing:
+            self._listed = frozenset(row.id for row in directions.rows)
+            self._refusals = {}
+            for row in directions.rows:
+                try:
+                    self._store_addresses(dict(directions.addresses))
+                    await self._take_row(row)
+                except (SwarmError, OSError) as error:
+                    log.warning("copy_not_stored", volume=row.name, reason=reason_of(error))
+                    self._refusals[row.id] = CopyReport(serial=row.serial, error=reason_of(error))
+            await self._update_port()
+        self._has_news.set()
+
+    def _store_addresses(self, addresses: dict[NodeID, str]) -> None:
+        if addresses != self._host.addresses:
+            self._directory.mkdir(mode=0o701, exist_ok=True)
+            replace_file(self._directory / _ADDRESSES, msgspec.json.encode(addresses))
+            self._host.addresses = addresses
+
+    async def _take_row(self, row: ReplicatedVolume) -> None:
+        if not row.id.isalnum():
+            raise InvalidError("the volume's ID is invalid")
+        replica = self._replicas.get(row.id)
+        if replica is not None and replica.is_deleted:
+            await self._replicas.pop(row.id).close()
+        elif replica is not None:
+            await replica.take_row(row)
+            return
+        image = Image(self._directory / row.id)
+        if self._host.node_id() in row.members:
+            record = await run_blocking(image.read_record) or CopyRecord(row=row)
+            await run_blocking(image.write_record, record)
+            self._add_replica(record)
+        else:
+            await run_blocking(image.destroy)
+            self._refusals[row.id] = CopyReport(serial=row.serial, is_deleted=True)
+
+    async def _run_step(self, channel: Channel[m.FromLeader], step: m.Step) -> Message:
+        """Carry out a step of a migration; it ends with the connection, or with the next step."""
+        progress = [Progress()]
+
+        async def send_progress() -> None:
+            while True:
+                await channel.send(progress[0])
+                await asyncio.sleep(PROGRESS_SECONDS)
+
+        while former := self._steps.get(step.operation_id):
+            await cancel_tasks([former])
+            await asyncio.sleep(0)
+        work = self._carry_out(step, lambda found: progress.__setitem__(0, found))
+        task = self._steps[step.operation_id] = asyncio.create_task(
+            until_first(work, send_progress())
+        )
+        try:
+            await asyncio.wait([task])
+        finally:
+            await asyncio.shield(self._end_step(step.operation_id, task))
+        if task.cancelled():
+            return Failed("another leader has taken the migration over")
+        error = task.exception()
+        if error is not None and not isinstance(error, SwarmError | OSError):
+            raise error
+        return Text() if error is None else Failed(reason_of(error))
+
+    async def _end_step(self, operation_id: str, task: asyncio.Task[object]) -> None:
+        await cancel_tasks([task])
+        del self._steps[operation_id]
+        await self._update_port()
+
+    async def _carry_out(self, step: m.Step, report: Callable[[Progress], None]) -> None:
+        match step:
+            case m.ReceiveVolumes():
+                await self._update_port()
+                if self._port_error:
+                    raise UnavailableError(self._port_error)
+                await self._migrations.receive(step, report)
+            case m.SendVolumes():
+                await self._update_port()
+                await self._migrations.send(step, report)
+            case m.DiscardVolumes():
+                await self._migrations.discard(step.operation_id, step.names, math.inf)
+            case m.RetireVolumes():
+                self._migrations.retire(step)
+            case _:
+                assert_never(step)
+
+    # --- other nodes ---
+
+    async def _serve_peer(self, peer: Peer) -> None:
+        first = await peer.receive(Message, LEASE_SECONDS)
+        if isinstance(first, m.Transfer):
+            await self._migrations.accept(peer, first.operation_id)
+            return
+        replica = self._replicas.get(first.volume_id) if isinstance(first, m.Hello) else None
+        if replica is None or replica.standby is None or not isinstance(first, m.Hello):
+            raise ConflictError("it is no standby of this volume")
+        await replica.standby.serve(peer, first)
+
+    # --- tasks ---
+
+    async def wait_for_volumes(self, task_id: TaskID, volume_ids: Collection[str]) -> None:
+        """Wait until this node owns some volumes, with their data and a lease."""
+
+        def is_admitted() -> bool:
+            return all(
+                key in self._replicas and self._replicas[key].admits_tasks for key in volume_ids
+            )
+
+        self._host.waiting.add(task_id)
+        try:
+            await _wait_until(is_admitted, math.inf)
+        finally:
+            self._host.waiting.discard(task_id)
+
+    async def fence_task(
+        self, task_id: TaskID, namespace: str, volume_ids: Collection[str]
+    ) -> None:
+        """Let a task's network work only while its volumes have leases."""
+        if not namespace:
+            raise InvalidError("a task on the host's network cannot mount a replicated volume")
+        if namespace != NEW_NAMESPACE:
+            await self._host.fences.add_task(task_id, namespace, volume_ids)
+
+    # --- backups ---
+
+    def owns(self, volume_id: str) -> bool:
+        """Tell whether this node has the writable state of a volume."""
+        return volume_id in self._replicas and self._replicas[volume_id].report().is_active
+
+    def read_state(self, volume_id: str) -> contextlib.AbstractAsyncContextManager[Path]:
+        """Provide a snapshot of a volume's present content."""
+        return self._require_owned(volume_id).read_state()
+
+    @contextlib.asynccontextmanager
+    async def stage_state(
+        self, volume_id: str, content: Path
+    ) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+        """Copy a directory into a volume, and provide the function that makes it the state."""
+        replica = self._require_owned(volume_id)
+        copy = replica.copy
+
+        async def install() -> None:
+            async with copy.lock:
+                if replica.owner is None or not replica.admits_tasks:
+                    raise ConflictError("the volume is being moved or restored")
+                replaced = format_snapshot_id(REPLACED, self._host.clock.wall(), "backup")
+                await replica.owner.install_state(INCOMING, replaced)
+            self._has_news.set()
+
+        try:
+            await copy_tree(content, await run_blocking(copy.image.begin_state, INCOMING))
+            yield install
+        finally:
+            await run_blocking(copy.image.delete, INCOMING)
+
+    def _require_owned(self, volume_id: str) -> Replica:
+        if not self.owns(volume_id):
+            raise ConflictError("this node does not own the volume")
+        return self._replicas[volume_id]
+
+    async def remove_orphan(self, volume_id: str) -> None:
+        """Delete a copy of a volume that the node's cluster does not have."""
+        is_known = self._listed is not None and volume_id in self._listed
+        replica, own = self._replicas.get(volume_id), self._host.node_id()
+        if is_known or (self._listed is None and replica and own in replica.copy.row.members):
+            raise ConflictError("the volume belongs to the cluster: remove it on a manager")
+        if replica is not None:
+            await self._replicas.pop(volume_id).close()
+        await jobthread.begin(Image(self._directory / volume_id).destroy)
+        await self._update_port()
+
+    # --- the daemon's end ---
+
+    async def extend_leases(self, *, is_shutdown: bool) -> None:
+        """Get and grant leases that last while this daemon is away."""
+        replicas = list(self._replicas.values())
+        if is_shutdown:
+            await _wait_until(
+                lambda: not any(map(_is_handing_over, replicas)), HANDOVER_SECONDS_MAX
+            )
+        self._host.leaving_seconds = EXTENSION_SECONDS_MAX if is_shutdown else RESTART_SECONDS
+        self._host.is_shutting_down = is_shutdown
+        owners = [] if is_shutdown else [replica.owner for replica in replicas if replica.owner]
+        for owner in owners:
+            owner.renew_now()
+        self._has_news.set()
+
+        def list_leases() -> Iterable[float]:
+            yield from (owner.lease_seconds for owner in owners)
+            standbys = (replica.standby for replica in replicas if replica.standby)
+            yield from (standby.granted_seconds for standby in standbys if standby.is_connected)
+
+        await _wait_until(lambda: all(map(is_extension, list_leases())), LEAVING_SECONDS_MAX)
+
+
+def _is_handing_over(replica: Replica) -> bool:
+    links = {} if replica.owner is None else replica.owner.report_links()
+    return any(not link.error for link in links.values())
+
+
+async def _wait_until(is_done: Callable[[], bool], seconds: float) -> None:
+    loop, pause = asyncio.get_running_loop(), LOOK_SECONDS
+    began = loop.time()
+    while not is_done() and loop.time() < began + seconds:  # noqa: ASYNC110 -- many causes
+        await asyncio.sleep(min(max(pause, (loop.time() - began) / 50), RENEW_SECONDS / 4))
