@@ -26,6 +26,7 @@ nav:
       - certificates.md
       - secrets.md
       - volumes.md
+      - replicated-volumes.md
       - images.md
       - build.md
       - dockerfile.md

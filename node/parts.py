@@ -295,7 +295,9 @@ class Parts:
         if self._replication is None:
             from node.replication import start_replication  # noqa: PLC0415 -- see above
 
-            self._replication = start_replication(self, self._clock)
+            self._replication = start_replication(
+                self.config, self.life, self.certificate, self.resources, self._clock
+            )
         return self._replication
 
     def replication_links(self) -> host.ReplicationLinks:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from node.certificate import NodeCertificate
+from node.config import DaemonConfig
+from node.lifecycle import Lifecycle
+from node.resources import NodeResources
 from pki import contexts
 from pki.identity import NODES, Credentials, read_identity
 from proto.clock import Clock
@@ -14,9 +17,6 @@ from proto.ids import NodeID
 from worker.replication.host import ReplicationHost
 from worker.replication.service import Replication
 from worker.volumes import VolumeStore
-
-if TYPE_CHECKING:
-    from node.parts import Parts
 
 
 class NodeSecurity:
@@ -55,18 +55,23 @@ class NodeSecurity:
         return peer.node_id
 
 
-def start_replication(parts: Parts, clock: Clock) -> Replication:
+def start_replication(
+    config: DaemonConfig,
+    life: Lifecycle,
+    certificate: NodeCertificate,
+    resources: NodeResources,
+    clock: Clock,
+) -> Replication:
     """Take up the node's copies."""
 
     def find_credentials() -> Credentials | None:
-        credentials = parts.certificate.credentials
+        credentials = certificate.credentials
         return None if credentials is None else credentials.source()
 
-    config = parts.config
     host = ReplicationHost(
-        find_agent=lambda: parts.resources.agent,
-        node_id=lambda: NodeID("") if parts.life.identity is None else parts.life.identity.node_id,
-        standalone=parts.resources.standalone,
+        find_agent=lambda: resources.agent,
+        node_id=lambda: NodeID("") if life.identity is None else life.identity.node_id,
+        standalone=resources.standalone,
         security=NodeSecurity(find_credentials),
         volumes=VolumeStore(config.worker_dir),
         directories=(config.state_dir, config.run_dir),

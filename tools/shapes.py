@@ -124,7 +124,7 @@ SHAPES = {
     "NETWORK": {**texts("Name", "Id", "Created"), **shape_of(NetworkSpec), "Containers": MAP},
     "VOLUME": {
         **texts("Name", "Driver", "Mountpoint", "CreatedAt", "Scope"),
-        **dict.fromkeys(("Labels", "Options"), MAP),
+        **dict.fromkeys(("Labels", "Options", "Status"), MAP),
     },
     "FILE": {**META, "Spec": shape_of(FileSpec)},
     "NODE": {

@@ -9,16 +9,17 @@ from manager.replication.problems import UNAVAILABLE, limit_age
 from manager.replication.promotions import find_copy
 from manager.replication.requests import list_holders
 from manager.store import View
-from manager.store.replicated import is_up
+from manager.store.replicated import is_up, list_users
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import RUNNING, TAKEN
 from proto.replication.options import format_settings
 from proto.replication.snapshots import get_kind, get_time
 from proto.replication.wire import WireCopy, WireOperation, WireReplicatedVolume, WireSnapshot
+from proto.states import TaskState
 
-TIDYING_SECONDS_MAX = 10.0
-"""How long a migration counts as running after its result, while its nodes clean up."""
+AFTERMATH_SECONDS_MAX = 10.0
+"""How long an operation counts as running after its result, while nodes clean up or tasks start."""
 
 
 def describe_volume(view: View, row: ReplicatedVolume, seen: Observations) -> WireReplicatedVolume:
@@ -92,14 +93,26 @@ def _describe_copy(
 
 def describe_operation(view: View, operation: VolumeOperation, now: float) -> WireOperation:
     """Describe an operation at a time of day."""
-    is_tidying = not operation.is_tidy and now < operation.updated_at + TIDYING_SECONDS_MAX
-    is_ending = is_tidying and operation.state != RUNNING
+    is_recent = operation.state != RUNNING and now < operation.updated_at + AFTERMATH_SECONDS_MAX
+    step = _describe_aftermath(view, operation) if is_recent and operation.id else ""
     return WireOperation(
         id=operation.id,
         kind=operation.kind,
         volumes=operation.names,
         node=name_node(view, operation.destination),
-        state=RUNNING if is_ending else operation.state,
-        message="cleaning up" if is_ending else operation.message,
+        state=RUNNING if step else operation.state,
+        message=step or operation.message,
         loss_seconds=operation.loss_seconds,
     )
+
+
+def _describe_aftermath(view: View, operation: VolumeOperation) -> str:
+    if not operation.is_tidy:
+        return "cleaning up"
+    services = {service.id for name in operation.names for service in list_users(view, name)}
+    is_starting = any(
+        task.desired_state <= TaskState.RUNNING and task.status.state < TaskState.RUNNING
+        for service_id in services.union(user.service_id for user in operation.users)
+        for task in view.tasks.find("service_id", service_id)
+    )
+    return "starting the tasks" if is_starting else ""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-import time
+from datetime import UTC, datetime
 
 SYNC, MANUAL, UPDATE, REPLACED, UNSENT = "sync", "manual", "update", "replaced", "unsent"
 SNAPSHOTS_MAX = 64
@@ -35,7 +35,7 @@ def get_time(snapshot_id: str) -> int:
 
 def format_stamp(seconds: float) -> str:
     """Return a time of day as a part of a name, in UTC."""
-    return time.strftime("%Y%m%d-%H%M%S", time.gmtime(seconds))
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y%m%d-%H%M%S}"
 
 
 def name_snapshot(snapshot_id: str, taken: frozenset[str]) -> str:

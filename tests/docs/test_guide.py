@@ -17,6 +17,7 @@ PAGES = (
     *("build", "containers", "cli", "monitoring", "audit", "troubleshooting", "cluster-images"),
     *("other-nodes", "access", "sign-in", "web", "signing", "registry", "proxy", "ci"),
     *("traefik", "alerts", "disk-space", "history", "backups", "variables"),
+    "replicated-volumes",
 )
 
 

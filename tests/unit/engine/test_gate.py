@@ -222,7 +222,7 @@ NEWER = (
     *("/openapi/", "/stacks/", "/imagestore", "/access/", "/disk/"),
     *("/signin/", "/tokens/", "/providers/", "/web/"),
     *("/v2/", "/registry/", "/scans/", "/trust/", "/watch/", "/proxy/", "/alerts/"),
-    *("/backups/", "/git/"),
+    *("/backups/", "/git/", "/replication/"),
 )
 
 
