@@ -50,7 +50,7 @@ def _read(path: str, handler: Handler, doc: Doc) -> Route:
         *("GET", path, call_late(handler), "volume.list", listed("volume")),
         place=Place.LEADER,
         retry=Kind.READ,
-        consistency=Consistency.LOCAL,
+        consistency=Consistency.FRESH,
         doc=doc,
     )
 

@@ -16,7 +16,7 @@ from engine.gate.rights import rights_of
 from engine.journal import JOURNAL
 from engine.replication.changes import draw_id, get_store
 from engine.replication.reading import get_observations
-from engine.requests import CALLER, json_response, volume_backend_of
+from engine.requests import CALLER, FRESHNESS, daemon_of, json_response, volume_backend_of
 from manager.access.backupcommands import require_backup_commands
 from manager.control import replicated
 from manager.replication import requests
@@ -65,7 +65,11 @@ async def _serve_on_leader(
     forwarder = request.app.get(FORWARDER)
     if forwarder is None or (CALLER in request and FORWARDED_BY in request.headers):
         return await handler(request)
-    return await forwarder.serve(request, handler, kind)
+    response = await forwarder.serve(request, handler, kind)
+    if kind is not Kind.READ:
+        # The client's next request looks the volume up in this manager's state.
+        await request.app[FRESHNESS].is_fresh(daemon_of(request))
+    return response
 
 
 def _respond(request: web.Request, name: str, status: int = 200) -> web.StreamResponse:

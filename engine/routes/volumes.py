@@ -113,8 +113,7 @@ def volume_resource(volume: Volume) -> Resource:
 def _find_cluster_state(request: web.Request) -> View | None:
     """Return the state for a request that concerns replicated volumes too: one for no node."""
     is_for_node = NODE_PARAMETER in request.query or request[CALL].mandate is not None
-    backend = daemon_of(request)
-    return backend.control().view() if backend.is_manager and not is_for_node else None
+    return None if is_for_node else state_of(request)
 
 
 def _find_replicated(request: web.Request, name: str) -> ReplicatedVolume | None:
