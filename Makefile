@@ -153,6 +153,12 @@ pushes: setup
 restores: setup
 	SWARM_BACKUPS=$(or $(COUNT),200) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/restores/test_$(SIZE).py
 
+# PostgreSQL on a replicated volume through COUNT moves and COUNT failures, which SEED chooses.
+# SIZE=small makes one of each, and restarts the daemons.
+.PHONY: failovers
+failovers: setup
+	SWARM_FAILOVERS=$(or $(COUNT),100) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/failovers/test_$(SIZE).py
+
 # Backups to SeaweedFS and OpenSSH, and the manual's recipes for databases. Needs micromamba.
 backup-peers: setup
 	$(PY) -m pytest -rs tests/restores/test_targets.py tests/restores/test_recipes.py

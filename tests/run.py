@@ -108,6 +108,7 @@ CI_ONLY = (
     make_part("ui", "ui-test", "M=capability"),
     make_part("shop", "application", "SIZE=small"),
     make_part("restores", "restores", "SIZE=small"),
+    make_part("failovers", "failovers", "SIZE=small"),
     pytest_part("lowest", "tests/machines/test_pythons.py", "-k", "lowest"),
 )
 

@@ -13,6 +13,7 @@ from tests.integration.backups.conftest import wait_for
 HERE = Path(__file__).parent
 IMAGE = "databases:1"
 START_SECONDS_MAX = 300
+POSTGRES_USER, PASSWORD = "shop-owner", "open sesame"
 _PACKAGES = {
     "postgres": "postgresql-15",
     "mariadb": "mariadb-server",
@@ -22,7 +23,7 @@ _PACKAGES = {
 _HEADINGS = {"postgres": "PostgreSQL", "mariadb": "MariaDB", "redis": "Redis", "sqlite": "SQLite"}
 _VARIABLES = (
     "PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin",
-    "POSTGRES_USER=shop-owner",
+    f"POSTGRES_USER={POSTGRES_USER}",
     "MARIADB_ROOT_PASSWORD_FILE=/etc/password",
 )
 
@@ -50,6 +51,19 @@ class Database(NamedTuple):
         return f"APPENDONLY={'yes' if self.is_append_only else 'no'}"
 
 
+def write_image(archive, kinds):
+    """Write the files of an image with some databases; return the command that imports them."""
+    scripts = {f"srv/{path.name}": path.read_text() for path in HERE.glob("*.sh")}
+    make_image(
+        archive,
+        sorted({_PACKAGES[kind] for kind in kinds}),
+        programs=scripts | {"etc/password": PASSWORD},
+        users={"postgres": 999, "mysql": 998, "redis": 997},
+    )
+    changes = (f"--change=ENV {variable}" for variable in _VARIABLES)
+    return ("image", "import", *changes, str(archive), IMAGE)
+
+
 def read_recipe(kind):
     """Return the labels of the volume in a section of the manual."""
     page = (HERE.parents[1] / "docs/database-backups.md").read_text()
@@ -68,15 +82,9 @@ class Databases:
 
     def deploy(self):
         """Build the image, and start the databases."""
-        scripts = {f"srv/{path.name}": path.read_text() for path in HERE.glob("*.sh")}
-        make_image(
-            archive := self._directory / "databases.tar",
-            sorted({_PACKAGES[database.kind] for database in self._databases}),
-            programs=scripts | {"etc/password": "open sesame"},
-            users={"postgres": 999, "mysql": 998, "redis": 997},
-        )
-        changes = (f"--change=ENV {variable}" for variable in _VARIABLES)
-        self._cluster.swarm("w1", "image", "import", *changes, archive, IMAGE)
+        archive = self._directory / "databases.tar"
+        kinds = (database.kind for database in self._databases)
+        self._cluster.swarm("w1", *write_image(archive, kinds))
         archive.unlink()
         self._progress.mkdir()
         stack = {"services": {}, "volumes": {}}

@@ -1,5 +1,6 @@
 #!/bin/sh
 # The entrypoint of the databases' image: main.sh KIND serve|inspect
+# Beside a running server: main.sh KIND publish|check. `publish` prepares it for remote clients.
 # KIND.sh has the functions. Each transaction adds a row to a ledger and 1 to an account, and `load`
 # prints the number of rows after it. `check` prints the rows, their highest ID, and the balance.
 set -eu
@@ -19,4 +20,7 @@ inspect)
   trap "exit 1" TERM
   wait_until_healthy
   check ;;
+publish | check)
+  wait_until_healthy
+  $2 ;;
 esac

@@ -21,11 +21,15 @@ SQL
   wait $!
 }
 serve() { exec mariadbd $options; }
-load() {
-  { echo "CREATE USER IF NOT EXISTS clerk;
+print_schema() {
+  echo "CREATE USER IF NOT EXISTS clerk;
       CREATE TABLE IF NOT EXISTS ledger (id int PRIMARY KEY, note char(32) UNIQUE);
       CREATE TABLE IF NOT EXISTS accounts (id int PRIMARY KEY, balance int)
         SELECT seq id, 0 balance FROM seq_0_to_999;"
+}
+publish() { { print_schema; echo "GRANT ALL ON *.* TO root@'%';"; } | MYSQL_PWD=$password mariadb -uroot shop; }
+load() {
+  { print_schema
     yes "BEGIN; SELECT coalesce(max(id), 0) + 1 INTO @id FROM ledger;
       INSERT INTO ledger VALUES (@id, md5(uuid()));
       UPDATE accounts SET balance = balance + 1 WHERE id = @id * 37 % 1000;
