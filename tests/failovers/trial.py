@@ -97,11 +97,17 @@ class Trial:
             self.move(name, lambda: self._migrate(node))
 
     def _move_to_workers(self):
-        """Get both copies off the managers. A move to a third node keeps the standby."""
-        for _ in range(4):
-            if absent := sorted(WORKERS - {self._owner, self._standby}):
-                self._move_to(self._standby if self._owner in WORKERS else absent[0])
-        assert {self._owner, self._standby} == WORKERS
+        """Get both copies off the managers, which fail the service's constraint meanwhile."""
+        if self._owner not in WORKERS:
+            self._move_to(self._standby if self._standby in WORKERS else "w1")
+        if self._standby not in WORKERS:
+            self._update_managers("--label-add=barred=yes")
+            self._control.wait_for(lambda: self._settle().keys() == WORKERS)
+            self._update_managers("--label-rm=barred")
+
+    def _update_managers(self, flag):
+        for host in sorted(self._control.managers, key=self._standby.__eq__):
+            self._control.swarm("node", "update", flag, host)
 
     # --- failures ---
 
@@ -205,7 +211,7 @@ def run_trial(directory, rng, workers):
     with run_cluster("failovr", 3, workers) as cluster:
         (control := Control(cluster.lab)).import_image(directory, ["postgres"])
         (database := Database(control, "postgres")).create_volume(*OPTIONS)
-        database.create_service()
+        database.create_service("--constraint=node.labels.barred!=yes")
         with database.client.write():
             trial = Trial(control, database, rng)
             try:
