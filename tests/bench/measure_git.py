@@ -41,7 +41,7 @@ services:
 
 def measure_idle(cluster, seconds):
     """Return the use of the leader's daemon over some time."""
-    process = Path(f"/proc/{cluster.host('m1').daemon().pid}")
+    process = Path(f"/proc/{cluster.host('m1').daemon.pid}")
 
     def read_cpu_seconds():
         ticks = (process / "stat").read_text().rpartition(")")[2].split()[11:15]
