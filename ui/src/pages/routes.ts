@@ -55,6 +55,10 @@ export const routes: readonly Route[] = [
   { path: "/networks", page: Networks },
   ...withTabs("/networks/:id", NetworkPage),
   { path: "/volumes", page: Volumes },
+  ...withTabs(
+    "/volumes/-/:name",
+    lazy(async () => (await import("./replication/ReplicatedPage")).ReplicatedPage),
+  ),
   ...withTabs("/volumes/:node/:name", VolumePage),
   { path: "/backups", page: lazy(async () => (await import("./backups/Backups")).Backups) },
   {

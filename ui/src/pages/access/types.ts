@@ -42,7 +42,9 @@ export interface Grant {
   Collection: string;
 }
 
-export type Quota = Partial<Record<"NanoCPUs" | "MemoryBytes" | "Tasks" | "Ports", number>>;
+export type Quota = Partial<
+  Record<"NanoCPUs" | "MemoryBytes" | "Tasks" | "Ports" | "VolumeBytes", number>
+>;
 
 export interface Collection {
   Path: string;

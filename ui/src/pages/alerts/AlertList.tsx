@@ -15,11 +15,13 @@ import { adminOnly, denied } from "@/session/rights";
 import { silence } from "./actions";
 import { ALERTS, type Alert, CHANNELS, type Channel, POLL, toneOf } from "./types";
 
-/** Links a node or a service to its history, if it still exists, a volume to its backups, and a stack. */
-export function ObjectLink({ object }: { object: string }) {
+/** Links a node or a service to its history, if it still exists, a volume to its copies or backups, and a stack. */
+export function ObjectLink({ object, rule }: { object: string; rule?: string }) {
+  const volume = object.match(/^volume\/(.+)/)?.[1];
+  if (volume && rule?.startsWith("volume-"))
+    return <a href={href`/volumes/-/${volume}`}>{object}</a>;
   if (!denied("backup.list")) {
     if (object === "backup") return <a href="/ui/backups">{object}</a>;
-    const volume = object.match(/^volume\/(.+)/)?.[1];
     if (volume) return <a href={href`/backups/${volume}`}>{object}</a>;
   }
   const stack = object.match(/^stack\/(.+)/)?.[1];
@@ -105,7 +107,7 @@ export function AlertList() {
                 width: "20%",
                 optional: true,
                 value: (alert) => alert.Object,
-                cell: (alert) => <ObjectLink object={alert.Object} />,
+                cell: (alert) => <ObjectLink object={alert.Object} rule={alert.Rule} />,
               },
               {
                 title: "Since",

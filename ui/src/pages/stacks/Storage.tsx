@@ -9,8 +9,7 @@ import { SetTable } from "../backups/Backups";
 import { useBackups } from "../backups/data";
 import { Jobs } from "../backups/Jobs";
 import { MissingVolumes, TargetNotices } from "../backups/parts";
-import { UnreachableNodes } from "../common";
-import { useVolumes, VolumeTable } from "../volumes/Volumes";
+import { VolumeTables } from "../volumes/Volumes";
 
 /** The stack's services, and the names of the volumes that they mount, also external ones. */
 function useMounts(stack: string) {
@@ -25,27 +24,15 @@ function useMounts(stack: string) {
 
 export function StackVolumes({ stack }: { stack: string }) {
   const { names } = useMounts(stack);
-  const volumes = useVolumes();
   return (
-    <>
-      <UnreachableNodes ids={volumes.unreachable} />
-      <Loaded of={volumes}>
-        {({ Volumes }) => (
-          <VolumeTable
-            rows={
-              Volumes?.filter(
-                ({ Name, Labels }) => names.has(Name) || Labels?.[STACK_LABEL] === stack,
-              ) ?? []
-            }
-            empty={
-              <Empty icon={Database} title="No volumes">
-                What the stack's tasks write outside a volume is lost when they are replaced.
-              </Empty>
-            }
-          />
-        )}
-      </Loaded>
-    </>
+    <VolumeTables
+      isWanted={({ Name, Labels }) => names.has(Name) || Labels?.[STACK_LABEL] === stack}
+      empty={
+        <Empty icon={Database} title="No volumes">
+          What the stack's tasks write outside a volume is lost when they are replaced.
+        </Empty>
+      }
+    />
   );
 }
 

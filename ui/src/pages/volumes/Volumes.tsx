@@ -5,10 +5,11 @@ import { STACK_LABEL } from "@/api/types";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
-import { Loaded } from "@/components/Notice";
+import { Loaded, Notice } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { Table } from "@/components/Table";
 import { Time } from "@/components/Time";
+import { capitalize } from "@/lib/format";
 import { sortBy } from "@/lib/lists";
 import { nodeName } from "@/live/store";
 import { queryParam } from "@/router/location";
@@ -16,13 +17,16 @@ import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { NodeLink, RemoveButton, UnreachableNodes } from "../common";
 import { cannotCreate, listedNodes, NodeFilter, POLL_MS } from "../local";
+import { create as createReplicated } from "../replication/actions";
+import { ReplicatedTable, useReplicatedVolumes } from "../replication/ReplicatedTable";
+import { DRIVER } from "../replication/types";
 import { create, remove, type Volume } from "./volume";
 
 type Row = Volume & { NodeID?: string };
 
 const nodeOf = (volume: Row) => volume.NodeID ?? queryParam("node");
 
-export function useVolumes() {
+function useVolumes() {
   return useResource<{ Volumes: Row[] | null }>("/volumes", {
     query: { node: listedNodes() },
     everyMs: POLL_MS,
@@ -30,13 +34,19 @@ export function useVolumes() {
 }
 
 export function Volumes() {
-  const volumes = useVolumes();
   return (
     <Page
       title="Volumes"
       actions={
         <>
           <NodeFilter />
+          <Button
+            icon={Plus}
+            denied={denied("volume.create")}
+            onClick={withCollectionField("volume.create", createReplicated)}
+          >
+            Create replicated volume
+          </Button>
           <Button
             kind="primary"
             icon={Plus}
@@ -48,24 +58,51 @@ export function Volumes() {
         </>
       }
     >
-      <UnreachableNodes ids={volumes.unreachable} />
-      <Loaded of={volumes}>
-        {(found) => (
-          <VolumeTable
-            rows={found.Volumes ?? []}
-            empty={
-              <Empty icon={Database} title="No volumes yet" command="swarm volume create data">
-                A volume keeps files on one node. A task that mounts a new one creates it.
-              </Empty>
-            }
-          />
-        )}
-      </Loaded>
+      <VolumeTables
+        empty={
+          <Empty icon={Database} title="No volumes yet" command="swarm volume create data">
+            A volume keeps files on one node. A task that mounts a new one creates it.
+          </Empty>
+        }
+      />
     </Page>
   );
 }
 
-export function VolumeTable({ rows, empty }: { rows: Row[]; empty: ComponentChildren }) {
+interface TablesProps {
+  isWanted?: (volume: { Name: string; Labels?: Volume["Labels"] }) => boolean;
+  empty: ComponentChildren;
+}
+
+/** The cluster's replicated volumes, and the other volumes of the nodes. */
+export function VolumeTables({ isWanted = () => true, empty }: TablesProps) {
+  const volumes = useVolumes();
+  const replicated = useReplicatedVolumes();
+  const node = queryParam("node");
+  const records = volumes.data?.Volumes?.filter(isWanted) ?? [];
+  // Each node lists its copy. One that the cluster no longer knows stays among the node's volumes.
+  const known = new Set(replicated.rows.map(({ Name }) => Name));
+  const isCopy = ({ Name, Driver }: Row) => Driver === DRIVER && known.has(Name);
+  const copied = new Set(records.filter(isCopy).map(({ Name }) => Name));
+  const shared = replicated.rows.filter(
+    (volume) =>
+      (isWanted(volume) || copied.has(volume.Name)) &&
+      (!node || volume.Copies.some(({ NodeID }) => NodeID === node)),
+  );
+  const local = records.filter((volume) => !isCopy(volume));
+  return (
+    <>
+      <UnreachableNodes ids={volumes.unreachable} />
+      {replicated.error && <Notice tone="warn">{capitalize(replicated.error)}</Notice>}
+      <ReplicatedTable rows={shared} />
+      <Loaded of={volumes}>
+        {() => (local.length > 0 || !shared.length) && <VolumeTable rows={local} empty={empty} />}
+      </Loaded>
+    </>
+  );
+}
+
+function VolumeTable({ rows, empty }: { rows: Row[]; empty: ComponentChildren }) {
   return (
     <Table
       noun="volumes"

@@ -36,7 +36,7 @@ const COLUMNS: Column<Collection>[] = [
   { title: "Description", optional: true, value: descriptionOf },
   ...LIMITS.map((limit) => ({
     title: limit.label,
-    width: limit.member === "MemoryBytes" ? "150px" : "100px",
+    width: limit.member.endsWith("Bytes") ? "150px" : "100px",
     optional: true,
     cell: (row: Collection) =>
       limit.member in row.Quota ? (

@@ -47,6 +47,15 @@ export const LIMITS: readonly Limit[] = [
   },
   counted("Tasks", "50"),
   counted("Ports", "5"),
+  {
+    member: "VolumeBytes",
+    label: "Replicated volumes",
+    flag: "quota-volumes",
+    example: "200G",
+    read: parseSize,
+    write: sizeText,
+    show: bytes,
+  },
 ];
 
 type Values = Partial<Record<string, string>>;
