@@ -9,14 +9,17 @@ from aiohttp import web
 from engine.gate.call import CALL, policy_of
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.policy import PUBLIC, Resource
-from engine.gate.rights import collection_for, state_of
+from engine.gate.rights import collection_for, rights_of, state_of
 from engine.requests import backend_of, container_backend_of
 from manager.access.places import is_access_used
+from manager.store.replicated import find_mounted
 from proto.collections import COLLECTION_PARAMETER, parse_collection
-from proto.errors import InvalidError, NotFoundError
-from proto.objects import PREDEFINED_NETWORKS, Network
+from proto.errors import ConflictError, InvalidError, NotFoundError
+from proto.objects import PREDEFINED_NETWORKS, Network, ReplicatedVolume, StandaloneSpec
 from worker.standalone.networks import BRIDGE_ID
+from worker.standalone.planning import mounts_of
 from worker.summary import ContainerSummary
+from worker.volumeaccess import name_taken
 
 PUBLIC_NETWORK_IDS = frozenset({BRIDGE_ID, *PREDEFINED_NETWORKS})
 """Every user sees these networks, though not the containers of others on them."""
@@ -43,6 +46,17 @@ def new_collection(request: web.Request, action: str, labels: Mapping[str, str] 
     if asked and backend.node_id and not backend.is_manager and not request[CALL].is_restricted:
         return parse_collection(asked)
     return collection_for(request, action, labels)
+
+
+def refuse_replicated_mounts(request: web.Request, spec: StandaloneSpec) -> None:
+    """Keep a container from getting an empty local volume with the name of a replicated one."""
+    view = state_of(request)
+    if view is None or not len(view.table(ReplicatedVolume)):
+        return
+    for row in filter(None, (find_mounted(view, mount) for mount in mounts_of(spec))):
+        if not rights_of(request).knows("volume", row.collection):
+            raise name_taken(row.name)
+        raise ConflictError(f"volume {row.name} is replicated, so only a service can mount it")
 
 
 def container_resource(container: ContainerSummary) -> Resource:

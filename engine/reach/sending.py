@@ -22,6 +22,7 @@ from engine.gate.route import ALL_NODES, NODE_PARAMETER, Place
 from engine.gate.targets import Scope
 from engine.gate.visibility import visibility_of
 from engine.imageaccess import access_in
+from engine.local.lookup import refuse_replicated_mounts
 from engine.reach.receiving import REVIEW_STATUS
 from engine.relay import relayed_to
 from engine.relayresponse import passed_back
@@ -117,6 +118,7 @@ def _prepared(request: web.Request, mandate: Mandate, body: Any) -> Mandate:
     match action:
         case "container.create" if body is not None:
             collection = collection_for(request, action, body.spec.labels)
+            refuse_replicated_mounts(request, body.spec)
             return replace(
                 mandate,
                 collection=collection,

@@ -116,6 +116,8 @@ async def create(
             wanted.options and wanted.driver != REPLICATED_DRIVER
         ):
             raise ConflictError(f"volume {name} already exists with driver {REPLICATED_DRIVER}")
+        if parse_settings(wanted.options, row.settings) != row.settings:
+            raise ConflictError(f"volume {name} exists with other options: see swarm volume update")
         if backup_labels_in(wanted.labels):
             require_backup_commands(rights, row.collection, wanted.labels, row.labels)
             replicated.set_backup_labels(tx, name, wanted.labels)

@@ -36,7 +36,7 @@ from engine.gate.targets import (
 )
 from engine.imageaccess import access_in, image_for_container
 from engine.journal import JOURNAL
-from engine.local.lookup import has_access_control, new_collection
+from engine.local.lookup import has_access_control, new_collection, refuse_replicated_mounts
 from engine.names import new_name
 from engine.reports import Removed, with_report
 from engine.requests import (
@@ -147,6 +147,8 @@ async def create(request: web.Request) -> web.StreamResponse:
 def _admitted(request: web.Request, spec: StandaloneSpec) -> tuple[StandaloneSpec, Admission]:
     """Choose a new container's collection, and check what it asks for."""
     collection = new_collection(request, "container.create", spec.labels)
+    if request[CALL].mandate is None:  # Otherwise the manager that has sent it has looked.
+        refuse_replicated_mounts(request, spec)
     if rights_of(request).is_admin:
         spec = _with_joined_ids(request, spec)
         admission = Admission(ownership=Ownership(collection=collection))

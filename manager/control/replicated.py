@@ -140,6 +140,8 @@ def convert_restored(
 
 def refuse_local_name(view: View, name: str, mounting: str = "") -> None:
     """Refuse a name whose local volume services have: their tasks would lose its data."""
+    if find_volume(view, name) is not None:
+        raise name_taken(name)
     users = [
         service
         for service in list_users(view, name)

@@ -21,6 +21,7 @@ from worker.files import tree
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logs import paths
 from worker.volumeholds import REPLICAS_DIRECTORY
+from worker.volumes import VolumeStore
 
 _BLOCK_BYTES = 512
 _NAME_CHARACTERS_MAX = 120
@@ -78,8 +79,10 @@ def _list_parts(config: DaemonConfig) -> Iterator[Part]:
     for path in _list_directory(volumes):
         yield diskusage.VOLUMES, f"volume {path.name}", path
     replicas = config.state_dir / REPLICAS_DIRECTORY
+    records = VolumeStore(config.worker_dir).all() if replicas.exists() else ()
+    names = {volume.replica_id: volume.name for volume in records}
     for path in _list_directory(replicas):
-        yield diskusage.VOLUMES, f"replicated volume {path.name}", path
+        yield diskusage.VOLUMES, f"replicated volume {names.get(path.name, path.name)}", path
     known = {*whole, replicas, config.containers_dir, config.worker_dir, volumes}
     for path in (*_list_directory(config.state_dir), *_list_directory(config.worker_dir)):
         if path not in known:

@@ -149,6 +149,9 @@ def test_team_has_the_driver_within_its_quota_and_no_other_volume(cluster):
     ada(*create, "own")
     assert "quota exceeded" in ada.error(*create, "more")
     assert "unknown option" in ada.error(*create, "--opt", "device=/", "other")
+    assert "other options" in ada.error(*create, "--opt", "copies=1", "own")
+    run = ("m1", "create", "--volume", "own:/data", "web:1")
+    assert "only a service can mount it" in cluster.docker(*run, check=False).stderr
     assert ada("volume", "ls", "-q") == "own"
     assert sorted(wait_for_copies(cluster, "own")) == ["w1", "w2"]
     assert "no such volume" in ada.error("volume", "inspect", "admin").lower()
