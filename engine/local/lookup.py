@@ -12,7 +12,6 @@ from engine.gate.policy import PUBLIC, Resource
 from engine.gate.rights import collection_for, rights_of, state_of
 from engine.requests import backend_of, container_backend_of
 from manager.access.places import is_access_used
-from manager.store.replicated import find_mounted
 from proto.collections import COLLECTION_PARAMETER, parse_collection
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.objects import PREDEFINED_NETWORKS, Network, ReplicatedVolume, StandaloneSpec
@@ -53,6 +52,8 @@ def refuse_replicated_mounts(request: web.Request, spec: StandaloneSpec) -> None
     view = state_of(request)
     if view is None or not len(view.table(ReplicatedVolume)):
         return
+    from manager.store.replicated import find_mounted  # noqa: PLC0415 -- only with such volumes
+
     for row in filter(None, (find_mounted(view, mount) for mount in mounts_of(spec))):
         if not rights_of(request).knows("volume", row.collection):
             raise name_taken(row.name)

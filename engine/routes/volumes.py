@@ -56,7 +56,6 @@ from engine.requests import (
 from manager.access.backupcommands import require_backup_commands
 from manager.access.places import asked_collection
 from manager.store import View
-from manager.store.replicated import find_volume, has_plugin
 from proto.choices import backup_labels_in
 from proto.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
 from proto.errors import (
@@ -118,7 +117,11 @@ def _find_cluster_state(request: web.Request) -> View | None:
 
 def _find_replicated(request: web.Request, name: str) -> ReplicatedVolume | None:
     view = _find_cluster_state(request)
-    return None if view is None else find_volume(view, name)
+    if view is None:
+        return None
+    from manager.store.replicated import find_volume
+
+    return find_volume(view, name)
 
 
 async def _lookup(request: web.Request, name: str) -> Resource:
@@ -231,7 +234,7 @@ async def create(request: web.Request) -> web.StreamResponse:
 async def _is_replicated(request: web.Request, wanted: _Wanted) -> bool:
     """Tell whether a request means a replicated volume, and not one of a plugin with that name."""
     view = _find_cluster_state(request)
-    if view is not None and find_volume(view, wanted.Name) is not None:
+    if _find_replicated(request, wanted.Name) is not None:
         return True
     if wanted.Driver != REPLICATED_DRIVER or REPLICATED_DRIVER in await jobthread.begin(
         plugin_names
@@ -241,6 +244,8 @@ async def _is_replicated(request: web.Request, wanted: _Wanted) -> bool:
         raise InvalidError(
             "a replicated volume belongs to the cluster: create it on a manager, without --node"
         )
+    from manager.store.replicated import has_plugin
+
     return not has_plugin(view)
 
 

@@ -79,6 +79,13 @@ def test_an_idle_daemon_loads_nothing_that_follows_git():
     assert unwanted & set(output_of(f"import node.manager{WORKER}")) == set()
 
 
+def test_an_idle_daemon_loads_nothing_that_replicates_volumes():
+    """Only the table of its routes, and what the orchestrator asks about them."""
+    unwanted = {"manager.replication", "manager.controllers.replication", "worker.replication"}
+    unwanted |= {"manager.control.replicated", "engine.replication.volumes", "node.replication"}
+    assert unwanted & set(output_of(f"import node.manager{WORKER}")) == set()
+
+
 def test_stack_loads_without_the_client():
     """The daemon can convert a compose file without loading `cli` or `lab`."""
     loaded = output_of("import sys, stack.loading, stack.conversion; print(*sys.modules)")
