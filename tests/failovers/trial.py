@@ -1,10 +1,13 @@
 """Moves and failures under PostgreSQL, each followed by the checks of what it may lose."""
 
 import contextlib
+import os
+import re
 import signal
 import statistics
 import time
 from collections import defaultdict
+from pathlib import Path
 
 from proto.replication.leases import LEASE_SECONDS
 from tests import needs
@@ -152,9 +155,12 @@ class Trial:
     @contextlib.contextmanager
     def _stop_daemon(self):
         daemon = self._lab.host(self._owner).daemon
+        status = Path(f"/proc/{daemon.pid}/status").read_text()
         daemon.kill(signal.SIGSTOP)
         yield
         daemon.kill(signal.SIGCONT)
+        # Its parent, nsenter, has stopped itself too.
+        os.kill(int(re.search(r"PPid:\s+(\d+)", status)[1]), signal.SIGCONT)
 
     # --- what must not stop the database ---
 
