@@ -48,17 +48,6 @@ def compare(local, replicated, rounds, measure):
     }
 
 
-def count_sent(database):
-    """Return the bytes that the standby was sent, once it has all writes until now."""
-    began = time.monotonic()
-    while True:
-        time.sleep(1)
-        _, standby = database.wait_for_copies().values()
-        if standby["AgeSeconds"] < time.monotonic() - began:
-            time.sleep(1)  # The owner reports every second.
-            return list(database.wait_for_copies().values())[1]["SentBytes"]
-
-
 def measure_sync(database):
     """Return the microseconds of a synced write."""
     script = "pg_test_fsync --secs-per-test 2 --filename /data/test | grep -m 1 ' fdatasync  '"
@@ -71,11 +60,11 @@ def measure_pgbench(local, replicated, rounds, seconds):
     sent = []
 
     def measure(database):
-        before = count_sent(replicated)
+        before = replicated.wait_until_sent()
         output = database.execute(*PGBENCH, "--client=4", f"--time={seconds}", "shop")
         run_sql(database, "CHECKPOINT")  # So its writes do not fall into the other's turn.
         if database is replicated:
-            sent.append((count_sent(replicated) - before) / 1e6 / seconds)
+            sent.append((replicated.wait_until_sent() - before) / 1e6 / seconds)
         return float(re.search(r"tps = ([\d.]+)", output)[1])
 
     for database in (local, replicated):
@@ -94,9 +83,9 @@ def run_sql(database, *statements):
 def measure_idle(control):
     """Return the bytes per second for a volume that nobody writes to."""
     (idle := Database(control, "postgres", "idle")).create_volume("size=256M")
-    before, began = count_sent(idle), time.monotonic()
+    before, began = idle.wait_until_sent(), time.monotonic()
     time.sleep(IDLE_SECONDS)
-    rate = (count_sent(idle) - before) / (time.monotonic() - began)
+    rate = (idle.wait_until_sent() - before) / (time.monotonic() - began)
     control.swarm("volume", "rm", idle.name)
     return {"sent_bytes_s": round(rate)}
 
@@ -118,7 +107,7 @@ def measure_moves(control, local, replicated, rounds, sizes):
         used = int(replicated.execute("du", "-sm", "/data").split()[0])
         fill = f"head -c {max(megabytes - used, 0) << 20} /dev/urandom >/data/filler-{megabytes}"
         replicated.execute("sh", "-c", f"{fill}; sync /data/filler-{megabytes}")
-        count_sent(replicated)
+        replicated.wait_until_sent()
         restarts, moves = [], []
         for _ in range(rounds):
             update = ("service", "update", "--detach", "--force", local.name)
@@ -140,7 +129,7 @@ def measure_power_cuts(control, database, rounds):
             wanted = leader if key == "leader_s" else standby if owner == leader else owner
             if wanted != owner:
                 control.swarm("volume", "migrate", database.name, wanted)
-                count_sent(database)
+            database.wait_until_sent()
             last, control.avoided = database.wait_for_commit(), {wanted}
             began = time.monotonic()
             control.lab.kill(wanted)

@@ -132,6 +132,17 @@ class Database:
             raise
         return {copy["Node"]: copy for copy in last[0]["Copies"]}
 
+    def wait_until_sent(self):
+        """Wait until the standby has all writes until now; return the bytes that it was sent."""
+        began = time.monotonic()
+
+        def find_standby():
+            time.sleep(1)  # Nodes report every second.
+            return list(self.wait_for_copies().values())[1]
+
+        self._control.wait_for(lambda: find_standby()["AgeSeconds"] < time.monotonic() - began)
+        return find_standby()["SentBytes"]
+
     def wait_for_commit(self, other_than=""):
         """Return a commit that is acknowledged from now on, by another task if one is given."""
         count, commits = len(self.client.commits), self.client.commits

@@ -39,6 +39,7 @@ def databases(control, tmp_path):
             cleanup.callback(control.swarm, "service", "rm", database.name)
             database.create_service()
         for database in found:
+            database.wait_until_sent()
             cleanup.enter_context(database.client.write())
         yield found
 
