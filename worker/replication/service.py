@@ -373,9 +373,12 @@ class Replication:
 
     async def remove_orphan(self, volume_id: str) -> None:
         """Delete a copy of a volume that the node's cluster does not have."""
-        is_known = self._listed is not None and volume_id in self._listed
         replica, own = self._replicas.get(volume_id), self._host.node_id()
-        if is_known or (self._listed is None and replica and own in replica.copy.row.members):
+        is_member = replica is not None and own in (
+            *replica.copy.row.members,
+            *replica.copy.row.former,
+        )
+        if is_member and (self._listed is None or volume_id in self._listed):
             raise ConflictError("the volume belongs to the cluster: remove it on a manager")
         if replica is not None:
             await self._replicas.pop(volume_id).close()
