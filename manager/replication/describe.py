@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gotext.timestamps import rfc3339
+from manager.replication.filling import SWITCHING
 from manager.replication.groups import name_node
 from manager.replication.observations import Observations
 from manager.replication.problems import UNAVAILABLE, limit_age
@@ -14,6 +15,7 @@ from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import RUNNING, TAKEN
 from proto.replication.options import format_settings
+from proto.replication.reports import CopyReport
 from proto.replication.snapshots import get_kind, get_time
 from proto.replication.wire import WireCopy, WireOperation, WireReplicatedVolume, WireSnapshot
 from proto.states import TaskState
@@ -43,11 +45,16 @@ def describe_volume(view: View, row: ReplicatedVolume, seen: Observations) -> Wi
         state=_name_state(view, row),
         owner=name_node(view, row.owner),
         size_bytes=row.settings.size_bytes,
-        used_bytes=owner.used_bytes if owner is not None and owner.is_active else None,
+        used_bytes=_count_used(row, owner) if owner is not None and owner.is_active else None,
         copies=tuple(_describe_copy(view, row, node_id, seen) for node_id in row.members),
         snapshots=tuple(snapshots),
         problems=tuple(f"{problem.summary}. {problem.advice}" for problem in row.problems),
     )
+
+
+def _count_used(row: ReplicatedVolume, report: CopyReport) -> int:
+    """Return all that cannot take new data, the room of the file system's own tables too."""
+    return max(row.settings.size_bytes - report.free_bytes, 0) if report.used_bytes else 0
 
 
 def _name_state(view: View, row: ReplicatedVolume) -> str:
@@ -85,7 +92,7 @@ def _describe_copy(
         role="owner" if standby is None else "standby",
         state=next((state for state, holds in states.items() if holds), "ready"),
         age_seconds=age,
-        used_bytes=report.used_bytes if report else 0,
+        used_bytes=_count_used(row, report) if report else 0,
         sent_bytes=link.sent_bytes if link else 0,
         error=error,
     )
@@ -95,6 +102,8 @@ def describe_operation(view: View, operation: VolumeOperation, now: float) -> Wi
     """Describe an operation at a time of day."""
     is_recent = operation.state != RUNNING and now < operation.updated_at + AFTERMATH_SECONDS_MAX
     step = _describe_aftermath(view, operation) if is_recent and operation.id else ""
+    if (operation.state, operation.phase) == (RUNNING, SWITCHING):
+        step = SWITCHING  # Its message is the result already.
     return WireOperation(
         id=operation.id,
         kind=operation.kind,

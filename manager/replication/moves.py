@@ -20,6 +20,7 @@ from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import MOVE, REMOVED
 
 SENDING, CLOSING, STARTING = "sending", "closing", "starting"
+_DOWN = "it is down: swarm volume ls shows whether a copy was promoted"
 FAILING_SECONDS_MAX = 15.0
 """How long a move bears a node that is silent, or a link that fails."""
 
@@ -55,7 +56,9 @@ def advance_move(tx: Transaction, operation: VolumeOperation, seen: Observations
         for row in rows:
             store_volume(tx, replace(row, move_failed_at=tx.now))
         source = name_node(tx, operation.source)
-        operations.end_operation(tx, operation, f"{reason}; it stays on {source}", is_failed=True)
+        until = "" if is_up(tx, operation.source) else " until a copy is promoted"
+        message = f"{reason}; it stays on {source}{until}"
+        operations.end_operation(tx, operation, message, is_failed=True)
     elif operation.phase == SENDING:
         for row in rows:
             store_volume(tx, _aim_at(row, operation.destination))
@@ -81,7 +84,7 @@ def await_new_owner(
     if all(row.is_ready for row in rows):
         operations.end_operation(tx, operation, result)
     elif errors or not is_up(tx, operation.destination):
-        message = f"node {name} owns it now, but {errors[0] if errors else 'it is down'}"
+        message = f"node {name} owns it now, but {errors[0] if errors else _DOWN}"
         operations.end_operation(tx, operation, message, is_failed=True)
 
 

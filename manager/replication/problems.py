@@ -102,8 +102,11 @@ def _find_copy_problems(
         )
     reports = {key: report for key in row.members if (report := seen.find_report(row, key))}
     limit = limit_age(row.settings)
+    make_room = f"Remove snapshots, or run swarm volume update --opt size=SIZE {row.name}."
     if late := [key for key in present if key not in reports or reports[key].age_seconds > limit]:
+        is_full = "No space left on device" in why
         advice = f"Check both nodes' disks, and TCP port {REPLICATION_PORT} between them."
+        advice = f"That copy is full, with its own snapshots. {make_room}" if is_full else advice
         yield VolumeProblem(
             BEHIND, f"its copy on {name_node(view, late[0])} is behind{why}", advice
         )
@@ -111,8 +114,7 @@ def _find_copy_problems(
         node_id, error = failed[0]
         yield VolumeProblem(FAILED, f"node {name_node(view, node_id)}: {error}", "Fix this there.")
     if owner and owner.free_bytes < FREE_SHARE_MIN * (owner.used_bytes + owner.free_bytes):
-        advice = f"Remove snapshots, or run swarm volume update --opt size=SIZE {row.name}."
-        yield VolumeProblem(FULL, "it is nearly full", advice)
+        yield VolumeProblem(FULL, "it is nearly full", make_room)
 
 
 def describe_problem(row: ReplicatedVolume, problem: VolumeProblem) -> str:

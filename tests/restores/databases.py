@@ -130,11 +130,17 @@ class Databases:
         """Wait until each database confirms further transactions, so none is stopped or frozen."""
         sizes = {path: path.stat().st_size for path in self._progress.iterdir()}
         for path, size in sizes.items():
-            wait_for(
-                lambda path=path, size=size: path.stat().st_size > size + 10,
-                f"{path.name} confirms transactions",
-                START_SECONDS_MAX,
-            )
+            try:
+                wait_for(
+                    lambda path=path, size=size: path.stat().st_size > size + 10,
+                    f"{path.name} confirms transactions",
+                    START_SECONDS_MAX,
+                )
+            except AssertionError as error:
+                for command in (("ps", "--no-trunc"), ("logs", "--timestamps", "--tail", "60")):
+                    done = self._cluster.swarm("m1", "service", *command, path.name, check=False)
+                    error.add_note(done.stdout + done.stderr)
+                raise
 
     def check_volume(self, database, volume):
         """Start a server on a volume and run its own check; return the number of transactions."""

@@ -38,7 +38,9 @@ from worker.volumerecord import Volume
 
 Report = Callable[[Progress], None]
 _SENT, _RECEIVED = "sent", "received"
-_DISK_SECONDS = 0.5
+CONNECTING_SECONDS_MAX = 10.0
+"""The host firewalls of both nodes open the port only after a few seconds."""
+_PAUSE_SECONDS = 0.5
 
 
 def _read_mark(volume: Volume | None, name: str) -> str:
@@ -69,7 +71,8 @@ class Migrations:
         report(Progress("stopping the tasks"))
         while self._is_any_used(volumes):  # noqa: ASYNC110 -- several tasks
             await asyncio.sleep(LOOK_SECONDS)
-        async with connect(host.security, order.destination, order.address) as peer:
+        async with contextlib.AsyncExitStack() as stack:
+            peer = await self._connect(stack, order)
             await peer.send(m.Transfer(order.operation_id))
             for volume in volumes:
                 replace_file(Path(volume.path).with_name(_SENT), order.operation_id.encode())
@@ -78,6 +81,18 @@ class Migrations:
                 await peer.keep_alive(run_together(sending, peer.receive(Text)))
         if self._is_any_used(volumes):
             raise ConflictError("a container has started with the volume meanwhile")
+
+    async def _connect(self, stack: contextlib.AsyncExitStack, order: m.SendVolumes) -> Peer:
+        host = self._host
+        deadline = host.clock.monotonic() + CONNECTING_SECONDS_MAX
+        while True:
+            try:
+                connection = connect(host.security, order.destination, order.address)
+                return await stack.enter_async_context(connection)
+            except UnavailableError:
+                if host.clock.monotonic() > deadline:
+                    raise
+            await asyncio.sleep(_PAUSE_SECONDS)
 
     def _is_any_used(self, volumes: list[Volume]) -> bool:
         for volume in volumes:
@@ -130,7 +145,7 @@ class Migrations:
     async def _watch_disk(self) -> None:
         while True:
             check_reserve(self._host.state_dir)
-            await asyncio.sleep(_DISK_SECONDS)
+            await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _receive_content(self, peer: Peer, name: str, order: m.ReceiveVolumes) -> None:
         volumes, sent = self._host.volumes, (await peer.receive(m.Content)).volume
