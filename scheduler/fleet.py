@@ -13,12 +13,17 @@ import msgspec
 from proto.ids import NodeID
 from proto.objects import Node, Platform, TaskSpec
 from proto.storenames import STORE_LABEL
-from scheduler.filters import constraints_of, lasting_refusal, needed_plugins
+from scheduler.filters import (
+    constraints_of,
+    lasting_refusal,
+    names_replicated_driver,
+    needed_plugins,
+)
 
 KINDS_MAX = 1000
 """For how many kinds of specs the answer is kept."""
 
-_Key = tuple[tuple[str, ...], tuple[Platform, ...], frozenset[tuple[str, str]], str | None, object]
+_Key = tuple[tuple[str, ...], tuple[Platform, ...], object, str | None, object]
 
 
 class Suitable(msgspec.Struct, frozen=True):
@@ -51,7 +56,7 @@ class Fleet:
 
     def suitable(self, spec: TaskSpec) -> Suitable:
         """Return the nodes that pass the filters whose answer does not depend on other tasks."""
-        plugins = needed_plugins(spec)
+        plugins = needed_plugins(spec), names_replicated_driver(spec)
         source = spec.container.labels.get(STORE_LABEL)
         placement, ownership = spec.placement, spec.ownership
         permitted = None if ownership is None else (ownership.nodes, ownership.has_default_nodes)
