@@ -57,7 +57,9 @@ async def update(request: web.Request) -> web.StreamResponse:
     """Change options."""
     change = await read_change(request)
     await get_store(request).update(
-        lambda tx: requests.update_options(tx, rights_of(request), change.name, change.options)
+        lambda tx: requests.update_options(
+            tx, rights_of(request), change, get_observations(request)
+        )
     )
     return web.Response(status=204)
 

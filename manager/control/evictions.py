@@ -136,10 +136,13 @@ def _services_on(view: View, node: Node) -> Iterator[Service]:
 
 def _warn_of_owned(view: View, node: Node) -> Iterator[str]:
     for row in view.table(ReplicatedVolume):
-        if row.owner == node.id and rights_in(view).knows("volume", row.collection):
-            has_copy = any(standby.is_complete and not standby.is_lost for standby in row.standbys)
-            effect = "loses its last writes" if has_copy else "has no other copy, and is lost"
-            yield f"the replicated volume {row.name} {effect}"
+        complete = (standby.node_id for standby in row.standbys if standby.is_complete)
+        copies = {node_id for node_id in (row.owner, *complete) if node_id in view.nodes}
+        if rights_in(view).knows("volume", row.collection):
+            if copies == {node.id}:
+                yield f"the replicated volume {row.name} has no other copy, and is lost"
+            elif row.owner == node.id:
+                yield f"the replicated volume {row.name} loses its last writes"
 
 
 def _keeps(node: Node, service: Service) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import math
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
@@ -159,14 +160,19 @@ def _mounts_locally(service: Service, name: str) -> bool:
     return any(m.source == name and m.volume_driver.name != REPLICATED_DRIVER for m in mounts)
 
 
-def change_settings(tx: Transaction, row: ReplicatedVolume, settings: VolumeSettings) -> None:
-    """Give a volume other options.
+def change_settings(
+    tx: Transaction,
+    row: ReplicatedVolume,
+    settings: VolumeSettings,
+    reached_bytes: float = math.inf,
+) -> None:
+    """Give a volume other options; `reached_bytes` is the size of its largest copy, if known.
 
     Raises:
         SwarmError: it would shrink, or exceed a quota.
     """
     old = row.settings
-    if settings.size_bytes < old.size_bytes:
+    if settings.size_bytes < min(old.size_bytes, reached_bytes):
         raise InvalidError(f"volume {row.name} cannot shrink")
     store_volume(tx, replace(row, settings=settings))
     if settings.size_bytes * settings.copies > old.size_bytes * old.copies:

@@ -45,16 +45,16 @@ def describe_volume(view: View, row: ReplicatedVolume, seen: Observations) -> Wi
         state=_name_state(view, row),
         owner=name_node(view, row.owner),
         size_bytes=row.settings.size_bytes,
-        used_bytes=_count_used(row, owner) if owner is not None and owner.is_active else None,
+        used_bytes=_count_used(owner) if owner is not None and owner.is_active else None,
         copies=tuple(_describe_copy(view, row, node_id, seen) for node_id in row.members),
         snapshots=tuple(snapshots),
         problems=tuple(f"{problem.summary}. {problem.advice}" for problem in row.problems),
     )
 
 
-def _count_used(row: ReplicatedVolume, report: CopyReport) -> int:
+def _count_used(report: CopyReport) -> int:
     """Return all that cannot take new data, the room of the file system's own tables too."""
-    return max(row.settings.size_bytes - report.free_bytes, 0) if report.used_bytes else 0
+    return max(report.size_bytes - report.free_bytes, 0) if report.used_bytes else 0
 
 
 def _name_state(view: View, row: ReplicatedVolume) -> str:
@@ -92,7 +92,7 @@ def _describe_copy(
         role="owner" if standby is None else "standby",
         state=next((state for state, holds in states.items() if holds), "ready"),
         age_seconds=age,
-        used_bytes=_count_used(row, report) if report else 0,
+        used_bytes=_count_used(report) if report else 0,
         sent_bytes=link.sent_bytes if link else 0,
         error=error,
     )

@@ -15,6 +15,7 @@ from manager.store import Transaction
 from manager.store.replicated import is_up
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
+from proto.replication.reports import NO_SPACE
 
 COPYING, SWITCHING = "copying", "switching"
 
@@ -45,6 +46,7 @@ def advance_fill(tx: Transaction, operation: VolumeOperation, seen: Observations
             operations.end_operation(tx, operation, "its node was removed", is_failed=True)
     elif not is_up(tx, row.owner) or (report is not None and report.error):
         reason = report.error if report is not None and report.error else "it is down"
+        reason = f"the data needs a larger size ({reason})" if NO_SPACE in reason else reason
         operations.end_operation(tx, operation, f"node {name}: {reason}", is_failed=True)
         operations.mark_removed(tx, row)
     elif row.is_closed and report is not None and report.is_active:

@@ -57,12 +57,16 @@ def place_standbys(
     if len(good) < wanted:
         node_id = choose_node(view, group, seen, [row])
         return add_standby(row, node_id) if node_id else row
-    shared = [node_id for other in group.read_rows(view) for node_id in other.members]
+    common = _list_common(view, row, group, seen)
+    if wanted and all(standby.node_id not in common for standby in good):
+        for node_id in (key for key in common if key not in (*row.members, *row.former)):
+            if not seen.is_refused(row, node_id):
+                return add_standby(row, node_id)
     good.sort(
         key=lambda standby: (
+            standby.node_id not in common,
             not _is_irreplaceable(row, standby.node_id, seen),
             not standby.is_complete,
-            -shared.count(standby.node_id),
             standby.since,
         )
     )
@@ -76,6 +80,22 @@ def place_standbys(
             lost = (replace(s, is_lost=True) if s == standby else s for s in row.standbys)
             row = replace(row, standbys=tuple(lost))
     return row
+
+
+def _list_common(
+    view: View, row: ReplicatedVolume, group: Group, seen: Observations
+) -> list[NodeID]:
+    """Return where a volume needs a copy, since a promotion takes one node with its whole group.
+
+    The volume with the fewest copies leads, and the others follow its standbys.
+    """
+    copied = (other for other in group.read_rows(view) if other.settings.copies > 1)
+    first = min(copied, key=lambda other: other.settings.copies, default=row)
+    if first.id == row.id:
+        return []
+    return [
+        s.node_id for s in first.standbys if s.is_complete and _is_good(view, first, s, group, seen)
+    ]
 
 
 def _follow_standby(

@@ -13,7 +13,7 @@ from manager.store.replicated import is_up
 from proto.checks import Check
 from proto.objects import ReplicatedVolume, VolumeProblem, VolumeSettings
 from proto.replication.leases import LEASE_SECONDS
-from proto.replication.reports import NAME_TAKEN
+from proto.replication.reports import NAME_TAKEN, NO_SPACE
 from proto.replication.wire import REPLICATION_PORT
 
 UNAVAILABLE, DEGRADED = "volume-unavailable", "volume-degraded"
@@ -52,7 +52,7 @@ def find_problems(
             UNAVAILABLE, f"node {name_node(view, row.owner)}: {owner.error}", advice
         )
     elif row.origin is None:
-        yield from _find_copy_problems(view, row, seen)
+        yield from _find_copy_problems(view, row, group, seen)
 
 
 def _describe_refusals(view: View, row: ReplicatedVolume, seen: Observations) -> str:
@@ -82,11 +82,14 @@ def _describe_outage(
     else:
         reason = "a promotion could lose more than max-loss allows"
     summary = f"its owner {name_node(view, row.owner)} is down, and {reason}"
+    if row.owner not in view.nodes:
+        summary = f"its owner was removed, and {reason}"
+        advice = f"Run swarm volume {'promote' if candidates else 'restore'} {row.name}."
     return VolumeProblem(UNAVAILABLE, summary, advice)
 
 
 def _find_copy_problems(
-    view: View, row: ReplicatedVolume, seen: Observations
+    view: View, row: ReplicatedVolume, group: Group, seen: Observations
 ) -> Iterator[VolumeProblem]:
     complete = [s.node_id for s in row.standbys if s.is_complete and not s.is_lost]
     present = [node_id for node_id in complete if is_up(view, node_id)]
@@ -100,11 +103,18 @@ def _find_copy_problems(
         yield VolumeProblem(
             DEGRADED, summary + (why or _describe_refusals(view, row, seen)), advice
         )
+    elif (
+        present
+        and not promotions.list_candidates(view, group.read_rows(view), seen, {})
+        and len(group.ids) > 1
+    ):
+        summary = "no node has copies of all volumes that its services mount with it"
+        yield VolumeProblem(DEGRADED, summary, "Give each of them at least 2 copies.")
     reports = {key: report for key in row.members if (report := seen.find_report(row, key))}
     limit = limit_age(row.settings)
     make_room = f"Remove snapshots, or run swarm volume update --opt size=SIZE {row.name}."
     if late := [key for key in present if key not in reports or reports[key].age_seconds > limit]:
-        is_full = "No space left on device" in why
+        is_full = NO_SPACE in why
         advice = f"Check both nodes' disks, and TCP port {REPLICATION_PORT} between them."
         advice = f"That copy is full, with its own snapshots. {make_room}" if is_full else advice
         yield VolumeProblem(

@@ -6,7 +6,7 @@ Each function raises a `SwarmError` that says why it refuses.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -105,10 +105,16 @@ def require_destination(view: View, rights: Rights, node: Node) -> None:
         raise PreconditionError(f"node {node.name} cannot take volumes: upgrade swarmd on it")
 
 
-def update_options(tx: Transaction, rights: Rights, name: str, options: Mapping[str, str]) -> None:
-    """Change some options of a volume."""
-    row = require_volume(tx, rights, name, "volume.update")
-    replicated.change_settings(tx, row, parse_settings(options, row.settings))
+def update_options(
+    tx: Transaction, rights: Rights, change: VolumeChange, seen: Observations
+) -> None:
+    """Change some options of a volume. A size that no copy has reached can be taken back."""
+    row = require_volume(tx, rights, change.name, "volume.update")
+    reports = [seen.find_report(row, node_id) for node_id in row.members]
+    sizes = (row.settings.size_bytes if report is None else report.size_bytes for report in reports)
+    is_known = not row.owner or any(report and report.size_bytes for report in reports)
+    reached = max(sizes, default=0) if is_known else row.settings.size_bytes
+    replicated.change_settings(tx, row, parse_settings(change.options, row.settings), reached)
 
 
 def change_collection(tx: Transaction, rights: Rights, name: str, collection: str) -> None:

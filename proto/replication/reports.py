@@ -9,6 +9,8 @@ import msgspec
 from proto.ids import NodeID
 
 NAME_TAKEN = "it has another volume of this name"
+NO_SPACE = "No space left on device"
+"""What the error of a program says if a copy is full."""
 
 
 class LinkReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -34,6 +36,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         error: why it cannot keep the copy, or do what the row asks for.
         is_deleted: whether a former member has deleted it.
         is_settled: whether it has done all that this row asks for.
+        size_bytes: what its image has now; 0 if that is not known yet.
         snapshots: the IDs of those that users see.
         is_active: whether the owner has the writable state.
         final: for a closed volume that no task uses, the snapshot with all its writes.
@@ -49,6 +52,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     error: str = ""
     is_deleted: bool = False
     is_settled: bool = False
+    size_bytes: int = 0
     used_bytes: int = 0
     free_bytes: int = 0
     snapshots: tuple[str, ...] = ()

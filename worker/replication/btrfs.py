@@ -20,6 +20,8 @@ from worker.runtime import syscalls
 
 _RESIZE, _SUBVOLUME_CREATE, _SNAPSHOT_DESTROY = 0x50009403, 0x5000940E, 0x5000940F
 _SNAPSHOT_CREATE, _DEVICE_INFO, _SUBVOLUME_INFO = 0x50009417, 0xD000941E, 0x81F8943C
+_SET_FLAGS, _SET_RECEIVED = 0x4008941A, 0xC0C89425
+_RECEIVED = struct.Struct("=16sQ176x")
 _ARGUMENTS = struct.Struct("=q4088s")
 _SNAPSHOT_ARGUMENTS = struct.Struct("=q8xQ32x4040s")
 _DEVICE = struct.Struct("=Q24xQ3032x1024s")
@@ -119,6 +121,12 @@ def create_snapshot(source: Path, path: Path, *, is_read_only: bool = True) -> N
         flags = _CREATE_READ_ONLY if is_read_only else 0
         arguments = _SNAPSHOT_ARGUMENTS.pack(descriptor, flags, os.fsencode(path.name))
         _control(path.parent, _SNAPSHOT_CREATE, arguments)
+
+
+def mark_received(path: Path, original: Subvolume) -> None:
+    """Make a writable subvolume a read-only one that was received as a copy of another."""
+    _control(path, _SET_RECEIVED, _RECEIVED.pack(original.uuid, original.change))
+    _control(path, _SET_FLAGS, struct.pack("=Q", _CREATE_READ_ONLY))
 
 
 def delete_subvolume(path: Path) -> None:

@@ -33,6 +33,8 @@ from worker.volumes import DATA
 LIVE = "live"
 BUILDING, INCOMING, READING = "building", "incoming", "reading"
 """Temporary subvolumes: a new state, one from a backup, and the state that a backup reads."""
+ALIAS = "alias"
+"""A temporary copy of a snapshot; see `Image.prepare_parent`."""
 _RECORD = "copy.json"
 _MKFS_SECONDS_MAX = 120
 
@@ -164,6 +166,10 @@ class Image:
         finally:
             os.close(descriptor)
 
+    def measure_size(self) -> int:
+        """Return the size of the image."""
+        return self._file.stat().st_size
+
     def grow(self, size_bytes: int) -> None:
         """Give the mounted file system at least a size."""
         if self._file.stat().st_size < size_bytes:
@@ -188,6 +194,15 @@ class Image:
         """Snapshot the writable state, unless that was done before a crash."""
         if not self.has(name):
             btrfs.create_snapshot(self.root / LIVE, self.root / name)
+
+    def prepare_parent(self, name: str) -> None:
+        """Let `btrfs receive` find a snapshot that was taken here, as the parent of an increment.
+
+        Old versions, such as 6.2, look for the source of a cloned extent only among received ones.
+        """
+        parent = btrfs.inspect_subvolume(self.root / name)
+        if not parent.is_received:
+            btrfs.mark_received(self.begin_state(ALIAS, name), parent)
 
     def check_received(self, name: str) -> None:
         """Write a received snapshot to the disk; raise `RuntimeFailedError` unless it is whole."""

@@ -14,7 +14,7 @@ from proto.waiting import cancel_tasks
 from worker.backups.messages import Message, Text
 from worker.replication import messages as m
 from worker.replication.copy import Copy, run_blocking
-from worker.replication.image import LIVE, Moment
+from worker.replication.image import ALIAS, LIVE, Moment
 from worker.replication.peers import Peer
 from worker.replication.trees import feed_input
 
@@ -143,6 +143,8 @@ class Standby:
         copy.pins[message.parent] += 1
         try:
             await run_blocking(copy.image.delete, name)
+            if message.parent in copy.snapshots:
+                await run_blocking(copy.image.prepare_parent, message.parent)
             async with contextlib.aclosing(peer.receive_stream()) as pieces:
                 await feed_input(command, pieces)
             await run_blocking(copy.image.check_received, name)
@@ -154,6 +156,7 @@ class Standby:
             raise
         finally:
             copy.pins[message.parent] -= 1
+            await run_blocking(copy.image.delete, ALIAS)
         copy.snapshots.add(name)
         if get_kind(name) != SYNC:  # `_confirm` stores the others.
             await copy.save(received=tuple(sorted(copy.snapshots)))

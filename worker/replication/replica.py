@@ -50,6 +50,7 @@ class Replica:
         self._find_replica = find_replica
         self._error = ""
         self._sizes = (0, 0)
+        self._size_bytes = self._grown_to = 0
         self._is_active = False
         self._is_due = asyncio.Event()
         self._settled: ReplicatedVolume | None = None
@@ -76,8 +77,8 @@ class Replica:
     async def take_row(self, row: ReplicatedVolume) -> None:
         """Store a newer row, and end what it does not allow. One call may run at a time."""
         former, own = self.copy.row, self._host.node_id()
-        if not roles.is_newer(row, former):
-            return
+        if not roles.is_newer(row, former) or own in set(former.former) & set(row.former):
+            return  # A copy that is being deleted has no place for a record.
         if self.owner is not None and roles.needs_lease(row, own) > roles.needs_lease(former, own):
             await self.owner.begin_fencing()
         is_other = (row.owner, row.is_revoked, own in row.members) != (
@@ -117,6 +118,7 @@ class Replica:
             error=self._error,
             is_deleted=self.is_deleted,
             is_settled=self._settled == row,
+            size_bytes=self._size_bytes,
             used_bytes=self._sizes[0],
             free_bytes=self._sizes[1],
             snapshots=tuple(self.copy.shown),
@@ -139,9 +141,9 @@ class Replica:
                 is_done = True if row == self._settled else await self._follow_row(row)
                 self._settled = row if is_done else None
                 if self.copy.is_open and not self.is_deleted:
-                    await self._watch_space()
+                    await self._watch_space(row.settings.size_bytes)
             except (SwarmError, OSError) as error:
-                is_done, self._settled = True, None
+                is_done = True
                 if reason_of(error) != self._error:
                     log.warning("copy_failed", volume=row.name, reason=reason_of(error))
                 self._error = reason_of(error)
@@ -153,10 +155,16 @@ class Replica:
                 async with asyncio.timeout(TICK_SECONDS if is_done else LOOK_SECONDS):
                     await self._is_due.wait()
 
-    async def _watch_space(self) -> None:
+    async def _watch_space(self, size_bytes: int) -> None:
+        self._size_bytes = self.copy.image.measure_size()
         self._sizes = await run_blocking(self.copy.image.measure)
         if self.owner is not None and self._is_active:
             await self.owner.relieve(*self._sizes)
+        # This comes last, so that a disk without room for it keeps nothing else from working.
+        if self._grown_to != size_bytes:
+            await run_blocking(self.copy.image.grow, size_bytes)
+            self._grown_to = size_bytes
+            self._is_due.set()
 
     async def _follow_row(self, row: ReplicatedVolume) -> bool:
         """Do what a row asks for; return False while that waits for the end of tasks."""
@@ -177,8 +185,6 @@ class Replica:
         async with copy.lock:
             removed = {snapshot.id for snapshot in row.snapshots if snapshot.state == REMOVED}
             await copy.delete_snapshots(removed)
-        # This comes last, so that a disk without room for it keeps nothing else from working.
-        await run_blocking(copy.image.grow, row.settings.size_bytes)
         return removed.isdisjoint(copy.snapshots)
 
     def _write_volume(self, row: ReplicatedVolume) -> None:

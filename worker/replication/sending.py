@@ -11,11 +11,11 @@ from typing import Protocol
 
 import structlog
 
-from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import VolumeStandby
 from proto.replication.leases import LEASE_SECONDS, RENEW_SECONDS, Grant, LeaseRequest
-from proto.replication.reports import LinkReport
+from proto.replication.reports import NO_SPACE, LinkReport
 from proto.replication.snapshots import get_time
 from proto.waiting import run_together
 from worker.backups.messages import Text
@@ -67,6 +67,7 @@ class Link:
         self._error, self._failing_since = "", 0.0
         self._hurried_rounds, self._is_ahead = 0, False
         self._sent_bytes = 0
+        self._refused_parents: set[str] = set()
         self._peers: set[Peer] = set()
 
     @property
@@ -195,7 +196,7 @@ class Link:
         copy = self._copy
         if name in theirs or name not in copy.snapshots:
             return
-        common = theirs & copy.snapshots
+        common = theirs & copy.snapshots - self._refused_parents
         parent = preferred if preferred in common else max(common, key=get_time, default="")
         options = ("-p", str(copy.image.root / parent)) if parent else ()
         command = ("btrfs", "--quiet", "send", *options, str(copy.image.root / name))
@@ -203,6 +204,11 @@ class Link:
         try:
             await peer.send(m.Send(name, parent))
             await _send_output(peer, command)
+        except RuntimeFailedError as error:
+            # The next attempt takes another parent, and in the end none. That needs more space.
+            if NO_SPACE not in error.message:
+                self._refused_parents = self._refused_parents & copy.snapshots | {parent}
+            raise
         finally:
             copy.pins -= Counter([name, parent])
         theirs.add(name)

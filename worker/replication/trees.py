@@ -58,6 +58,10 @@ async def run_tool(
     finally:
         errors.cancel()
         await end_tool(process)
+        if process.stdin is not None:
+            process.stdin.close()
+            with contextlib.suppress(ConnectionError):  # The block has raised that, or its cause.
+                await process.stdin.wait_closed()
 
 
 async def _read_errors(process: asyncio.subprocess.Process) -> str:

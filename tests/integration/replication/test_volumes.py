@@ -166,6 +166,23 @@ def test_team_has_the_driver_within_its_quota_and_no_other_volume(cluster):
     cluster.swarm("m1", "volume", "rm", "admin")
 
 
+def test_former_owner_takes_an_increment_that_clones_from_its_own_snapshot(cluster):
+    """Version 6.2 of btrfs would not find that snapshot, and all would be sent again."""
+    options = ("--opt", "size=256M", "--opt", "interval=1h")
+    cluster.swarm("m1", "volume", "create", "-d", "replicated", *options, "clones")
+    first, second = wait_for_copies(cluster, "clones")
+    data = find_content(cluster, "m1", f"clones?node={first}")
+    cluster.host(first).exec("sh", "-c", f"head -c 1000000 /dev/urandom > {data}/a")
+    digest = cluster.host(first).exec("md5sum", f"{data}/a").stdout.split()[0]
+    cluster.swarm("m1", "volume", "migrate", "clones", second)
+    wait_for_copies(cluster, "clones")
+    moved = find_content(cluster, "m1", f"clones?node={second}")
+    cluster.host(second).exec("sh", "-c", f"cd {moved} && cp --reflink=always a b && rm a")
+    cluster.swarm("m1", "volume", "migrate", "clones", first)
+    assert cluster.host(first).exec("md5sum", f"{data}/b").stdout.split()[0] == digest
+    assert "did not find" not in cluster.host(second).log.read_text()
+
+
 def test_hanging_owner_is_fenced_before_its_copy_is_promoted(cluster):
     """Its task runs on, and keeps what it writes meanwhile as a snapshot."""
     cluster.swarm("m1", "volume", "create", "-d", "replicated", *OPTIONS, "db")

@@ -4,9 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from manager.access.rights import ADMINISTRATOR
+from manager.control.evictions import warn_of_removal
 from manager.control.replicated import convert_restored, request_update_snapshots
 from manager.replication import requests
 from manager.replication.observations import Observations
+from manager.replication.operations import add_standby
 from manager.store.replicated import find_pin, store_volume
 from proto.errors import InUseError, InvalidError, PreconditionError
 from proto.objects import (
@@ -38,6 +40,12 @@ def start(story, **options):
     mount(story, "db", "db")
     story.settle()
     assert story.find("db").members[:2] == ("w1", "w2")
+
+
+def update(story, **options):
+    """Change options of `db`."""
+    change = VolumeChange(name="db", options=options)
+    story.run(lambda tx: requests.update_options(tx, ADMINISTRATOR, change, story.seen))
 
 
 def kill(story, name):
@@ -115,7 +123,7 @@ def test_standby_with_unsent_writes_is_never_dropped(story):
     start(story)
     story.reports["w1", "db"] = {"snapshots": ()}
     story.reports["w2", "db"] = {"snapshots": ("unsent.5.a",)}
-    story.run(lambda tx: requests.update_options(tx, ADMINISTRATOR, "db", {"copies": "1"}))
+    update(story, copies="1")
     story.settle()
     assert story.find("db").members == ("w1", "w2")
     assert [found.name for found in story.find("db").snapshots] == ["unsent-19700101-000005"]
@@ -273,3 +281,39 @@ def test_removed_volume_frees_its_name_at_once_and_its_row_when_all_copies_are_g
     revive(story, "w2")
     story.settle(1)
     assert not len(story.view.table(ReplicatedVolume))
+
+
+def test_size_can_be_taken_back_as_far_as_no_copy_has_grown(story):
+    """One node had room for the first increase."""
+    start(story)
+    update(story, size="500G")
+    story.reports = {("w1", "db"): {"size_bytes": 1 << 30}, ("w2", "db"): {"size_bytes": 2 << 30}}
+    story.settle(1)
+    with pytest.raises(InvalidError, match="cannot shrink"):
+        update(story, size="1G")
+    update(story, size="2G")
+    assert story.find("db").settings.size_bytes == 2 << 30
+
+
+def test_volumes_of_one_service_get_a_common_standby(story):
+    """Without one, no copy could be promoted."""
+    start(story)
+    story.create("logs")
+    story.settle()
+    row = replace(story.find("logs"), owner="w1", standbys=())
+    story.run(lambda tx: store_volume(tx, add_standby(row, "w3")))
+    mount(story, "db", "db", "logs")
+    story.settle(1)
+    assert list_problems(story) == [
+        "no node has copies of all volumes that its services mount with it"
+    ]
+    story.settle()
+    assert (story.find("logs").members, list_problems(story)) == (("w1", "w2"), [])
+
+
+def test_removal_of_the_node_with_the_last_copy_warns(story):
+    """The owner has gone before."""
+    start(story)
+    story.run(lambda tx: tx.delete(Node, "w1"))
+    warnings = warn_of_removal(story.view, story.view.nodes.get("w2"))
+    assert "the replicated volume db has no other copy, and is lost" in warnings
