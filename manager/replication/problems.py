@@ -97,9 +97,12 @@ def _find_copy_problems(
     links = {} if owner is None else owner.links
     cut = [f"{name_node(view, key)}: {link.error}" for key, link in links.items() if link.error]
     why = f" ({min(cut)})" if cut else ""
+    make_room = f"Remove snapshots, or run swarm volume update --opt size=SIZE {row.name}."
+    if_full = f"A copy is full, with its own snapshots. {make_room}" if NO_SPACE in why else ""
     if len(present) + 1 < row.settings.copies:
         summary = f"it has {len(present) + 1} of {row.settings.copies} copies"
         advice = "Start or join a node that meets its services' constraints, or lower its copies."
+        advice = if_full or advice
         yield VolumeProblem(
             DEGRADED, summary + (why or _describe_refusals(view, row, seen)), advice
         )
@@ -112,11 +115,9 @@ def _find_copy_problems(
         yield VolumeProblem(DEGRADED, summary, "Give each of them at least 2 copies.")
     reports = {key: report for key in row.members if (report := seen.find_report(row, key))}
     limit = limit_age(row.settings)
-    make_room = f"Remove snapshots, or run swarm volume update --opt size=SIZE {row.name}."
     if late := [key for key in present if key not in reports or reports[key].age_seconds > limit]:
-        is_full = NO_SPACE in why
         advice = f"Check both nodes' disks, and TCP port {REPLICATION_PORT} between them."
-        advice = f"That copy is full, with its own snapshots. {make_room}" if is_full else advice
+        advice = if_full or advice
         yield VolumeProblem(
             BEHIND, f"its copy on {name_node(view, late[0])} is behind{why}", advice
         )

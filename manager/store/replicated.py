@@ -191,7 +191,7 @@ def _describe_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> str:
     if row.is_closed or row.owner != owner:
         return f"waiting for volume {row.name} to move"
     if not row.is_ready:
-        problem = f": {row.problems[0].summary}" if row.problems else ""
+        problem = f": {row.problems[0].summary}. {row.problems[0].advice}" if row.problems else ""
         return f"waiting for volume {row.name} to be prepared{problem}"
     return ""
 

@@ -20,7 +20,7 @@ from worker.runtime import syscalls
 
 _RESIZE, _SUBVOLUME_CREATE, _SNAPSHOT_DESTROY = 0x50009403, 0x5000940E, 0x5000940F
 _SNAPSHOT_CREATE, _DEVICE_INFO, _SUBVOLUME_INFO = 0x50009417, 0xD000941E, 0x81F8943C
-_SET_FLAGS, _SET_RECEIVED = 0x4008941A, 0xC0C89425
+_SYNC, _SET_FLAGS, _SET_RECEIVED = 0x9408, 0x4008941A, 0xC0C89425
 _RECEIVED = struct.Struct("=16sQ176x")
 _ARGUMENTS = struct.Struct("=q4088s")
 _SNAPSHOT_ARGUMENTS = struct.Struct("=q8xQ32x4040s")
@@ -133,6 +133,11 @@ def delete_subvolume(path: Path) -> None:
     """Delete a subvolume, if it exists."""
     with contextlib.suppress(FileNotFoundError):
         _control(path.parent, _SNAPSHOT_DESTROY, _ARGUMENTS.pack(0, os.fsencode(path.name)))
+
+
+def free_deleted(root: Path) -> None:
+    """Have the space of deleted subvolumes freed now; otherwise that takes up to 30 s."""
+    _control(root, _SYNC, b"\0")
 
 
 def inspect_subvolume(path: Path) -> Subvolume:

@@ -233,5 +233,5 @@ class Owner:
             log.info("snapshot_gave_way", volume=copy.row.name, snapshot=name)
             async with copy.lock:
                 await copy.delete_snapshots([name])
-            await run_blocking(btrfs.sync, copy.image.root)
+            await run_blocking(btrfs.free_deleted, copy.image.root)
             self._relieved_at = self._host.clock.monotonic()

@@ -12,6 +12,7 @@ from proto.replication.leases import LEASE_SECONDS, LeaseRequest, Promise
 from proto.replication.snapshots import SYNC, get_kind, is_snapshot_id
 from proto.waiting import cancel_tasks
 from worker.backups.messages import Message, Text
+from worker.replication import btrfs
 from worker.replication import messages as m
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.image import ALIAS, LIVE, Moment
@@ -171,6 +172,7 @@ class Standby:
             await copy.save(head="")
             async with copy.lock:
                 await copy.delete_snapshots(copy.bases)
+        await run_blocking(btrfs.free_deleted, copy.image.root)
 
     async def _confirm(self, message: m.Confirm, since: int, asked: Moment) -> None:
         copy, former = self._copy, self._copy.record

@@ -18,6 +18,7 @@ from proto.replication.reports import NAME_TAKEN, CopyReport
 from proto.replication.snapshots import UNSENT
 from proto.waiting import cancel_tasks
 from worker.backups.swapping import UNSCHEDULED, find_volume
+from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.image import BUILDING, LIVE, READING
 from worker.replication.owning import Owner
@@ -31,6 +32,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 LOOK_SECONDS = 0.02
 """How often a copy looks whether the tasks that it waits for have ended."""
 TICK_SECONDS = 2.0
+SCARCE_SHARE = 0.3
+"""With less free space, that of deleted snapshots is freed at each tick."""
 
 
 class Replica:
@@ -158,6 +161,8 @@ class Replica:
     async def _watch_space(self, size_bytes: int) -> None:
         self._size_bytes = self.copy.image.measure_size()
         self._sizes = await run_blocking(self.copy.image.measure)
+        if self._sizes[1] < SCARCE_SHARE * sum(self._sizes):
+            await run_blocking(btrfs.free_deleted, self.copy.image.root)
         if self.owner is not None and self._is_active:
             await self.owner.relieve(*self._sizes)
         # This comes last, so that a disk without room for it keeps nothing else from working.
