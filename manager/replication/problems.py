@@ -115,7 +115,9 @@ def _find_copy_problems(
         yield VolumeProblem(DEGRADED, summary, "Give each of them at least 2 copies.")
     reports = {key: report for key in row.members if (report := seen.find_report(row, key))}
     limit = limit_age(row.settings)
-    if late := [key for key in present if key not in reports or reports[key].age_seconds > limit]:
+    late = [key for key in present if key not in reports or reports[key].age_seconds > limit]
+    late += (key for key in present if key in links and NO_SPACE in links[key].error)
+    if late:
         advice = f"Check both nodes' disks, and TCP port {REPLICATION_PORT} between them."
         advice = if_full or advice
         yield VolumeProblem(
