@@ -25,7 +25,7 @@ _RECEIVED = struct.Struct("=16sQ176x")
 _ARGUMENTS = struct.Struct("=q4088s")
 _SNAPSHOT_ARGUMENTS = struct.Struct("=q8xQ32x4040s")
 _DEVICE = struct.Struct("=Q24xQ3032x1024s")
-_SUBVOLUME = struct.Struct("=288xQ16s16s16sQ152x")
+_SUBVOLUME = struct.Struct("=280xQQ16s16s16sQQ144x")
 _CREATE_READ_ONLY, _IS_READ_ONLY = 2, 1
 
 _LOOP_GET_FREE, _LOOP_CONFIGURE, _LOOP_SET_CAPACITY = 0x4C82, 0x4C0A, 0x4C07
@@ -44,13 +44,21 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Subvolume(NamedTuple):
-    """What the kernel says about a subvolume; `change` is the transaction of its last change."""
+    """What the kernel says about a subvolume.
+
+    Attributes:
+        change: the transaction of its last change, not counting a replay of the log.
+        created: the transaction that has created it.
+        generation: the last one that has written to it, or taken a snapshot of it.
+    """
 
     is_read_only: bool
     uuid: bytes
     parent_uuid: bytes
     is_received: bool
     change: int
+    created: int
+    generation: int
 
     def has_state_of(self, snapshot: Subvolume) -> bool:
         """Tell whether nothing has changed since a snapshot was taken of it, or it of that."""
@@ -143,8 +151,9 @@ def free_deleted(root: Path) -> None:
 def inspect_subvolume(path: Path) -> Subvolume:
     """Describe a subvolume."""
     found = _SUBVOLUME.unpack(_control(path, _SUBVOLUME_INFO, bytes(_SUBVOLUME.size)))
-    flags, uuid, parent_uuid, received_uuid, change = found
-    return Subvolume(bool(flags & _IS_READ_ONLY), uuid, parent_uuid, any(received_uuid), change)
+    generation, flags, uuid, parent_uuid, received_uuid, change, created = found
+    is_read_only, is_received = bool(flags & _IS_READ_ONLY), any(received_uuid)
+    return Subvolume(is_read_only, uuid, parent_uuid, is_received, change, created, generation)
 
 
 def sync(root: Path) -> None:

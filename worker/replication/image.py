@@ -130,7 +130,17 @@ class Image:
                     continue
             if name != LIVE:
                 self.delete(name)
+        if self.has(LIVE):
+            self._mark_replayed_writes(found)
         return found
+
+    def _mark_replayed_writes(self, snapshots: Collection[str]) -> None:
+        """Let `find_unchanged` see the synced writes that btrfs has recovered after a power cut."""
+        live = btrfs.inspect_subvolume(self.root / LIVE)
+        taken = (btrfs.inspect_subvolume(self.root / name).created for name in snapshots)
+        if live.generation > max(live.change, live.created, *taken):
+            os.utime(self.root / LIVE)
+            btrfs.sync(self.root)
 
     def _format(self, size_bytes: int) -> None:
         check_support()
