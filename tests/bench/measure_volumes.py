@@ -104,7 +104,7 @@ def measure_moves(control, local, replicated, rounds, sizes):
     """Return the pauses of moves to the standby, as random data is added to the volume."""
     figures = {}
     for megabytes in sizes:
-        used = int(replicated.execute("du", "-sm", "/data").split()[0])
+        used = int(replicated.execute("sh", "-c", "du -sm /data").split()[0])
         fill = f"head -c {max(megabytes - used, 0) << 20} /dev/urandom >/data/filler-{megabytes}"
         replicated.execute("sh", "-c", f"{fill}; sync /data/filler-{megabytes}")
         replicated.wait_until_sent()
