@@ -153,6 +153,8 @@ def _has_its_version(tx: Transaction, task: Task) -> bool:
 
 def _has_own_addresses(tx: Transaction, task: Task) -> bool:
     """Tell whether no other task or service has got one of a task's addresses meanwhile."""
+    if task.status.state.is_terminal:
+        return True  # Its row still names them, but they are free for others.
     for place in task.networks:
         for address in place.addresses:
             key = (place.network_id, address)
