@@ -57,11 +57,17 @@ async def run_tool(
             raise RuntimeFailedError(f"{command[0]} has failed: {text}")
     finally:
         errors.cancel()
-        await end_tool(process)
-        if process.stdin is not None:
-            process.stdin.close()
-            with contextlib.suppress(ConnectionError):  # The block has raised that, or its cause.
-                await process.stdin.wait_closed()
+        try:
+            await end_tool(process)
+        finally:
+            await _close_input(process)
+
+
+async def _close_input(process: asyncio.subprocess.Process) -> None:
+    if process.stdin is not None:
+        process.stdin.close()
+        with contextlib.suppress(ConnectionError):  # The writer has got that error already.
+            await process.stdin.wait_closed()
 
 
 async def _read_errors(process: asyncio.subprocess.Process) -> str:
