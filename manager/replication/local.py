@@ -53,7 +53,11 @@ def find_source(
     ]
     if not known:
         where = "any node that responds" if named is None else f"node {named.name}"
-        raise NotFoundError("volume", name, f"no such volume on {where}: {quoted(name)}")
+        message = f"no such volume on {where}: {quoted(name)}"
+        asked = [named] if named else [node for node in view.nodes if rights.may_schedule(node)]
+        if silent := sorted(node.name for node in asked if node.id not in found):
+            message += f"; node {silent[0]} does not respond, or needs an upgrade of swarmd"
+        raise NotFoundError("volume", name, message)
     used = [(node, facts) for node, facts in known if list_slots(view, node.id, facts)]
     if len(used or known) > 1:
         nodes = ", ".join(node.name for node, _ in used or known)
