@@ -12,48 +12,25 @@ markdown_extensions: [pymdownx.highlight, pymdownx.superfences, {toc: {permalink
 hooks: [tools/reference.py]
 nav:
   - Overview: index.md
-  - Getting started: [tutorial.md, features.md, install.md, hosts.md, ansible.md, lab.md]
-  - Migration: [migration.md, traefik.md, defaults.md, differences.md]
-  - User guide:
-      - services.md
-      - stacks.md
-      - variables.md
-      - git.md
-      - networking.md
-      - proxy.md
-      - forward-auth.md
-      - routing.md
-      - certificates.md
-      - secrets.md
-      - volumes.md
-      - replicated-volumes.md
-      - images.md
-      - build.md
-      - dockerfile.md
-      - build-cache.md
-      - ci.md
-      - cluster-images.md
-      - placement.md
-      - containers.md
-      - other-nodes.md
-      - web.md
-      - cli.md
-  - Registry: [registry.md, registry-storage.md, scanning.md, signing.md]
-  - Teams: [access.md, sign-in.md, identity-providers.md, access-containers.md, access-images.md, service-accounts.md]
-  - Administration:
-      - operations.md
-      - backups.md
-      - database-backups.md
-      - recovery.md
-      - alerts.md
-      - monitoring.md
-      - disk-space.md
-      - history.md
-      - audit.md
-      - troubleshooting.md
-      - failures.md
-      - daemon.md
-      - upgrade.md
-      - security.md
-  - Reference: [commands.md, options.md, labels.md, limits.md, api.md, endpoints.md]
-  - Design and performance: [architecture.md, figures.md, scale.md, private-apis.md]
+  - Guides:
+      - tutorial.md
+      - guides/first-server.md
+      - guides/three-servers.md
+      - guides/git.md
+      - guides/ci.md
+      - guides/team.md
+      - guides/server-died.md
+      - guides/all-servers-died.md
+      - guides/upgrade.md
+      - guides/from-docker-swarm.md
+  - Reference:
+      - Setting up: [install.md, hosts.md, ansible.md, daemon.md, options.md, lab.md]
+      - Clients: [cli.md, commands.md, web.md, api.md, endpoints.md]
+      - Applications: [services.md, stacks.md, git.md, secrets.md, placement.md, labels.md, containers.md]
+      - Networks: [proxy.md, certificates.md, networking.md]
+      - Data: [volumes.md, replicated-volumes.md, backups.md]
+      - Images: [images.md, build.md, registry.md, scanning.md, signing.md]
+      - Users: [access.md, sign-in.md, audit.md, security.md]
+      - Running a cluster: [troubleshooting.md, operations.md, alerts.md, monitoring.md, disk-space.md, failures.md, upgrade.md]
+      - Coming from Docker: [differences.md, traefik.md]
+      - Size and speed: [limits.md, scale.md, figures.md, architecture.md]

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
 
 from cli.main import TABLES
 from engine.app import ROUTES
@@ -24,7 +25,6 @@ from proto import choices
 from proto.version import swarm_version
 
 ROOT = Path(__file__).parents[1]
-_SOURCE_LINK = re.compile(r"\]\(\.\./([\w./-]+)")
 
 _COMMANDS_INTRO = """\
 # Command reference
@@ -63,7 +63,7 @@ These labels have a syntax of their own:
 | `swarm.update.steps` | `1,pause,50%` | [Updating in steps](services.md#updating-in-steps) |
 
 [Devices and privileges](services.md#devices-and-privileges) and
-[`swarm.api.*`](service-accounts.md) are container labels.
+[`swarm.api.*`](access.md#api-access-for-services) are container labels.
 """
 _ENDPOINTS_INTRO = """\
 # Endpoint reference
@@ -162,22 +162,32 @@ def _endpoints() -> Iterator[str]:
         yield from (f"- Header `{name}`: {text}" for name, text in route.doc.headers.items())
 
 
+def _source_link(page: File) -> re.Pattern[str]:
+    """Return the pattern of a page's links that leave `docs`: the way to `docs`, and the path."""
+    depth = page.src_uri.count("/")
+    return re.compile(rf"\]\(((?:\.\./){{{depth}}})\.\./([\w./-]+)")
+
+
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Add the reference, and as plain text each file outside of `docs` that a page links to."""
-    pages = "".join(page.content_string for page in files.documentation_pages())
+    linked = {
+        path
+        for page in files.documentation_pages()
+        for _, path in _source_link(page).findall(page.content_string)
+    }
     made = {
         "commands.md": "\n".join((_COMMANDS_INTRO, *_commands("swarm", "swarm", 2))),
         "options.md": f"{_OPTIONS_INTRO}\n```toml\n{default_text(make_parser())}```\n",
         "endpoints.md": "\n".join(_endpoints()),
         "openapi.json": json.dumps(openapi_document(ROUTES, swarm_version()), indent=1),
         "labels.md": "\n".join(_labels()),
-        **{f"source/{path}.txt": (ROOT / path).read_text() for path in _SOURCE_LINK.findall(pages)},
+        **{f"source/{path}.txt": (ROOT / path).read_text() for path in sorted(linked)},
     }
     for name, content in made.items():
         files.append(File.generated(config, name, content=content))
     return files
 
 
-def on_page_markdown(markdown: str, **_others: object) -> str:
+def on_page_markdown(markdown: str, page: Page, **_others: object) -> str:
     """Let links to source files lead to their copies."""
-    return _SOURCE_LINK.sub(r"](source/\1.txt", markdown)
+    return _source_link(page.file).sub(r"](\1source/\2.txt", markdown)

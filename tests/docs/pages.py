@@ -3,7 +3,7 @@
 Commands stand in blocks of the language `console`, after `$ ` for the reader's machine or `HOST# `
 for a host of the lab. What the reader does not type, such as a failure, stands in a comment. Each
 line that is shown below a command has to be part of its output; `…` stands for anything. A
-backslash at the end of a line continues the command.
+backslash at the end of a line continues the command. One that shows `access denied` has to fail.
 """
 
 import os
@@ -22,7 +22,9 @@ WITHIN_SECONDS = 120
 _PARTS = re.compile(r"^```console\n(.*?)^```|^<!-- (.*?) -->", re.MULTILINE | re.DOTALL)
 _PROMPT = re.compile(r"^(?:\$|(\w+)#) ", re.MULTILINE)
 # A person repeats these until the cluster has settled. All others have one attempt.
-_LOOKS = re.compile(r"curl|swarm (doctor|info|exec|trace|\w+ (ls|logs|ps|runs|explain|services))")
+_LOOKS = re.compile(
+    r"curl|swarm (doctor|info|exec|trace|\w+ (ls|logs|ps|runs|explain|services|deployments))"
+)
 # These exit with 2 when they have something to report.
 _FINDINGS = re.compile(r"swarm (doctor$|stack deploy --dry-run)")
 
@@ -102,10 +104,12 @@ def follow(steps, run, lab="lab", wrap=wrap_in_lab_exec):
         line = re.sub(r"^swarm lab \w+", rf"\g<0> --name {lab}", line)
         print(time.strftime("%X"), line)
         deadline = time.monotonic() + (WITHIN_SECONDS if _LOOKS.match(command) else 0)
-        codes = {0, 2} if _FINDINGS.match(command) else {0}
+        is_denied = any("access denied" in one for one in shown) and "|| true" not in command
+        codes = {1} if is_denied else {0, 2} if _FINDINGS.match(command) else {0}
         while True:
             done = run(line)
-            if done.returncode in codes and all(is_shown(one, done.stdout) for one in shown):
+            output = done.stderr if is_denied else done.stdout
+            if done.returncode in codes and all(is_shown(one, output) for one in shown):
                 break
             assert time.monotonic() < deadline, f"{command}\n{done.stdout}{done.stderr}"
             time.sleep(0.5)

@@ -1,4 +1,4 @@
-"""What the page on migration calls missing is missing; whoever builds it changes that page."""
+"""What the page on differences calls missing is missing; whoever builds it changes that page."""
 
 import pytest
 

@@ -11,7 +11,7 @@ from cli.main import TABLES
 from proto.errors import SwarmError
 from tests.packages import ROOT
 
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _BLOCK = re.compile(r"^```(?:sh|console|)\n(.*?)^```\n|^```.*?^```\n", re.MULTILINE | re.DOTALL)
 _CALL = re.compile(r"(?:^|^\w*[#$] |[|;&(] *)swarm (.*)", re.MULTILINE)
 _ROOT_OPTIONS = {"-H", "--host", "-c", "--context"}

@@ -57,7 +57,8 @@ def import_traefik(host):
 
 def test_traefik_works_with_the_service_account_of_the_manual():
     """It runs as a user without privileges, and follows a change after a restart of the daemon."""
-    manual = (ROOT / "docs" / "service-accounts.md").read_text()
+    manual = (ROOT / "docs" / "access.md").read_text()
+    manual = manual.partition("## API access for services")[2]
     commands = re.findall(r"^swarm (?:service-account|role|grant) create .*", manual, re.MULTILINE)
     assert len(commands) == 3
     mount = 'volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]'

@@ -30,7 +30,8 @@ SCENARIOS = {
 def listed():
     """Return the patterns of the observations that the manual explains."""
     patterns = []
-    for line in (ROOT / "docs/differences.md").read_text().splitlines():
+    pages = ("docs/differences.md", "engine/DESIGN.md")  # The second has those of `inspect`.
+    for line in "".join((ROOT / page).read_text() for page in pages).splitlines():
         if match := re.search(r"<!-- seen: (.*?) -->", line):
             reason = line.replace(match[0], "").strip("| ").rpartition("|")[2]
             assert reason.strip(), f"no reason is given: {line}"

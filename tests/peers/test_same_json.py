@@ -1,6 +1,6 @@
 """Compares the JSON of dockerd and swarmd for objects in every state.
 
-A row in `docs/differences.md` names the fields that it explains as `<!-- json: PATH -->`,
+A row in `engine/DESIGN.md` names the fields that it explains as `<!-- json: PATH -->`,
 where `*` stands for any text. A difference without a row fails, and so does a path that is equal.
 """
 
@@ -54,9 +54,9 @@ def ours(tmp_path_factory):
         lab.down()
 
 
-def test_each_difference_is_in_the_manual(ours, theirs):
+def test_each_difference_is_documented(ours, theirs):
     """Members that dockerd fills in are there, with the same types and values."""
-    page = (ROOT / "docs/differences.md").read_text()
+    page = (ROOT / "engine/DESIGN.md").read_text()
     patterns = " ".join(re.findall(r"<!-- json: (.*?) -->", page)).split()
     different = differences(theirs, ours)
     assert len(theirs) > 5000

@@ -66,9 +66,9 @@ def write_image(archive, kinds):
 
 def read_recipe(kind):
     """Return the labels of the volume in a section of the manual."""
-    page = (HERE.parents[1] / "docs/database-backups.md").read_text()
+    page = (HERE.parents[1] / "docs/backups.md").read_text()
     found = re.search(
-        rf"^## {_HEADINGS[kind]}\n\n```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL
+        rf"^### {_HEADINGS[kind]}\n\n```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL
     )
     return yaml.safe_load(found[1])["volumes"]["db"]["labels"]
 

@@ -1,4 +1,4 @@
-"""The recipes of docs/database-backups.md, with real servers under write load."""
+"""The recipes of docs/backups.md, with real servers under write load."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""`docs/private-apis.md` lists the uses of private APIs, with real bounds and tests."""
+"""`PRIVATE_APIS.md` lists the uses of private APIs, with real bounds and tests."""
 
 import re
 import tomllib
@@ -7,7 +7,7 @@ from tests.packages import PACKAGES, ROOT
 
 ROWS = [
     [re.findall(r"`([^`]+)`", cell) for cell in line.strip("|").split("|")]
-    for line in (ROOT / "docs/private-apis.md").read_text().splitlines()
+    for line in (ROOT / "PRIVATE_APIS.md").read_text().splitlines()
     if line.startswith("| `")
 ]
 FOREIGN = [row for row in ROWS if len(row) == 5]

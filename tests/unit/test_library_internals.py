@@ -1,4 +1,4 @@
-"""Undocumented behaviour of libraries that no other test covers; see `docs/private-apis.md`."""
+"""Undocumented behaviour of libraries that no other test covers; see `PRIVATE_APIS.md`."""
 
 import asyncio
 import contextlib

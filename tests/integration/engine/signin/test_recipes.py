@@ -1,4 +1,4 @@
-"""The commands of `docs/identity-providers.md`, with mocks in place of the providers."""
+"""The recipes of `docs/sign-in.md`, with mocks in place of the providers."""
 
 import re
 import shlex
@@ -18,7 +18,7 @@ async def follow_recipe(web, heading, url):
     """Run the commands of a section, with another URL of the provider."""
     await web.admin("POST", "/access/v1/orgs", {"Name": "ops"})
     await web.admin("POST", "/access/v1/teams", {"Name": "ops/web"})
-    section = (ROOT / "docs/identity-providers.md").read_text().split(f"\n## {heading}\n")[1]
+    section = (ROOT / "docs/sign-in.md").read_text().split(f"\n### {heading}\n")[1]
     script, count = re.subn(r"--url \S+", f"--url {url}", section.split("```")[1][len("sh\n") :])
     assert count == 1
     script = script.replace("\\\n", "").replace("ca.pem", str(web.folder / "ca.pem"))

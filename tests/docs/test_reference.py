@@ -1,6 +1,5 @@
-"""The examples of the user guide work as they are shown, one page after another in one lab."""
+"""The examples of the reference work as they are shown, one page after another in one lab."""
 
-import shutil
 from functools import partial
 
 import pytest
@@ -9,15 +8,13 @@ from lab.lab import Lab, known_names
 from tests import needs
 from tests.docs.pages import Step, follow, shell_in, steps_of, wrap_in_nsenter
 from tests.labnames import own_name, remove_leftovers
-from tests.machines.environments import conda_program
 
 PAGES = (
     pytest.param("services", marks=pytest.mark.capability("the user guide")),
     *("stacks", "networking", "secrets", "volumes", "images", "placement"),
-    *("build", "containers", "cli", "monitoring", "audit", "troubleshooting", "cluster-images"),
-    *("other-nodes", "access", "sign-in", "web", "signing", "registry", "proxy", "ci"),
-    *("traefik", "alerts", "disk-space", "history", "backups", "variables"),
-    "replicated-volumes",
+    *("build", "containers", "cli", "monitoring", "audit", "troubleshooting"),
+    *("access", "sign-in", "web", "signing", "registry", "proxy"),
+    *("traefik", "alerts", "disk-space", "backups", "replicated-volumes"),
 )
 
 
@@ -43,10 +40,6 @@ def test_examples_work(page, lab, tmp_path):
     run = shell_in(tmp_path)
     steps = list(steps_of(f"{page}.md"))
     assert steps
-    if page == "ci" and shutil.which("micromamba"):  # Runners have buildx.
-        plugin = tmp_path / ".docker/cli-plugins/docker-buildx"
-        plugin.parent.mkdir(parents=True)
-        plugin.symlink_to(conda_program(plugin.name, "0.34"))
     wrap = partial(wrap_in_nsenter, lab, tmp_path)
     try:
         follow(steps, run, lab, wrap)
