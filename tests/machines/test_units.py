@@ -37,12 +37,12 @@ def lab(tmp_path_factory):
 
 
 def test_the_analyzer_agrees_with_the_documents(lab):
-    """It finds no fault, and the exposure that `docs/daemon.md` states."""
+    """It finds no fault, and the exposure that `node/install/README.md` states."""
     assert lab.on("m1", "systemd-analyze verify --man=no /usr/lib/systemd/system/swarm*") == ""
     for unit in ("swarmd.service", "swarm-backup.service"):
         said = lab.on("m1", f"systemd-analyze security --offline=true /lib/systemd/system/{unit}")
         figure = re.search(rf"exposure level for {unit}: (\S+)", said)[1]
-        assert f"| `{unit}` | {figure} |" in (ROOT / "docs/daemon.md").read_text()
+        assert f"| `{unit}` | {figure} |" in (ROOT / "node/install/README.md").read_text()
 
 
 def test_containers_outlive_whatever_happens_to_the_daemon(lab):
