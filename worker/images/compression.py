@@ -213,16 +213,19 @@ class _Peeked:
 
 
 @contextmanager
-def decompressed(source: Reader, what: str) -> Iterator[Reader]:
+def decompressed(
+    source: Reader, what: str, gunzip: Callable[[], _Decompressor] | None = None
+) -> Iterator[Reader]:
     """Provide a reader of the decompressed data of `source`; the format is recognised.
 
     Args:
         source: the stream. It is read to its end only if the caller does so.
         what: the name of the stream for messages ("layer sha256:…").
+        gunzip: returns a decompressor for a gzip member, in place of zlib's.
     """
     peeked = _Peeked(source)
     if peeked.head.startswith(_GZIP):
-        yield _Inflating(peeked, _Gzip, what)
+        yield _Inflating(peeked, gunzip or _Gzip, what)
     elif peeked.head.startswith(_BZIP2):
         yield _Inflating(peeked, bz2.BZ2Decompressor, what)
     elif peeked.head.startswith(_XZ):
