@@ -7,6 +7,7 @@ closes it or dies, the process kills its steps, stores the cache's index and del
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import socket
 import sys
@@ -31,6 +32,8 @@ Serve = Callable[[Builder, socket.socket, Places], Coroutine[Any, Any, None]]
 
 THREADS_MAX = 32
 """File operations that run at once; a long one must not delay the short ones of other builds."""
+# A large context is many tuples without cycles, which each full collection would visit again.
+_GC_THRESHOLD = 100_000
 
 
 def run(serve: Serve) -> None:
@@ -41,6 +44,7 @@ def run(serve: Serve) -> None:
         connection.setblocking(False)
     settings = msgspec.json.decode(sys.argv[4], type=BuilderSettings)
     os.umask(0o022)
+    gc.set_threshold(_GC_THRESHOLD)
     structlog.configure(
         processors=[
             structlog.processors.add_log_level,

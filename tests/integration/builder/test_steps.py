@@ -52,6 +52,20 @@ EOF
     node.wait_until_clean()
 
 
+def test_copies_into_new_directories_keep_their_order(node):
+    """The last source wins, also if it is named twice, and removed files do not come back."""
+    files = {"a/sub/f": "a", "a/sub/only": "o", "b/sub/f": "b", "b/new/g": "g"}
+    dockerfile = """FROM bb:1
+RUN mkdir -p /one/new && touch /one/new/old
+RUN rm -r /one
+COPY a b /one/
+COPY --chown=7:8 a b a /two/
+"""
+    node.build(node.context(dockerfile, files))
+    script = "cat /one/sub/f /two/sub/f; ls /one/new; stat -c %u:%g /two/new/g /two/sub/only"
+    assert node.sh(script) == "bag\n7:8\n7:8\n"
+
+
 def test_layers_have_whiteouts_and_no_mount_points(node):
     """What the runtime creates for its mounts stays out, and what the step writes there stays."""
     node.build("""FROM bb:1

@@ -1,5 +1,6 @@
 """Scanning, copying and archiving, on plain directories."""
 
+import errno
 import io
 import os
 import stat
@@ -15,6 +16,7 @@ from worker.build.files.copy import Copier
 from worker.build.files.pack import pack
 from worker.build.files.scan import Selection, scan
 from worker.build.files.stubs import remove_stubs
+from worker.files import kernel
 from worker.images.unpack import unpack_blob
 from worker.images.work import StoppedError
 
@@ -194,6 +196,46 @@ def test_a_packed_directory_equals_what_other_nodes_unpack(tmp_path):
         'images do not keep ACLs: removed from "/a.txt" and 1 more',
         'images do not keep some extended attributes: removed from "/b.md"',
     )
+
+
+@pytest.mark.parametrize("destination", ["/", "/d", "/new/dir"])
+def test_deferred_files_give_the_same_layer(tmp_path, destination):
+    """Files in directories that were there are written at once, since they may replace others."""
+    source = write(tmp_path / "source", TREE)
+    os.link(source / "a.txt", source / "d/e/same")
+    (source / "d/e").chmod(0o2750)
+    (source / "d/e/f.txt").chmod(0o4777)
+    os.setxattr(source / "d/e/f.txt", "user.kept", b"1")
+    for path in (source, *source.rglob("*")):
+        os.utime(path, (5, 5), follow_symlinks=False)
+    (match,) = scanned(source, Selection(".")).matches
+    layers = []
+    for defers in (False, True):
+        target = write(tmp_path / f"target-{defers}", {"d/c.txt": "old", "new/": ""})
+        place = target / destination[1:]
+        with overlay.opened(source) as origin, overlay.opened(target) as root:
+            copier = Copier(root, destination, modes.mode_change(""), tmp_path, GO_ON)
+            copier.defers = defers
+            copier.copy(origin, match, OWN)
+            assert (place / "d/e/f.txt").exists() != defers
+            assert (place / "b.md").exists() != (defers and destination == "/new/dir")
+            copier.finish(root)
+        os.utime(target / "d/c.txt", (5, 5))
+        os.utime(target / "new", (5, 5))
+        layers.append((describe(place), pack(place, tmp_path / "layer.tar", GO_ON, int)))
+    assert layers[0] == layers[1]
+
+
+def test_an_error_of_the_early_sync_fails_the_archive(tmp_path, monkeypatch):
+    """The image store's later sync would not see it. A small layer is not synced twice."""
+
+    def fail(_):
+        raise OSError(errno.EIO, "lost")
+
+    monkeypatch.setattr(kernel, "sync_filesystem", fail)
+    pack(write(tmp_path / "small", TREE), tmp_path / "small.tar", GO_ON, int)
+    with pytest.raises(OSError, match="lost"):
+        pack(write(tmp_path / "big", {"a": "x" * 5_000_000}), tmp_path / "big.tar", GO_ON, int)
 
 
 def test_packing_refuses_whiteout_names_and_can_be_stopped(tmp_path):

@@ -3,6 +3,9 @@
 Links in the destination argument are followed inside the root. Below it no link is followed: a
 file replaces a link, and a directory cannot be copied onto one. Directories are merged.
 
+Creating a file through an overlay takes half as long again as creating it in the upper directory.
+That must not be changed while it is mounted, so files in new directories can be left for later.
+
 Source: the Dockerfile reference, "COPY" and "ADD"; the results of BuildKit 0.13.
 """
 
@@ -62,6 +65,8 @@ class Copier:
     Attributes:
         directory_owner: the owner of the missing directories of the destination, if they have one.
         has_extracted: whether a source was an archive.
+        defers: whether `copy` may leave files to `finish`. Only the last source may do so, since
+            a later one could replace them.
     """
 
     def __init__(
@@ -78,6 +83,9 @@ class Copier:
         self._inherits_group = False
         self.directory_owner: Owner | None = None
         self.has_extracted = False
+        self.defers = False
+        self._deferred: list[tuple[int, str, str, File, Owner | None]] = []
+        self._new_directories: dict[str, File] = {}
 
     def copy(self, source: int, match: Match, owner: Owner | None) -> None:
         """Copy a file, or the content of a directory. Without `owner`, files keep theirs.
@@ -88,6 +96,8 @@ class Copier:
         first, root = match.files[0], self._root
         is_directory = stat.S_ISDIR(first.status.st_mode)
         target = paths.resolve(root, self._destination)
+        if self.defers and is_directory and paths.lstat(root, target) is None:
+            self._new_directories[target] = first
         if is_directory or self._destination.endswith(("/", "/.")):
             make_directories(root, target, self.directory_owner)
         present = paths.lstat(root, target)
@@ -103,7 +113,7 @@ class Copier:
                 raise StoppedError
             path = paths.join(target, file.path)
             if stat.S_ISREG(file.status.st_mode):
-                self._regular(source, paths.join(match.resolved, file.path), path, file, owner)
+                self._add_file(source, paths.join(match.resolved, file.path), path, file, owner)
             elif not stat.S_ISDIR(file.status.st_mode):
                 self._special(path, file, owner)
             elif self._directory(path, file, owner):
@@ -111,11 +121,23 @@ class Copier:
         for path, file in directories:
             self._set_time(path, file)
 
+    def finish(self, upper: int) -> None:
+        """Write the deferred files into the layer's own directory, which is no longer mounted."""
+        self._root = upper
+        for arguments in self._deferred:
+            if self._stop.is_set():
+                raise StoppedError
+            self._regular(*arguments)
+        for path, file in self._new_directories.items():
+            self._set_time(path, file)
+
     def _directory(self, path: str, file: File, owner: Owner | None) -> bool:
         """Create or merge a directory; return whether it takes the source's attributes."""
         present = paths.lstat(self._root, path)
         if present is None:
             os.mkdir(path, dir_fd=self._root)
+            if self.defers:
+                self._new_directories[path] = file
         elif not stat.S_ISDIR(present.st_mode):
             raise InvalidError(f"cannot copy to non-directory: {quoted('/' + path)}")
         is_taken = present is None or not file.is_implied
@@ -124,6 +146,13 @@ class Copier:
         if os.stat(path, dir_fd=self._root).st_mode & stat.S_ISGID:
             self._inherits_group = True
         return is_taken
+
+    def _add_file(self, source: int, name: str, path: str, file: File, owner: Owner | None) -> None:
+        # Another name of a file with hard links may be outside of the new directories.
+        if file.status.st_nlink == 1 and path.rpartition("/")[0] in self._new_directories:
+            self._deferred.append((source, name, path, file, owner))
+        else:
+            self._regular(source, name, path, file, owner)
 
     def _regular(self, source: int, name: str, path: str, file: File, owner: Owner | None) -> None:
         status = file.status

@@ -25,10 +25,10 @@ _ACL_GROUP_OBJ = 0x04
 _NANOSECONDS = 10**9
 
 
-def list_attributes(path: str) -> list[str]:
+def list_attributes(path: str | int) -> list[str]:
     """Return the names of the extended attributes that a build has given to a file."""
     try:
-        names = os.listxattr(path, follow_symlinks=False)
+        names = os.listxattr(path, follow_symlinks=isinstance(path, int))
     except OSError as error:
         if error.errno != errno.ENOTSUP:
             raise

@@ -15,7 +15,7 @@ import os
 import stat
 import tarfile
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO
@@ -25,7 +25,7 @@ import msgspec
 from proto.errors import InvalidError
 from proto.text import quoted
 from worker.build.files import normalize, paths
-from worker.files import packing, tarheader, tree
+from worker.files import kernel, packing, tarheader, tree
 from worker.images.work import StoppedError
 
 _WHITEOUT = ".wh."
@@ -33,6 +33,10 @@ _OPAQUE = ".wh..wh..opq"
 _CHUNK_BYTES = 1 << 20
 # The kernel is asked to write each such part to the disk, so that the final sync finds little.
 _WRITEBACK_BYTES = 32 << 20
+# From this size on, the layer's files are synced while they are archived, for the same reason.
+_EARLY_SYNC_BYTES = 4 << 20
+# Reading must not change the access time, for which the inode would be written again.
+_READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NOATIME | os.O_CLOEXEC
 _TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -71,12 +75,18 @@ def pack(
     try:
         with (
             blob.open("wb") as file,
-            ThreadPoolExecutor(1) as writer,
+            ThreadPoolExecutor(2) as writer,
             tree.Cursor(top, crosses_mounts=False) as cursor,
         ):
             return _Archive(_Output(file, writer), stop, check_room, time_of).write(cursor)
     finally:
         os.close(top)
+
+
+def _list_entries(directory: int) -> Iterator[tuple[str, bool]]:
+    """Return the sorted names in a directory, each with whether it is a regular file."""
+    with os.scandir(directory) as entries:
+        return iter(sorted((e.name, e.is_file(follow_symlinks=False)) for e in entries))
 
 
 class _Output:
@@ -88,15 +98,20 @@ class _Output:
         self._file = file
         self._writer = writer
         self._writing: Future[None] | None = None
+        self._syncing: Future[None] | None = None
         self._written_back = 0
 
     def add(self, data: bytes | bytearray, *, is_last: bool = False) -> None:
         self.hash.update(data)
         self.size_bytes += len(data)
+        if self._syncing is None and self.size_bytes >= _EARLY_SYNC_BYTES:
+            self._syncing = self._writer.submit(kernel.sync_filesystem, self._file.fileno())
         if self._writing is not None:
             self._writing.result()
         if is_last:
             self._write(data)
+            if self._syncing is not None:
+                self._syncing.result()  # The kernel would not report an error to the next sync.
         else:
             self._writing = self._writer.submit(self._write, data)
 
@@ -126,17 +141,17 @@ class _Archive:
         self._dropped: dict[str, tuple[str, int]] = {}
 
     def write(self, cursor: tree.Cursor) -> Packed:
-        levels = [("", iter(paths.names_in(cursor.fd)))]
+        levels = [("", _list_entries(cursor.fd))]
         while levels:
             above, names = levels[-1]
-            name = next(names, None)
-            if name is None:
+            name, is_regular = next(names, ("", False))
+            if not name:
                 levels.pop()
                 if levels:
                     cursor.leave()
-            elif self._entry(cursor.fd, above, name):
+            elif self._entry(cursor.fd, above, name, is_regular=is_regular):
                 cursor.enter(name)
-                levels.append((f"{above}{name}/", iter(paths.names_in(cursor.fd))))
+                levels.append((f"{above}{name}/", _list_entries(cursor.fd)))
         output = self._output
         output.add(self._buffer + bytes(2 * tarfile.BLOCKSIZE), is_last=True)
         warnings = tuple(
@@ -175,7 +190,7 @@ class _Archive:
             self._dropped[kind] = (first, count + 1)
         return os.lstat(file)
 
-    def _entry(self, directory: int, above: str, name: str) -> bool:
+    def _entry(self, directory: int, above: str, name: str, *, is_regular: bool) -> bool:
         """Write an entry; return whether it is a directory."""
         path = above + name
         if name.startswith(_WHITEOUT):
@@ -186,6 +201,13 @@ class _Archive:
             raise InvalidError(f"the directories in {quoted('/' + path)} are nested too deeply")
         if len(self._buffer) >= _CHUNK_BYTES or self._stop.is_set():
             self._flush()
+        if is_regular:
+            file = os.open(name, _READ_FLAGS, dir_fd=directory)
+            try:
+                self._regular(directory, name, path, file)
+            finally:
+                os.close(file)
+            return False
         status = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if stat.S_ISSOCK(status.st_mode):
             before = os.fstat(directory)
@@ -195,15 +217,7 @@ class _Archive:
         if packing.is_whiteout(status):
             self._buffer += tarheader.written(tarfile.TarInfo(above + _WHITEOUT + name))
             return False
-        info = tarfile.TarInfo(path)
-        normalize.truncate_time(directory, name, status.st_mtime_ns)
-        status = self._take_attributes(info, paths.of_descriptor(directory, name), status)
-        info.type, info.mode = _TYPES[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode)
-        info.uid, info.gid = status.st_uid, status.st_gid
-        info.mtime = self._time_of(max(status.st_mtime_ns // 10**9, 0))
-        if info.isreg():
-            self._regular(directory, name, info, status)
-            return False
+        info = self._describe(directory, name, path, status, may_have_attributes=True)
         if info.issym():
             info.linkname = os.readlink(name, dir_fd=directory)
         elif not info.isdir():
@@ -213,12 +227,33 @@ class _Archive:
             self._buffer += tarheader.written(tarfile.TarInfo(f"{path}/{_OPAQUE}"))
         return info.isdir()
 
-    def _regular(
-        self, directory: int, name: str, info: tarfile.TarInfo, status: os.stat_result
-    ) -> None:
+    def _describe(
+        self,
+        directory: int,
+        name: str,
+        path: str,
+        status: os.stat_result,
+        *,
+        may_have_attributes: bool,
+    ) -> tarfile.TarInfo:
+        """Return a file's header, and remove from the file what that cannot hold."""
+        info = tarfile.TarInfo(path)
+        normalize.truncate_time(directory, name, status.st_mtime_ns)
+        if may_have_attributes:
+            status = self._take_attributes(info, paths.of_descriptor(directory, name), status)
+        info.type, info.mode = _TYPES[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode)
+        info.uid, info.gid = status.st_uid, status.st_gid
+        info.mtime = self._time_of(max(status.st_mtime_ns // 10**9, 0))
+        return info
+
+    def _regular(self, directory: int, name: str, path: str, file: int) -> None:
+        status = os.fstat(file)
+        # Asking by the descriptor saves the slow lookup of a path through /proc.
+        has_attributes = bool(normalize.list_attributes(file))
+        info = self._describe(directory, name, path, status, may_have_attributes=has_attributes)
         if status.st_nlink > 1:
-            first = self._linked.setdefault(status.st_ino, info.name)
-            if first != info.name:
+            first = self._linked.setdefault(status.st_ino, path)
+            if first != path:
                 info.type, info.linkname, info.pax_headers = tarfile.LNKTYPE, first, {}
                 self._buffer += tarheader.written(info)
                 return
@@ -226,19 +261,15 @@ class _Archive:
         self._size_bytes += left
         if left > _CHUNK_BYTES:
             self._check_room(left)
-        file = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory)
-        try:
-            self._buffer += tarheader.written(info)
-            while left:
-                data = os.read(file, min(left, _CHUNK_BYTES))
-                assert data, "a file of a layer has shrunk"
-                left -= len(data)
-                if len(data) == _CHUNK_BYTES:
-                    self._flush(data)
-                else:
-                    self._buffer += data
-        finally:
-            os.close(file)
+        self._buffer += tarheader.written(info)
+        while left:
+            data = os.read(file, min(left, _CHUNK_BYTES))
+            assert data, "a file of a layer has shrunk"
+            left -= len(data)
+            if len(data) == _CHUNK_BYTES:
+                self._flush(data)
+            else:
+                self._buffer += data
         self._buffer += bytes(-info.size % tarfile.BLOCKSIZE)
 
     def _flush(self, more: bytes = b"") -> None:

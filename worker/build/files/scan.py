@@ -89,12 +89,15 @@ def scan(root: int, selection: Selection, hashes: Hashes | None, stop: threading
     first_names: dict[tuple[int, int], bytes] = {}
     for match in matches:
         whole.update(os.fsencode(match.name) + b"\0/")
+        top = os.fsencode(match.resolved)
+        prefix = b"" if match.resolved == ROOT else top + b"/"
+        # A mount shows its directory itself, but a copy only the content.
+        is_shown = selection.is_literal and match.resolved != ROOT
         for path, status, content, attributes, is_implied in match.files:
-            # A mount shows its directory itself, but a copy only the content.
-            is_shown = selection.is_literal and match.resolved != ROOT
             if path == ROOT and stat.S_ISDIR(status.st_mode) and not is_shown:
                 continue
-            shown = os.fsencode(paths.join(match.resolved, path))
+            name = os.fsencode(path)
+            shown = top if path == ROOT else prefix + name
             linked = b""
             if stat.S_ISREG(status.st_mode):
                 size_bytes += status.st_size
@@ -105,7 +108,7 @@ def scan(root: int, selection: Selection, hashes: Hashes | None, stop: threading
             mark = hashlib.sha256(
                 msgspec.msgpack.encode(facts) + ascii(attributes).encode()
             ).digest()
-            whole.update(os.fsencode(path) + b"\0" + mark)
+            whole.update(name + b"\0" + mark)
             listing[shown] = mark[:_LISTED_BYTES]
     return Scan(matches, whole.hexdigest(), listing, size_bytes)
 

@@ -97,12 +97,17 @@ async def copy(
             with overlay.mounted(layers, place) as root:
                 copier = Copier(root, operation.destination, mode, place, stop)
                 copier.directory_owner = owner
+                left = sum(len(scan.matches) for scan in scans)
                 for item, scan in zip(operation.items, scans, strict=True):
                     own = owner or (None if isinstance(item.source, Layered) else (0, 0))
                     for match in scan.matches:
+                        left -= 1
+                        copier.defers = not left
                         if not (item.unpack and copier.extract(roots[item.source], match)):
                             copier.copy(roots[item.source], match, own)
-                return copier.has_extracted
+            with overlay.opened(place / overlay.UPPER) as upper:
+                copier.finish(upper)
+            return copier.has_extracted
 
         has_extracted = await session.disk.guard(
             session.in_thread(write),
