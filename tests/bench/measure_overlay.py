@@ -13,6 +13,12 @@ another node, the task seeing the client's own address. `vip_*`: the same two co
 service's address, as parts of `vxlan_*`. `*_cpu` is as `*_cps`, but connections for each second
 of processor time that client and server took, which a busy machine disturbs less.
 
+`of_handmade_bps`: the throughput between the two containers, as a part of that through a VXLAN
+device made by hand in each of the two hosts without rules. `of_bridged_bps`: the same if that
+device is in a bridge with a veth pair to another namespace, which is the least that containers
+need. `of_*_cpu` compare bytes for each second of processor time. ONLY=throughput measures just
+these, and ONLY=traffic and ONLY=programming the other paragraphs.
+
 `program_ms`: a node is told of 10,000 endpoints on other nodes, until its kernel follows. Of a
 container on a network with 1,000 services of 10 backends: `backend_ms`, the time until one changed
 backend is in force, and `backend_cpu_ms`, the processor time of it. `join_ms`: a container is put
@@ -32,7 +38,8 @@ import tempfile
 import time
 from pathlib import Path
 
-ROUNDS = 24
+PARTS = os.environ.get("ONLY", "throughput,traffic,programming").split(",")
+ROUNDS = int(os.environ.get("ROUNDS", "24"))
 CONNECTIONS = 960
 AT_ONCE = 32
 BULK_SECONDS = 0.15
@@ -88,15 +95,15 @@ def connect(port, address):
 
 
 def send(port, address):
-    """Print how many bytes a second one connection carries."""
+    """Print the bytes a second of one connection, their number, and the processor time."""
     data = bytes(BULK_BYTES)
     with socket.create_connection((address, port), timeout=5.0) as opened:
-        begun = time.perf_counter()
+        begun, worked = time.perf_counter(), time.process_time()
         while time.perf_counter() - begun < BULK_SECONDS:
             opened.sendall(data)
         opened.shutdown(socket.SHUT_WR)
         total = int(opened.recv(100))
-        print(total / (time.perf_counter() - begun))
+        print(total / (time.perf_counter() - begun), total, time.process_time() - worked)
 
 
 def start(namespace, what, *arguments):
@@ -116,14 +123,19 @@ def running_ns(pid):
 # --- the hosts ---
 
 
-def bare_host(cluster, number):
-    """Make a host without any rules; return its namespace."""
+def new_namespace(path):
     from overlay import netns
     from tests.netns.overlay.conftest import in_thread
+
+    in_thread(lambda: (netns.enter_new_namespace(), netns.pin(path)))
+    return path
+
+
+def bare_host(cluster, number):
+    """Make a host without any rules; return its namespace."""
     from tests.netns.overlay.shell import sh
 
-    path = cluster.folder / f"bare{number}"
-    in_thread(lambda: (netns.enter_new_namespace(), netns.pin(path)))
+    path = new_namespace(cluster.folder / f"bare{number}")
     sh(
         f"ip link add b{number} type veth peer name eth0 netns {path}; "
         f"ip link set b{number} master sw0 up",
@@ -131,6 +143,63 @@ def bare_host(cluster, number):
     )
     sh(f"ip addr add 192.0.2.{number}/24 dev eth0; ip link set eth0 up; ip link set lo up", path)
     return path
+
+
+def add_tunnels(cluster, number, other):
+    """Create a host with two VXLAN devices; return its namespace, and that behind its bridge."""
+    from tests.netns.overlay.shell import sh
+
+    host, inner = bare_host(cluster, number), new_namespace(cluster.folder / f"inner{number}")
+    vxlan = f"type vxlan local 192.0.2.{number} remote 192.0.2.{other} dstport 4789 dev eth0"
+    sh(
+        "for f in /proc/sys/net/bridge/bridge-nf-call-*; do echo 0 >$f; done; "
+        f"ip link add vx1 up {vxlan} id 1; ip addr add 10.1.0.{number}/24 dev vx1; "
+        f"ip link add br0 up type bridge; ip link add vx2 up master br0 {vxlan} id 2; "
+        f"ip link add v0 up master br0 mtu 1450 type veth peer name eth0 mtu 1450 netns {inner}",
+        host,
+    )
+    sh(f"ip addr add 10.2.0.{number}/24 dev eth0; ip link set eth0 up", inner)
+    return host, inner
+
+
+async def measure_throughput(cluster, figures):
+    from overlay import netns
+    from tests.netns.overlay.hosts import offer, overlay
+
+    network = cluster.add(overlay(2))
+    offer(cluster, "10.0.2.2", network=2)
+    client = await cluster.run(cluster.hosts[0], 20, network)
+    task = await cluster.run(cluster.hosts[1], 21, network, service="web")
+    near, far = add_tunnels(cluster, 103, 104), add_tunnels(cluster, 104, 103)
+    paths = {
+        "overlay": (client.netns_path, task.netns_path, "10.0.2.21"),
+        "handmade": (near[0], far[0], "10.1.0.104"),
+        "bridged": (near[1], far[1], "10.2.0.104"),
+    }
+    servers = {name: start(target, "swallow", BULK) for name, (_, target, _) in paths.items()}
+    found = {(name, unit): [] for name in paths for unit in ("bps", "cpu")}
+    try:
+        for server in servers.values():
+            server.stdout.readline()
+        for number in range(ROUNDS * len(paths)):
+            # The order turns with each round.
+            name = list(paths)[(number + number // len(paths)) % len(paths)]
+            (source, _, address), pid = paths[name], servers[name].pid
+            before = running_ns(pid)
+            rate, total, seconds = await results(source, "send", BULK, address)
+            found[name, "bps"].append(rate)
+            found[name, "cpu"].append(total / (seconds + (running_ns(pid) - before) / 1e9))
+    finally:
+        for server in servers.values():
+            server.kill()
+            server.communicate()
+        for path in (*near, *far):
+            netns.unpin(path)
+    figures["overlay_bps"] = round(statistics.median(found["overlay", "bps"]))
+    for (name, unit), rates in found.items():
+        if name != "overlay":
+            ratios = [a / b for a, b in zip(found["overlay", unit], rates, strict=True)]
+            figures[f"of_{name}_{unit}"] = round(statistics.median(ratios), 2)
 
 
 async def measure_traffic(cluster, figures):
@@ -187,7 +256,7 @@ async def measure_traffic(cluster, figures):
                 found.setdefault(f"{name}_cpu", []).append(CONNECTIONS / spent)
             for name, (where, address, port) in ordered:
                 if port == GREETED:
-                    (rate,) = await results(where, "send", BULK, address)
+                    rate, *_ = await results(where, "send", BULK, address)
                     found.setdefault(f"{name}_bps", []).append(rate)
     finally:
         for server in servers:
@@ -279,8 +348,9 @@ def main():
     figures = {"name": "overlay"}
 
     async def measure(cluster):
-        await measure_traffic(cluster, figures)
-        await measure_programming(cluster, figures)
+        for part in (measure_throughput, measure_traffic, measure_programming):
+            if part.__name__.removeprefix("measure_") in PARTS:
+                await part(cluster, figures)
 
     with tempfile.TemporaryDirectory(prefix="swarm-bench-") as folder:
         visit(measure, Path(folder))

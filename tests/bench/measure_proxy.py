@@ -3,10 +3,13 @@
 Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks share the machine.
 
 - `speed`: HTTPS requests per second on 64 kept-alive connections, through the proxy of one node,
-  and through a hand-configured HAProxy and Traefik on that node, neither of which retries. In
-  `local` the task is on the same node, and in `remote` on another; the peers reach it by a port in
-  host mode, without any tunnel. In `mesh` they reach the other node through the routing mesh.
-  `http2` is like `local`, with 8 streams on each of 8 HTTP/2 connections.
+  and through PEERS on that node. `haproxy` and `traefik` are configured by hand, reuse connections
+  and do not retry. `strict` is a hand-configured HAProxy with the proxy's guarantees: it answers
+  each request, sends a POST at most once, repeats a GET once, replaces forwarding headers, and
+  accepts 64 KiB of headers. `small` is the same with HAProxy's default buffers of 16 KiB.
+  Of the PLACES, `local` has the task on the same node, and `remote` on another; the peers reach it
+  by a port in host mode, without any tunnel. In `mesh` they reach the other node through the
+  routing mesh. `http2` is like `local`, with 8 streams on each of 8 HTTP/2 connections.
   Results are medians of ROUNDS; memory is the RSS after the load.
 - `deploy`: seconds from `stack deploy --wait` of a folder with `build:` until all five nodes have
   answered with a certificate of the private CA (`answer`), and until the command has returned
@@ -38,12 +41,15 @@ from tests.bench.proxylab import NODES, ProxyLab, finish, until
 from tests.bench.proxyposts import Posts
 from tests.certificates import issue
 from tests.machines.environments import conda_program
+from worker.proxy import scripts
 from worker.runtime import procfs
 
 PARTS = os.environ.get("ONLY", "speed,deploy,routes,updates,power").split(",")
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 UPDATES = int(os.environ.get("UPDATES", "100"))
 REQUESTS = int(os.environ.get("REQUESTS", "1000000"))
+PEERS = os.environ.get("PEERS", "haproxy,strict,small,traefik").split(",")
+MEASURED_PLACES = os.environ.get("PLACES", "local,remote,mesh,http2").split(",")
 LOAD_SECONDS, ROUTES, POWER_SECONDS = 2, 1000, 30
 # The task's node, and the port that it publishes for the peers with its mode.
 PLACES = {
@@ -51,7 +57,7 @@ PLACES = {
     "remote": ("w2", 8002, "host"),
     "mesh": ("w2", 8003, "ingress"),
 }
-PORTS = {"swarm": 443, "haproxy": 8443, "traefik": 9443}
+PORTS = {"swarm": 443, "haproxy": 8443, "strict": 8444, "small": 8445, "traefik": 9443}
 HAPROXY = """
 global
     maxconn 4000
@@ -65,6 +71,51 @@ frontend https
     option forwardfor
     http-request set-header X-Forwarded-Proto https
     use_backend %[req.hdr(host),lower]
+"""
+# These guarantees need two passes with a new connection for each, and the proxy's filter;
+# worker/proxy/README.md says why.
+STRICT = """
+global
+    maxconn 4000
+    tune.bufsize {buffer_bytes}
+    lua-load-per-thread {state}/peer.lua
+defaults
+    mode http
+    timeout connect 2s
+    timeout client 60s
+    timeout server 60s
+    http-reuse never
+    option http-server-close
+    option abortonclose
+    retry-on conn-failure
+frontend edge
+    bind :{port} ssl crt {pem} alpn h2,http/1.1
+    filter lua.respond
+    http-after-response set-var(txn.answered) bool(1)
+    http-request disable-l7-retry unless {{ method GET HEAD OPTIONS TRACE PUT DELETE }}
+    default_backend relay
+backend relay
+    retries 1
+    retry-on conn-failure empty-response 502
+    server routes unix@/run/{name}.sock send-proxy-v2
+frontend routes
+    bind unix@/run/{name}.sock accept-proxy
+    http-request del-header x-forwarded -m beg
+    http-request del-header forwarded
+    http-request set-header X-Real-IP %[src]
+    http-request add-header X-Forwarded-For %[src]
+    http-request add-header X-Forwarded-Proto https
+    http-request add-header X-Forwarded-Host %[req.fhdr(host)]
+    http-request add-header X-Forwarded-Port %[dst_port]
+    use_backend %[req.hdr(host),lower]
+"""
+BUFFER_BYTES = {"strict": 72 << 10, "small": 16 << 10}
+STRICT_BACKEND = """
+backend {place}.test
+    option http-pretend-keepalive
+    option redispatch 1
+    option srvtcpka
+    server task {to}
 """
 COMPOSE = """
 services:
@@ -86,6 +137,11 @@ def write_peer_files(lab):
     }
     backends = (f"backend {place}.test\n    server task {to}\n" for place, to in targets.items())
     (state / "peer.cfg").write_text(HAPROXY.format(pem=pem) + "".join(backends))
+    backends = [STRICT_BACKEND.format(place=place, to=to) for place, to in targets.items()]
+    for name, size in BUFFER_BYTES.items():
+        text = STRICT.format(name=name, port=PORTS[name], pem=pem, state=state, buffer_bytes=size)
+        (state / f"{name}.cfg").write_text(text + "".join(backends))
+    (state / "peer.lua").write_text(scripts.TEXT)
     routers = {p: {"rule": f"Host(`{p}.test`)", "service": p, "tls": {}} for p in targets}
     services = {
         place: {"loadBalancer": {"servers": [{"url": f"http://{to}"}]}}
@@ -100,18 +156,20 @@ def write_peer_files(lab):
 
 @contextlib.contextmanager
 def peers(lab):
-    """Run the other proxies on w1, and yield the process IDs of all three."""
+    """Run the other proxies on w1, and yield the process IDs of all."""
     write_peer_files(lab)
     host = lab.host("w1")
     commands = {
         "haproxy": ["haproxy", "-f", str(host.state / "peer.cfg")],
+        **{name: ["haproxy", "-f", str(host.state / f"{name}.cfg")] for name in BUFFER_BYTES},
         "traefik": [
-            str(conda_program("traefik")),
+            str(conda_program("traefik")) if "traefik" in PEERS else "",
             *("--global.checknewversion=false", "--global.sendanonymoususage=false"),
             "--entrypoints.https.address=:9443",
             f"--providers.file.filename={host.state}/peer.yml",
         ],
     }
+    commands = {name: commands[name] for name in PEERS}
     started = [
         subprocess.Popen(host.enter(command), env=host.environment, stdout=subprocess.DEVNULL)
         for command in commands.values()
@@ -122,9 +180,12 @@ def peers(lab):
         found = procfs.find_by_argument({program}, argument)
         return [pid for pid in found if Path(f"/proc/{pid}/ns/pid").readlink() == namespace]
 
-    pids = {name: until(lambda n=name: find(n, commands[n][-1]))[0] for name in commands}
+    pids = {
+        name: until(lambda words=words: find(Path(words[0]).name, words[-1]))[0]
+        for name, words in commands.items()
+    }
     try:
-        until(lambda: all(f":{p} " in host.exec("ss", "-Hltn").stdout for p in PORTS.values()))
+        until(lambda: all(f":{PORTS[n]} " in host.exec("ss", "-Hltn").stdout for n in PEERS))
         yield pids | {"swarm": find("haproxy", "-D")[0]}
     finally:
         for pid in pids.values():
@@ -150,9 +211,9 @@ def measure_speed(lab):
         lab.wait_for(f"{place}.test")
     results = {}
     with peers(lab) as pids:
-        for place in (*PLACES, "http2"):
-            rates = {proxy: [] for proxy in PORTS}
-            for proxy in PORTS:
+        for place in MEASURED_PLACES:
+            rates = {proxy: [] for proxy in ("swarm", *PEERS)}
+            for proxy in rates:
                 until(lambda p=place, proxy=proxy: not run_load(lab, p, proxy, 0.5)["failed"])
             for _ in range(ROUNDS):
                 for proxy, found in rates.items():
@@ -160,15 +221,15 @@ def measure_speed(lab):
                     assert not counted["failed"], (proxy, counted)
                     found.append(counted["per_second"])
             results[place] = {proxy: round(statistics.median(r)) for proxy, r in rates.items()}
-            for peer in ("haproxy", "traefik"):
+            for peer in PEERS:
                 ratios = [a / b for a, b in zip(rates["swarm"], rates[peer], strict=True)]
                 results[place][f"of_{peer}"] = round(statistics.median(ratios), 2)
         memory = {proxy: rss_mib(pid) for proxy, pid in pids.items()}
     for place in PLACES:
         lab.call("DELETE", f"/services/{place}")
-    return results | {
-        "rss_mib": memory | {"of_traefik": round(memory["swarm"] / memory["traefik"], 2)}
-    }
+    if "traefik" in memory:
+        memory["of_traefik"] = round(memory["swarm"] / memory["traefik"], 2)
+    return results | {"rss_mib": memory}
 
 
 def rss_mib(pid):
