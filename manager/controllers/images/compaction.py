@@ -52,6 +52,7 @@ class Compaction:
     async def run(self, store: Store) -> None:
         """Work until cancelled."""
         directory, now = self._directory, asyncio.get_running_loop().time
+        due: set[str] = set()
         while True:
             await asyncio.sleep(ROUND_SECONDS)
             plain = [
@@ -61,7 +62,9 @@ class Compaction:
             ]
             attempts = {blob.digest: self._next_attempts.get(blob.digest, 0.0) for blob in plain}
             self._next_attempts = attempts
-            for blob in plain:
+            # A new image's tasks come first: a blob waits for a whole round after it is due.
+            waited, due = due, {blob.digest for blob in plain if is_due(store.view(), blob.digest)}
+            for blob in (blob for blob in plain if blob.digest in waited):
                 if attempts[blob.digest] <= now() and is_due(store.view(), blob.digest):
                     try:
                         await self.compact(blob)
