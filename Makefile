@@ -177,9 +177,16 @@ year: setup
 specs: setup
 	SWARM_SPECS=1500 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py
 
-# A Debian package of the last commit, in `dist`; SUITE is bookworm or trixie.
-deb: setup
-	tools/deb $(SUITE)
+# A Debian package of the last commit, in `dist`. SUITE is bookworm or trixie; ARCH is amd64 or arm64,
+# by default this machine's. It installs only what the build needs.
+deb:
+	tools/deb '$(SUITE)' dist '$(ARCH)'
+
+# All packages, the wheel, their checksums and a signed apt repository, in `dist/release`.
+# SIGNING_KEY is the fingerprint or address of a key in your GnuPG keyring.
+.PHONY: dist
+dist:
+	@tools/dist
 
 # What can only be tried on machines of their own: packages, units, playbooks, `swarm cluster up`.
 # It fetches bare Debian systems and Ansible once, into `dist`.
@@ -189,7 +196,7 @@ machines: setup
 # A Debian 12 VM and a Debian 13 VM under software emulation: installation, upgrade, firewalls, reboots.
 # It tests the package of the last commit. K selects tests as pytest's -k does: K=kernel.
 vm-test: setup
-	@tools/need qemu-system-x86 qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
+	@tools/need qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
 	$(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
 
 # Installations by pipx on conda-forge's Python 3.11 to 3.14, and with the lowest dependency versions. Needs micromamba.

@@ -41,7 +41,6 @@ def test_the_same_commit_gives_the_same_bytes(suite, tmp_path):
     first = package_of(suite)
     other = {"TZ": "Asia/Tokyo", "LC_ALL": "C", "COLUMNS": "200", "TMPDIR": str(tmp_path)}
     run("git", "clone", "--quiet", ROOT, tmp_path / "clone")
-    (tmp_path / "clone/.venv").symlink_to(ROOT / ".venv")
     run(tmp_path / "clone/tools/deb", suite, tmp_path, env=os.environ | other, umask=0o077)
     (wheel,) = tmp_path.glob("*.whl")
     assert filecmp.cmp(first.with_name(wheel.name), wheel, shallow=False)

@@ -15,6 +15,7 @@ from pathlib import Path
 from lab.lab import Lab
 from lab.processes import wait_for
 from tests.labnames import own_name
+from tests.mockregistry import MACHINE
 from tests.packages import ROOT
 
 SWARM = Path(sys.executable).with_name("swarm")
@@ -47,7 +48,7 @@ def eventually(condition, what: str) -> None:
 def package_of(suite: str) -> Path:
     """Build the package of the last commit, or take one from the directory SWARM_PACKAGES."""
     if built := os.environ.get("SWARM_PACKAGES"):
-        (package,) = Path(built).absolute().glob(f"*{suite}_*.deb")
+        (package,) = Path(built).absolute().glob(f"*{suite}_{MACHINE}.deb")
         return package
     return ROOT / run("tools/deb", suite).splitlines()[-1]
 
