@@ -36,12 +36,15 @@ done
 """A program that asks a web server as fast as it answers, and says how often, and in vain."""
 
 
-def make_rootfs_tar(target: Path, *, page: str = "hello from swarm\n") -> None:
+def make_rootfs_tar(
+    target: Path, *, page: str = "hello from swarm\n", busybox: Path | None = None
+) -> None:
     """Write a root file system as a tar: busybox with all its applets, a user, and a web page.
 
     Args:
         target: the file to write.
         page: the text of /www/index.html.
+        busybox: a static busybox to use in place of this machine's.
 
     Raises:
         RuntimeFailedError: there is no busybox on this machine.
@@ -57,8 +60,8 @@ def make_rootfs_tar(target: Path, *, page: str = "hello from swarm\n") -> None:
             directory.type = tarfile.DIRTYPE
             directory.mode = 0o1777 if name == "tmp" else 0o755
             tar.addfile(directory)
-        tar.add(BUSYBOX, "bin/busybox", filter=_as_root)
-        for library in _libraries():
+        tar.add(busybox or BUSYBOX, "bin/busybox", filter=_as_root)
+        for library in () if busybox else _libraries():
             tar.add(Path(library).resolve(), library, filter=_as_root)
         for applet in sorted(set(listed.stdout.split()) - {"busybox"}):
             link = tarfile.TarInfo(f"bin/{applet}")
@@ -74,18 +77,21 @@ def make_rootfs_tar(target: Path, *, page: str = "hello from swarm\n") -> None:
         _add_text(tar, "bin/ask", ASK, mode=0o755)
 
 
-def make_web_archive(target: Path) -> None:
+def make_web_archive(target: Path, *, busybox: Path | None = None, architecture: str = "") -> None:
     """Write the image `web:1`, a web server on port 80, in the format of `docker save`.
+
+    For another architecture than this machine's, pass its name and its static busybox.
 
     Raises:
         RuntimeFailedError: there is no busybox on this machine.
     """
     with tempfile.TemporaryDirectory() as directory:
         layer = Path(directory) / "layer.tar"
-        make_rootfs_tar(layer)
+        make_rootfs_tar(layer, busybox=busybox)
+        machine = architecture or platform.machine()
         digest = hashlib.sha256(layer.read_bytes()).hexdigest()
         config = {
-            "architecture": _ARCHITECTURES.get(platform.machine(), platform.machine()),
+            "architecture": _ARCHITECTURES.get(machine, machine),
             "os": "linux",
             "created": datetime.fromtimestamp(BUSYBOX.stat().st_mtime, UTC).isoformat(),
             "config": {"Cmd": ["sh", "-c", _SERVE], "ExposedPorts": {"80/tcp": {}}},

@@ -288,7 +288,7 @@ class Lab:
         machines.start_mirror(self.data / "mirror", self.switch(), f"{self._mark}mirror")
         for host in hosts:
             host.wait_boot()
-            say(f"{host.name} booted {host.vm.suite} with {host.vm.accelerator.upper()}")
+            say(f"{host.name} booted {host.vm.system} with {host.vm.accelerator.upper()}")
         for index, (name, archive) in enumerate(archives.items() if options.is_installed else ()):
             _load(hosts, Path(image_path(index, archive)))
             say(f"Loaded the image {name} on every host")

@@ -18,6 +18,13 @@ from proto.errors import InvalidError, NotFoundError, UnavailableError
 NAME_LENGTH_MAX = 16
 HOSTS_MAX = 200
 _NAME = re.compile(r"[a-z][a-z0-9-]*")
+NATIVE_ARCHITECTURE = "amd64"
+"""That of the machines that can run VMs."""
+
+
+def system_name(suite: str, architecture: str) -> str:
+    """Return the name of the directories with the files for a release on an architecture."""
+    return suite if architecture == NATIVE_ARCHITECTURE else f"{suite}-{architecture}"
 
 
 class VmState(msgspec.Struct, frozen=True):
@@ -26,6 +33,12 @@ class VmState(msgspec.Struct, frozen=True):
     suite: str
     accelerator: str
     memory_mib: int
+    architecture: str = NATIVE_ARCHITECTURE
+
+    @property
+    def system(self) -> str:
+        """The name of the lab's directories with this VM's kernel, disk and packages."""
+        return system_name(self.suite, self.architecture)
 
 
 class HostState(msgspec.Struct, frozen=True):

@@ -18,7 +18,7 @@ from lab.host import path_inside
 from lab.lab import Lab, choose, choose_any, known_names, labs
 from lab.look import rows
 from lab.vm.host import VmHost
-from lab.vm.options import MEMORY_MIB, SUITES, VmOptions
+from lab.vm.options import ARCHITECTURES, MEMORY_MIB, SUITES, VmOptions
 
 DEFAULT_NAME = "lab"
 NAME = Flag("name", "string", "Name of the lab (default: the only existing lab)")
@@ -33,9 +33,15 @@ _VM_FLAGS = (
         many=True,
     ),
     Flag(
+        "arch",
+        "string",
+        "Architecture of the VMs: amd64 (default) or arm64; several are assigned round-robin",
+        many=True,
+    ),
+    Flag(
         "package",
         "path",
-        "Swarm package for the VMs, one per release (default: built from the checkout)",
+        "Swarm package, one per release and architecture (default: built from the checkout)",
         many=True,
     ),
     Flag("accel", "string", 'Accelerator of the VMs: auto, kvm or tcg (default "auto")'),
@@ -73,6 +79,7 @@ def _vm_options(flags: Flags) -> VmOptions | None:
         is_installed=not flags.is_on("no-install"),
         downloads=_comma_separated(flags, "download"),
         memory_mib=flags.get("memory", MEMORY_MIB),
+        architectures=_comma_separated(flags, "arch") or ARCHITECTURES[:1],
     )
 
 

@@ -17,6 +17,8 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from lab.processes import run
+from lab.state import NATIVE_ARCHITECTURE, system_name
+from lab.vm import emulation
 from proto.errors import RuntimeFailedError
 from worker.files import tree
 
@@ -26,7 +28,7 @@ _STEP_SECONDS_MAX = 3600.0
 
 # About what Debian's cloud images contain. Swarm's own dependencies are left to its package.
 _BASE_PACKAGES = (
-    "linux-image-cloud-amd64,systemd-sysv,udev,dbus,libpam-systemd,kmod,apparmor,openssh-server,"
+    "linux-image-cloud-{},systemd-sysv,udev,dbus,libpam-systemd,kmod,apparmor,openssh-server,"
     "python3,ca-certificates,curl,iproute2,iputils-ping,less,procps,sudo,xz-utils,zstd"
 )
 # Hooks of mmdebstrap, which passes the tree as "$1". A small initramfs boots faster.
@@ -82,19 +84,21 @@ export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sb
 unset TMPDIR
 eval "$script"
 """
+# `$EMULATED` is empty for the machine's own architecture; see `emulation.py`.
+_BOOTSTRAP = 'exec $EMULATED unshare --mount --pid --fork --mount-proc mmdebstrap "$@"'
 _DOWNLOAD = """
 cp "$1" root/run/swarm.deb
 shift
 cp --remove-destination /etc/resolv.conf /etc/hosts root/etc/
-chroot root apt-get update -q --error-on=any
-chroot root apt-get install -qy --download-only /run/swarm.deb
-for name in "$@"; do chroot root apt-get install -qy --download-only -- "$name"; done
+$EMULATED chroot root apt-get update -q --error-on=any
+$EMULATED chroot root apt-get install -qy --download-only /run/swarm.deb
+for name in "$@"; do $EMULATED chroot root apt-get install -qy --download-only -- "$name"; done
 """
 _INSTALL = rf"""
 cp "$1" root/run/swarm.deb
 printf '#!/bin/sh\nexit 101\n' >root/usr/sbin/policy-rc.d
 chmod +x root/usr/sbin/policy-rc.d
-unshare --net chroot root apt-get install -qy -o Dpkg::Options::=--force-unsafe-io \
+unshare --net $EMULATED chroot root apt-get install -qy -o Dpkg::Options::=--force-unsafe-io \
     -o Dpkg::Use-Pty=false /run/swarm.deb
 rm root/usr/sbin/policy-rc.d
 umount root/proc root/run root/dev root/var/cache/apt/archives root/var/lib/apt/lists
@@ -109,13 +113,23 @@ class Release:
         suite: the release's code name.
         say: called with a line of text before each slow step.
         cache: the directory for all releases.
+        architecture: Debian's name of the architecture.
     """
 
-    def __init__(self, suite: str, say: Callable[[str], object], cache: Path = CACHE) -> None:
+    def __init__(
+        self,
+        suite: str,
+        say: Callable[[str], object],
+        cache: Path = CACHE,
+        architecture: str = NATIVE_ARCHITECTURE,
+    ) -> None:
         self.suite = suite
+        self.architecture = architecture
+        self.name = system_name(suite, architecture)
         self._say = say
+        self._base_packages = _BASE_PACKAGES.format(architecture)
         # A version of Swarm with another recipe does not use this tree.
-        self.directory = cache / f"{suite}-{_digest(_BASE_PACKAGES, _BEFORE, _AFTER)}"
+        self.directory = cache / f"{self.name}-{_digest(self._base_packages, _BEFORE, _AFTER)}"
         self._tree = self.directory / "tree"
 
     @contextlib.contextmanager
@@ -139,8 +153,8 @@ class Release:
         done = self.directory / f"downloaded-{_digest(relations, *sorted(names))}"
         if not done.exists():
             self._bootstrap()
-            self._say(f"Downloading packages for {self.suite}")
-            self._in_overlay(f"download packages for {self.suite}", _DOWNLOAD, str(package), *names)
+            self._say(f"Downloading packages for {self.name}")
+            self._in_overlay(f"download packages for {self.name}", _DOWNLOAD, str(package), *names)
             done.touch()
         return sorted((self.directory / "packages").glob("*.deb"))
 
@@ -157,7 +171,7 @@ class Release:
         unfinished.unlink(missing_ok=True)
         if package is None:
             command = ["mke2fs", "-q", "-t", "ext4", "-d", str(root), str(unfinished), _DISK_SIZE]
-            build_step(f"create the disk image for {self.suite}", command)
+            build_step(f"create the disk image for {self.name}", command)
         else:
             self._say(f"Installing {package.name} in the disk image")
             self._in_overlay(f"install {package.name}", _INSTALL, str(package), str(unfinished))
@@ -169,17 +183,16 @@ class Release:
     def _bootstrap(self) -> Path:
         if self._tree.exists():
             return self._tree
-        self._say(f"Bootstrapping Debian {self.suite} in {self.directory}; this is done once")
+        self._say(f"Bootstrapping Debian {self.name} in {self.directory}; this is done once")
         unfinished = self.directory / "unfinished"
         if unfinished.exists():
             tree.remove(unfinished)
-        build_step(
-            f"bootstrap Debian {self.suite}",
-            [
-                *_isolated("mmdebstrap", "--mode=root", "--variant=minbase"),
-                *(f"--include={_BASE_PACKAGES}", f"--setup-hook={_BEFORE}"),
-                *(f"--customize-hook={_AFTER}", self.suite, str(unfinished), *_debian_mirror()),
-            ],
+        self._run_isolated(
+            f"bootstrap Debian {self.name}",
+            *("sh", "-ec", _BOOTSTRAP, "bootstrap", "--mode=root", "--variant=minbase"),
+            *(f"--architectures={self.architecture}", "--skip=check/qemu"),
+            *(f"--include={self._base_packages}", f"--setup-hook={_BEFORE}"),
+            *(f"--customize-hook={_AFTER}", self.suite, str(unfinished), *_debian_mirror()),
         )
         return unfinished.rename(self._tree)
 
@@ -188,7 +201,18 @@ class Release:
             (self.directory / name).mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(dir=self.directory) as scratch:
             command = ("sh", "-ec", _OVERLAY, "overlay", str(self.directory), scratch, script)
-            build_step(purpose, _isolated(*command, *arguments))
+            self._run_isolated(purpose, *command, *arguments)
+
+    def _run_isolated(self, purpose: str, *command: str) -> None:
+        if self.architecture == NATIVE_ARCHITECTURE:
+            build_step(purpose, _isolated("env", "EMULATED=", *command))
+            return
+        emulator = self.directory / "emulator"
+        if not emulator.exists():
+            with tempfile.TemporaryDirectory(dir=self.directory) as scratch:
+                unpack = emulation.unpack_command(Path(scratch), emulator)
+                build_step("download qemu's user-mode emulator", unpack)
+        build_step(purpose, _isolated(*emulation.wrap_command(emulator, *command)))
 
 
 def _isolated(*command: str) -> list[str]:

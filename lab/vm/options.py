@@ -8,9 +8,11 @@ from pathlib import Path
 
 import msgspec
 
+from lab.state import NATIVE_ARCHITECTURE
 from proto.errors import InvalidError, UnavailableError
 
 SUITES = ("bookworm", "trixie")
+ARCHITECTURES = (NATIVE_ARCHITECTURE, "arm64")
 ACCELERATORS = ("auto", "kvm", "tcg")
 MEMORY_MIB = 1536
 _MEMORY_MIB_MIN = 512
@@ -22,11 +24,12 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         suites: Debian releases, which are assigned to the hosts in turn.
-        packages: Swarm's packages, one for each release; if none, they are built.
+        packages: Swarm's packages, one for each release and architecture; if none, they are built.
         accelerator: one of `ACCELERATORS`.
         is_installed: whether Swarm is installed. If not, its package is in each host's /root.
         downloads: names of Debian packages that the lab's mirror serves as well.
         memory_mib: the memory of each VM.
+        architectures: Debian's names of architectures, which are assigned to the hosts in turn.
     """
 
     suites: tuple[str, ...] = SUITES[:1]
@@ -35,6 +38,7 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
     is_installed: bool = True
     downloads: tuple[str, ...] = ()
     memory_mib: int = MEMORY_MIB
+    architectures: tuple[str, ...] = ARCHITECTURES[:1]
 
     def check(self) -> None:
         """Validate the options.
@@ -45,6 +49,11 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
         for suite in self.suites:
             if suite not in SUITES:
                 raise InvalidError(f"unknown --suite {suite!r}; use {' or '.join(SUITES)}")
+        for name in self.architectures:
+            if name not in ARCHITECTURES:
+                raise InvalidError(f"unknown --arch {name!r}; use {' or '.join(ARCHITECTURES)}")
+            if name != NATIVE_ARCHITECTURE and self.accelerator == "kvm":
+                raise InvalidError(f"KVM cannot run {name} VMs on x86-64; use --accel auto or tcg")
         if self.accelerator not in ACCELERATORS:
             raise InvalidError(f"unknown --accel {self.accelerator!r}; use auto, kvm or tcg")
         for name in self.downloads:
@@ -56,6 +65,10 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
     def suite_of(self, index: int) -> str:
         """Return the release of the host with this index."""
         return self.suites[index % len(self.suites)]
+
+    def architecture_of(self, index: int) -> str:
+        """Return the architecture of the host with this index."""
+        return self.architectures[index % len(self.architectures)]
 
 
 def choose_accelerator(wanted: str, kvm_problem: str) -> str:
@@ -71,8 +84,12 @@ def choose_accelerator(wanted: str, kvm_problem: str) -> str:
     return "tcg" if wanted == "tcg" or kvm_problem else "kvm"
 
 
-def match_packages(suites: Sequence[str], versions: Mapping[Path, str]) -> dict[str, Path]:
+def match_packages(
+    suites: Sequence[str], versions: Mapping[Path, str], architecture: str = NATIVE_ARCHITECTURE
+) -> dict[str, Path]:
     """Return the package for each release. A package's version ends with ~ and its release.
+
+    `versions` has the packages for `architecture`.
 
     Raises:
         InvalidError: a release has no package, or several.
@@ -82,7 +99,8 @@ def match_packages(suites: Sequence[str], versions: Mapping[Path, str]) -> dict[
         found = [path for path, version in versions.items() if version.endswith(f"~{suite}")]
         if not found:
             raise InvalidError(
-                f"no --package was built for {suite}; build one with: make deb SUITE={suite}"
+                f"no --package was built for {suite} on {architecture}; "
+                f"build one with: make deb SUITE={suite} ARCH={architecture}"
             )
         if len(found) > 1:
             names = ", ".join(path.name for path in found)

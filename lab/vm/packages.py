@@ -7,6 +7,7 @@ from pathlib import Path
 
 from lab.machines import packages_in
 from lab.processes import run
+from lab.state import NATIVE_ARCHITECTURE
 from lab.vm.disks import Release, build_step
 from lab.vm.options import match_packages
 from proto.errors import InvalidError, RuntimeFailedError
@@ -14,9 +15,12 @@ from worker.files import tree
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 _NAME = "swarm-orchestrator"
+_FIELDS = "${Package} ${Version} ${Architecture}"
 
 
-def given_packages(suites: Sequence[str], paths: Sequence[Path]) -> dict[str, Path]:
+def given_packages(
+    suites: Sequence[str], paths: Sequence[Path], architecture: str = NATIVE_ARCHITECTURE
+) -> dict[str, Path]:
     """Return the package for each release, from files and directories that the user named.
 
     Raises:
@@ -25,13 +29,15 @@ def given_packages(suites: Sequence[str], paths: Sequence[Path]) -> dict[str, Pa
     versions = {}
     for path in packages_in(paths):
         try:
-            fields = run(["dpkg-deb", "--show", "--showformat=${Package} ${Version}", str(path)])
+            fields = run(["dpkg-deb", "--show", f"--showformat={_FIELDS}", str(path)])
         except RuntimeFailedError as error:
             raise InvalidError(f"{path} is not a Debian package: {error.message}") from error
-        name, _, versions[path] = fields.partition(" ")
+        name, version, built_for = fields.split(" ")
         if name != _NAME:
             raise InvalidError(f"--package takes {_NAME}, but {path} contains {name}")
-    return match_packages(suites, versions)
+        if built_for in {architecture, "all"}:
+            versions[path] = version
+    return match_packages(suites, versions, architecture)
 
 
 def check_checkout(checkout: Path = CHECKOUT) -> None:
@@ -40,10 +46,10 @@ def check_checkout(checkout: Path = CHECKOUT) -> None:
     Raises:
         InvalidError: this program does not run from a git checkout.
     """
-    if not all((checkout / name).exists() for name in ("tools/deb", ".git", ".venv")):
+    if not all((checkout / name).exists() for name in ("tools/deb", ".git")):
         raise InvalidError(
-            "a VM lab needs Swarm's Debian package, and can build it only in a git checkout "
-            f"after `make setup`; pass --package {_NAME}_VERSION.deb"
+            "a VM lab needs Swarm's Debian package, and can build it only in a git checkout; "
+            f"pass --package {_NAME}_VERSION.deb"
         )
 
 
@@ -52,11 +58,16 @@ def build_package(release: Release, say: Callable[[str], object]) -> Path:
     commit = run(["git", "-C", str(CHECKOUT), "rev-parse", "--short=12", "HEAD"]).strip()
     built = release.directory / f"build-{commit}"
     if not built.exists():
-        say(f"Building the package of commit {commit} for {release.suite}")
+        say(f"Building the package of commit {commit} for {release.name}")
         for older in release.directory.glob("build-*"):
             tree.remove(older)
         unfinished = release.directory / "build-unfinished"
-        command = [str(CHECKOUT / "tools/deb"), release.suite, str(unfinished)]
-        build_step(f"build the package for {release.suite}", command)
+        command = [
+            str(CHECKOUT / "tools/deb"),
+            release.suite,
+            str(unfinished),
+            release.architecture,
+        ]
+        build_step(f"build the package for {release.name}", command)
         unfinished.rename(built)
     return next(built.glob("*.deb"))

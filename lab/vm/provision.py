@@ -8,14 +8,16 @@ from __future__ import annotations
 import errno
 import os
 import platform
+import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
 from lab import machines
+from lab.image import make_web_archive
 from lab.processes import run
-from lab.state import LabState, VmState
+from lab.state import NATIVE_ARCHITECTURE, LabState, VmState
 from lab.vm import packages, qemu, seed
 from lab.vm.disks import Release
 from lab.vm.options import VmOptions, choose_accelerator
@@ -29,17 +31,28 @@ def plan_vms(state: LabState, options: VmOptions, find: Callable[[str], str | No
         UnavailableError: this machine cannot run such VMs.
     """
     options.check()
-    qemu.check_tools(is_root=os.geteuid() == 0, find=find, architecture=platform.machine())
-    suites = [options.suite_of(index) for index in range(len(state.hosts))]
+    systems = [(options.suite_of(i), options.architecture_of(i)) for i in range(len(state.hosts))]
+    qemu.check_tools(
+        is_root=os.geteuid() == 0,
+        find=find,
+        architecture=platform.machine(),
+        has_arm64=any(architecture == "arm64" for _, architecture in systems),
+    )
     if options.packages:
-        packages.given_packages(suites, options.packages)
+        for suite, architecture in sorted(set(systems)):
+            packages.given_packages([suite], options.packages, architecture)
     else:
         packages.check_checkout()
     problem = "" if options.accelerator == "tcg" else qemu.kvm_problem()
     accelerator = choose_accelerator(options.accelerator, problem)
+    vms = [
+        VmState(
+            suite, accelerator if name == NATIVE_ARCHITECTURE else "tcg", options.memory_mib, name
+        )
+        for suite, name in systems
+    ]
     hosts = tuple(
-        msgspec.structs.replace(host, vm=VmState(suite, accelerator, options.memory_mib))
-        for host, suite in zip(state.hosts, suites, strict=True)
+        msgspec.structs.replace(host, vm=vm) for host, vm in zip(state.hosts, vms, strict=True)
     )
     return msgspec.structs.replace(state, hosts=hosts)
 
@@ -64,8 +77,10 @@ def provision(
         say: called with a line of text before each slow step.
     """
     vms = [(host, host.vm) for host in state.hosts if host.vm is not None]
-    suites = sorted({vm.suite for _, vm in vms})
-    package_of = {suite: _add_release(data, suite, options, served, say) for suite in suites}
+    systems = {vm.system: vm for _, vm in vms}
+    package_of = {
+        name: _add_release(data, vm, options, served, say) for name, vm in sorted(systems.items())
+    }
     keys = data / "ssh"
     keys.mkdir(mode=0o700)
     authorized = machines.new_key(keys / "key")
@@ -74,15 +89,17 @@ def provision(
         root = data / host.name
         root.mkdir(mode=0o700)
         known.append(f"{host.name},{host.address} {machines.new_key(keys / host.name)}\n")
-        texts = seed.settings(host.name, host.address, vm.suite, (data / "hosts").read_text())
+        texts = seed.settings(host.name, host.address, vm.system, (data / "hosts").read_text())
         files = {
             "etc/ssh/ssh_host_ed25519_key": keys / host.name,
-            f"root/{package_of[vm.suite].name}": package_of[vm.suite],
-            **{image_path(index, image)[1:]: image for index, image in enumerate(images)},
+            f"root/{package_of[vm.system].name}": package_of[vm.system],
         }
+        for index, image in enumerate(images):
+            is_foreign = image == data / "web.tar" and vm.architecture != NATIVE_ARCHITECTURE
+            files[image_path(index, image)[1:]] = _make_web_image(data, vm) if is_foreign else image
         texts["root/.ssh/authorized_keys"] = f"{authorized}\n"
         seed.write_seed(root / "seed.tar", texts, files)
-        backing = ("-F", "raw", "-b", f"../{vm.suite}/disk.img")
+        backing = ("-F", "raw", "-b", f"../{vm.system}/disk.img")
         run(["qemu-img", "create", "-q", "-f", "qcow2", *backing, str(root / "disk.qcow2")])
     machines.write_ssh_config(keys, known)
 
@@ -92,14 +109,31 @@ def image_path(index: int, image: Path) -> str:
     return f"/root/images/{image.name}" if index == 0 else f"/root/images/{index}-{image.name}"
 
 
+def _make_web_image(data: Path, vm: VmState) -> Path:
+    """Return the archive of `web:1` with the VM's busybox, which Swarm's package recommends."""
+    archive = data / vm.system / "web.tar"
+    if not archive.exists():
+        package = max((data / vm.system / "packages").glob("busybox-static_*.deb"))
+        with tempfile.TemporaryDirectory() as unpacked:
+            run(["dpkg-deb", "--extract", str(package), unpacked])
+            busybox = next(Path(unpacked).rglob("bin/busybox"))
+            make_web_archive(archive, busybox=busybox, architecture=vm.architecture)
+    return archive
+
+
 def _add_release(
-    data: Path, suite: str, options: VmOptions, served: Sequence[Path], say: Callable[[str], object]
+    data: Path,
+    vm: VmState,
+    options: VmOptions,
+    served: Sequence[Path],
+    say: Callable[[str], object],
 ) -> Path:
     """Link a release's files into the lab's directory; return Swarm's package for it."""
-    release, directory = Release(suite, say), data / suite
+    release, directory = Release(vm.suite, say, architecture=vm.architecture), data / vm.system
     with release.locked():
         if options.packages:
-            package = packages.given_packages([suite], options.packages)[suite]
+            given = packages.given_packages([vm.suite], options.packages, vm.architecture)
+            package = given[vm.suite]
         else:
             package = packages.build_package(release, say)
         downloaded = release.download(package, options.downloads)
@@ -108,7 +142,7 @@ def _add_release(
         _link_all(directory, {"kernel": kernel, "initramfs": initramfs, "disk.img": disk})
         _link_all(directory / "packages", {path.name: path for path in (*downloaded, package)})
     mirrored = {path.name: path for path in (*(directory / "packages").iterdir(), *served)}
-    machines.index_packages(data / "mirror" / suite, sorted(mirrored.values()))
+    machines.index_packages(data / "mirror" / vm.system, sorted(mirrored.values()))
     return directory / "packages" / package.name
 
 

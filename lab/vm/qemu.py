@@ -11,6 +11,7 @@ from lab.switch import hardware_address
 from proto.errors import UnavailableError
 
 QEMU = "qemu-system-x86_64"
+QEMU_ARM64 = "qemu-system-aarch64"
 # Each program that a VM lab needs, with the Debian package that contains it.
 _TOOLS = {
     QEMU: "qemu-system-x86",
@@ -29,7 +30,9 @@ _TOOLS = {
 _PROBE_SECONDS_MAX = 20.0
 
 
-def check_tools(*, is_root: bool, find: Callable[[str], str | None], architecture: str) -> None:
+def check_tools(
+    *, is_root: bool, find: Callable[[str], str | None], architecture: str, has_arm64: bool = False
+) -> None:
     """Check that a VM lab can run on this machine.
 
     Raises:
@@ -39,7 +42,8 @@ def check_tools(*, is_root: bool, find: Callable[[str], str | None], architectur
         raise UnavailableError("only root can create a lab's network; run swarm lab as root (sudo)")
     if architecture != "x86_64":
         raise UnavailableError(f"--vm needs an x86-64 machine, not {architecture}; omit it")
-    if missing := sorted({package for tool, package in _TOOLS.items() if find(tool) is None}):
+    tools = _TOOLS | ({QEMU_ARM64: "qemu-system-arm"} if has_arm64 else {})
+    if missing := sorted({package for tool, package in tools.items() if find(tool) is None}):
         raise UnavailableError(
             "programs for --vm are missing: apt-get install --no-install-recommends "
             + " ".join(missing)
@@ -67,19 +71,26 @@ def kvm_problem(device: Path = Path("/dev/kvm"), program: str = QEMU) -> str:
 
 def command_line(name: str, address: str, vm: VmState) -> list[str]:
     """Return the command that runs a VM. Its working directory must be the host's."""
-    kernel_options = f"root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 systemd.hostname={name}"
+    is_kvm = vm.accelerator == "kvm"
+    if vm.architecture == "arm64":
+        # The CPU of the Raspberry Pi 4. Newer ones have pointer authentication, which is slow here.
+        machine, console = [QEMU_ARM64, "-machine", "virt", "-cpu", "cortex-a72"], "ttyAMA0"
+    else:
+        machine, console = [QEMU, "-cpu", "host" if is_kvm else "qemu64"], "ttyS0"
+    kernel_options = (
+        f"root=/dev/vda rw console={console} quiet net.ifnames=0 systemd.hostname={name}"
+    )
     if vm.accelerator == "tcg":
         # Emulated timers are late on a busy machine, which can fail the kernel's check at boot.
         # With address randomization qemu translates each library again for each process, which
         # makes short commands almost three times slower.
         kernel_options += " no_timer_check norandmaps init_on_alloc=0"
-    is_kvm = vm.accelerator == "kvm"
     return [
-        *(QEMU, "-name", name, "-accel", vm.accelerator, "-cpu", "host" if is_kvm else "qemu64"),
+        *(*machine, "-name", name, "-accel", vm.accelerator),
         *("-smp", "2" if is_kvm else "1", "-m", str(vm.memory_mib)),
         *("-nodefaults", "-display", "none", "-device", "virtio-rng-pci"),
         *("-chardev", "file,id=console,path=console.log,append=on", "-serial", "chardev:console"),
-        *("-kernel", f"../{vm.suite}/kernel", "-initrd", f"../{vm.suite}/initramfs"),
+        *("-kernel", f"../{vm.system}/kernel", "-initrd", f"../{vm.system}/initramfs"),
         *("-append", kernel_options),
         # What the guest has flushed survives the end of qemu, though not a crash of this machine.
         *("-drive", "file=disk.qcow2,format=qcow2,if=virtio,cache=unsafe"),
