@@ -280,6 +280,11 @@ class ImageStoreAccess(Protocol):
     ) -> list[Publication]:
         """Publish built images; those that stay local have the reason in their outcome."""
 
+    async def publish_index(
+        self, text: str, references: Sequence[str], access: ImageAccess, *, is_dry_run: bool = False
+    ) -> Publication:
+        """Give a name to the index of some images of the store, for different platforms."""
+
     async def publish_one(
         self, text: str, node_id: NodeID | None = None, access: ImageAccess = FULL_ACCESS
     ) -> Publication:

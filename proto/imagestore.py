@@ -11,6 +11,9 @@ from proto.registry import RecordBlob, RecordManifest
 from proto.scanchanges import ScanChange
 from proto.storenames import PUSHED, STORE_LABEL, publication_line
 
+PLATFORMS_MAX = 16
+"""For how many platforms one image may be built."""
+
 
 def stored_digest(container: ContainerSpec) -> str:
     """Return the digest of a container's image if that comes from the store; otherwise ""."""

@@ -122,8 +122,6 @@ def checked_build(hosts: Reader) -> Reader:
         found: dict[str, Any] = read(value, spot)
         if "dockerfile" in found and "dockerfile_inline" in found:
             raise spot.wrong("has dockerfile and dockerfile_inline, which are mutually exclusive")
-        if found.get("platforms", [])[1:]:
-            raise spot.at("platforms").wrong("lists several platforms, and an image has one")
         return found
 
     return check

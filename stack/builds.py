@@ -12,7 +12,7 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
 from proto.errors import InvalidError
-from proto.references import parse_reference
+from proto.references import parse_reference, with_tag
 from proto.storenames import store_name
 from stack.buildkey import is_built, is_remote
 from stack.keys import BUILD
@@ -24,6 +24,13 @@ from stack.reading import Spot
 _SERVICE_CONTEXT = "service:"
 
 
+class BuildTarget(NamedTuple):
+    """A platform, and the ID of the node that builds for it; each is "" for the default."""
+
+    platform: str
+    builder: str
+
+
 class ServiceBuild(NamedTuple):
     """The build of one service.
 
@@ -33,12 +40,18 @@ class ServiceBuild(NamedTuple):
         settings: the checked value of `build`, with absolute directories and a value for each of
             `args`. Its `secrets` map IDs to a `file` or a `value`.
         after: the services whose images it may need.
+        platforms: those that the file names; if none, the service's nodes decide.
+        constraints: the placement constraints that all services with this image have.
+        targets: what the cluster has chosen from these two; () until it is asked.
     """
 
     image: str
     tags: tuple[str, ...]
     settings: dict[str, Any]
     after: tuple[str, ...]
+    platforms: tuple[str, ...] = ()
+    constraints: tuple[str, ...] = ()
+    targets: tuple[BuildTarget, ...] = ()
 
 
 class StackBuilds(NamedTuple):
@@ -115,10 +128,12 @@ def _build(
         for key, value in found.get("args", {}).items()
     }
     uses = found.get("secrets", ())
+    listed = found.pop("platforms", ())
+    platforms = (service["platform"],) if service.get("platform") else tuple(listed)
     found |= {
         "additional_contexts": contexts,
         "args": {key: value for key, value in arguments.items() if value is not None},
-        "platform": service.get("platform") or "".join(found.pop("platforms", ())),
+        "platform": ",".join(platforms),
         "secrets": {
             use.get("target", use["source"]): _secret(manifest, use, settings) for use in uses
         },
@@ -126,7 +141,22 @@ def _build(
         "ssh": {key: path and resolved(path) for key, path in found.get("ssh", {}).items()},
     }
     tags = [images[name], "" if has_digest else written, *found.pop("tags", ())]
-    return ServiceBuild(images[name], tuple(dict.fromkeys(filter(None, tags))), found, tuple(after))
+    tags = list(dict.fromkeys(filter(None, tags)))
+    constraints = _find_constraints(manifest, images, tags)
+    return ServiceBuild(images[name], tuple(tags), found, tuple(after), platforms, constraints)
+
+
+def _find_constraints(
+    manifest: Manifest, images: Mapping[str, str], tags: list[str]
+) -> tuple[str, ...]:
+    """Return the constraints that all services which run one of these names have in common."""
+    names = set(map(with_tag, tags))
+    each = [
+        set(service.get("deploy", {}).get("placement", {}).get("constraints", ()))
+        for name, service in manifest["services"].items()
+        if images[name] and with_tag(images[name]) in names
+    ]
+    return tuple(sorted(set.intersection(*each)))
 
 
 def _secret(manifest: Manifest, use: Mapping[str, str], settings: LoadSettings) -> dict[str, str]:

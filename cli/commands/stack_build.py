@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from pathlib import Path
 
 from cli.build.client import Build
 from cli.build.options import BuildOptions, BuiltImage, Secret, is_remote
 from cli.build.reporter import Reporter
+from cli.commands import stack_platforms
 from cli.commands.stack_inputs import Inputs
 from cli.errors import CommandError
 from cli.flags import Flags
@@ -17,7 +18,7 @@ from cli.transport import filters
 from proto.errors import SwarmError
 from proto.names import NAMESPACE_LABEL
 from proto.references import with_tag
-from stack.builds import ServiceBuild
+from stack.builds import BuildTarget, ServiceBuild
 
 PARALLEL_BUILDS_MAX = 4
 
@@ -37,26 +38,39 @@ def build_images(
     is_dry_run = flags.is_on("dry-run")
     needed = {other for build in builds.values() for other in build.after}
     collection, prepared = flags.text("collection") or _collection_of(console, stack), {}
+    builds = stack_platforms.resolve_targets(console, builds, collection)
     for name, build in builds.items():
         # A dry run moves no name, except on the building node for a build that needs it.
         tags = build.tags if not is_dry_run or name in needed else ()
         options = convert_build(build)._replace(tags=tags, local=is_dry_run, collection=collection)
+        parts = stack_platforms.split_build(options, build.targets)
+        if is_dry_run:
+            bases = [builds[other] for other in build.after]
+            parts = [stack_platforms.redirect_bases(part, bases) for part in parts]
         try:
             inputs.add_build(options)
-            prepared[name] = Build(console.engine, options)
+            prepared[name] = [Build(console.engine, part) for part in parts]
         except SwarmError as error:
             raise CommandError(f"service {name}: {error.message}") from error
-    mode = "quiet" if flags.is_on("quiet") else "auto" if len(builds) == 1 else "plain"
+
+    def finish(name: str, images: Sequence[BuiltImage]) -> str:
+        for image in images:
+            if not image.published and not is_dry_run:
+                raise CommandError(f"service {name} cannot be deployed from source: {image.note}")
+        if len(images) == 1:
+            return images[0].digest
+        combine = stack_platforms.predict_index if is_dry_run else stack_platforms.combine
+        return combine(console, builds[name], images, collection)
+
+    is_single = sum(map(len, prepared.values())) == 1
+    mode = "quiet" if flags.is_on("quiet") else "auto" if is_single else "plain"
     try:
-        built = _run_all(builds, prepared, mode)
+        digests = _run_all(builds, prepared, mode, finish)
     finally:
-        for finished in prepared.values():
-            for directory in finished.directories:
+        for first, *_ in prepared.values():
+            for directory in first.directories:
                 inputs.add_context(directory)
-    for name, image in built.items():
-        if not image.published and not is_dry_run:
-            raise CommandError(f"service {name} cannot be deployed from source: {image.note}")
-    return {with_tag(builds[name].image): image.digest for name, image in built.items()}
+    return {with_tag(builds[name].image): digest for name, digest in digests.items()}
 
 
 def _collection_of(console: Console, stack: str) -> str:
@@ -97,31 +111,56 @@ def convert_build(build: ServiceBuild) -> BuildOptions:
 
 
 def _run_all(
-    builds: Mapping[str, ServiceBuild], prepared: Mapping[str, Build], mode: str
-) -> dict[str, BuiltImage]:
-    """Start each build when those that it needs have ended."""
+    builds: Mapping[str, ServiceBuild],
+    prepared: Mapping[str, Sequence[Build]],
+    mode: str,
+    finish: Callable[[str, Sequence[BuiltImage]], str],
+) -> dict[str, str]:
+    """Start each service's builds when those that it needs have ended; return the digests.
+
+    `finish` gets the images of a service, one for each target, and returns its digest.
+    """
     waiting = dict(builds)
-    running: dict[Future[BuiltImage], str] = {}
-    built: dict[str, BuiltImage] = {}
-    width = max(map(len, builds))
+    running: dict[Future[BuiltImage], tuple[str, int]] = {}
+    images: dict[str, list[BuiltImage]] = {name: [] for name in builds}
+    digests: dict[str, str] = {}
+    labels = {
+        (name, i): f"{name} {target.platform}" if build.targets[1:] else name
+        for name, build in builds.items()
+        for i, target in enumerate(build.targets)
+    }
+    width = max(map(len, labels.values()))
     with ThreadPoolExecutor(PARALLEL_BUILDS_MAX) as pool:
         try:
             while waiting or running:
-                for name in [name for name in waiting if built.keys() >= set(waiting[name].after)]:
+                ready = [name for name in waiting if digests.keys() >= set(waiting[name].after)]
+                for name in ready:
                     del waiting[name]
-                    reporter = Reporter(mode, f"{name:{width}} | ")
-                    running[pool.submit(prepared[name].run, reporter)] = name
+                    for i, build in enumerate(prepared[name]):
+                        reporter = Reporter(mode, f"{labels[name, i]:{width}} | ")
+                        running[pool.submit(build.run, reporter)] = (name, i)
                 for future in wait(running, return_when=FIRST_COMPLETED).done:
-                    name = running.pop(future)
+                    name, i = running.pop(future)
                     try:
-                        built[name] = future.result()
+                        images[name].append(future.result())
                     except SwarmError as error:
-                        raise CommandError(
-                            f"{error.message}\nThe build of service {name} has failed, and the "
-                            "stack was not changed."
-                        ) from error
+                        message = _describe_failure(name, builds[name], builds[name].targets[i])
+                        raise CommandError(f"{error.message}\n{message}") from error
+                    if len(images[name]) == len(prepared[name]):
+                        digests[name] = finish(name, images[name])
         finally:
-            for future, name in running.items():
+            for future, (name, i) in running.items():
                 future.cancel()
-                prepared[name].cancel()
-    return built
+                prepared[name][i].cancel()
+    return digests
+
+
+def _describe_failure(name: str, build: ServiceBuild, target: BuildTarget) -> str:
+    platform = f" for {target.platform}" if target.platform else ""
+    message = f"The build of service {name}{platform} has failed, and the stack was not changed."
+    if build.targets[1:] and not build.platforms:
+        message += (
+            " It is built for the platforms of all nodes on which it may run: to leave one out, "
+            "set the service's platform, or a constraint on node.platform.arch."
+        )
+    return message

@@ -14,6 +14,7 @@ from pathlib import Path
 from cli.build.sources import Sources
 from cli.commands.stack_build import build_images, convert_build
 from cli.commands.stack_inputs import Inputs
+from cli.commands.stack_platforms import resolve_targets
 from cli.errors import CommandError
 from cli.flags import Flags
 from cli.program import Console
@@ -29,6 +30,9 @@ def _hash_inputs(build: ServiceBuild, needed: list[str], root: str) -> str:
     # Managers may have different state directories.
     settings = json.dumps([build.tags, build.settings, needed], sort_keys=True, default=str)
     digest = hashlib.sha256(settings.replace(root, "").encode())
+    platforms = sorted(target.platform for target in build.targets)
+    if platforms[1:] or (any(platforms) and not build.platforms):  # The settings have the others.
+        digest.update(repr(platforms).encode())
     digest.update(repr((sources.dockerfile, sorted(sources.secrets.items()))).encode())
     for name, directory in sorted(sources.directories.items()):
         for path, mode, _, _, link, _ in sorted(directory.listing(None)):
@@ -47,6 +51,7 @@ def build_changed(
     Raises:
         CommandError: a build has failed.
     """
+    builds = resolve_targets(console, builds, job.collection)
     keys: dict[str, str] = {}
     for name, build in builds.items():
         try:

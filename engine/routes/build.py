@@ -8,6 +8,7 @@ import socket
 from collections.abc import AsyncGenerator, Collection, Sequence
 from http import HTTPStatus
 
+import msgspec
 import structlog
 from aiohttp import web
 
@@ -20,7 +21,7 @@ from engine.gate.call import CALL, note_failure
 from engine.gate.rights import rights_of
 from engine.gate.route import UPLOAD, Doc, Route
 from engine.gate.targets import whole
-from engine.requests import STREAMS, backend_of, json_response
+from engine.requests import STREAMS, asked_of, backend_of, json_response
 from engine.takeover import Answered, detached
 from engine.uploads import upload_of
 from manager.access.actions import SCHEDULE
@@ -250,6 +251,29 @@ async def prune(request: web.Request) -> web.StreamResponse:
     )
 
 
+class PlatformsRequest(msgspec.Struct, frozen=True, rename="pascal"):
+    """The platforms that a stack file names for a service, and its placement constraints."""
+
+    platforms: tuple[str, ...] = ()
+    constraints: tuple[str, ...] = ()
+
+
+async def choose_platforms(request: web.Request) -> web.StreamResponse:
+    """Tell for which platforms, and on which nodes, to build the image of a service."""
+    from engine.build.platforms import plan_platforms  # noqa: PLC0415 -- only for stacks from source
+
+    wanted = await asked_of(request, PlatformsRequest)
+    backend, rights = backend_of(request), rights_of(request)
+    nodes = backend.control().nodes
+    plan = plan_platforms(
+        [node for node in nodes.all() if _may_build(rights, node)],
+        _chosen_node(request)[0] or nodes.get(backend.node_id),
+        wanted.platforms,
+        wanted.constraints,
+    )
+    return json_response(plan)
+
+
 async def cancel(request: web.Request) -> web.StreamResponse:
     """Cancel the caller's build that was started with this `buildid`, if it still runs."""
     await _ask(request, "cancel", _chosen_node(request)[0])
@@ -290,6 +314,20 @@ ROUTES = (
                 "collection": "The collection of the image and of the cache.",
             },
             response=FRAMES_TYPE,
+        ),
+    ),
+    Route(
+        "POST",
+        "/build/v1/platforms",
+        choose_platforms,
+        "build.create",
+        _BUILD,
+        is_audited=False,
+        doc=Doc(
+            "Choose the platforms of a service's image, and the node that builds each.",
+            query={"collection": "The collection of the image."},
+            request=PlatformsRequest,
+            response="application/json",
         ),
     ),
     Route(

@@ -26,9 +26,11 @@ from engine.lists import list_response
 from engine.requests import (
     FRESHNESS,
     STREAMS,
+    asked_of,
     attempt_of,
     backend_of,
     body_bytes,
+    flag,
     image_backend_of,
     json_response,
 )
@@ -97,6 +99,24 @@ async def publish(request: web.Request) -> web.StreamResponse:
     except SwarmError as error:
         message = f"cannot publish {printable(name, 300)}: {error.message}"
         raise with_message(error, message) from error
+
+
+class IndexRequest(msgspec.Struct, frozen=True, rename="pascal"):
+    """The images of an index: names of the store, best with their digests."""
+
+    images: tuple[str, ...] = ()
+
+
+async def publish_index(request: web.Request) -> web.StreamResponse:
+    """Name the index of some images of the store."""
+    wanted = await asked_of(request, IndexRequest)
+    publication = await image_backend_of(request).cluster_images.publish_index(
+        request.query.get("name", ""),
+        wanted.images,
+        access_in(request, collection_for(request, _PUBLISH)),
+        is_dry_run=flag(request, "dry-run"),
+    )
+    return json_response(publication)
 
 
 def _collection_to_publish(request: web.Request, name: str, node_id: NodeID | None) -> str:
@@ -320,6 +340,24 @@ ROUTES = (
                 "node": "The node that has it; by default this one.",
                 "collection": "The collection of the name; by default that of the image.",
             },
+            response=Publication,
+        ),
+    ),
+    Route(
+        "POST",
+        f"{STORE_PATH}/indexes",
+        publish_index,
+        "image.publish",
+        created("image", lambda request, _: store_name(request.query.get("name", ""))),
+        audited_query=("collection", "dry-run"),
+        doc=Doc(
+            "Combine images of the store for different platforms under one name.",
+            query={
+                "name": "The name of the index.",
+                "collection": "The collection of the name.",
+                "dry-run": "Only return the digest.",
+            },
+            request=IndexRequest,
             response=Publication,
         ),
     ),

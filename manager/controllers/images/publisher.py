@@ -84,6 +84,12 @@ class Publisher:
         else:
             sources = [self._peers.node(self._manager, node_id)]
             exported = await export_of(sources[0], name, self._access)
+        return await self.publish_export(name, exported, sources)
+
+    async def publish_export(
+        self, name: str, exported: Export, sources: list[Peer] | None = None
+    ) -> Publication:
+        """Publish an image whose blobs this node or `sources` have, or an index."""
         view = self._manager.store.view()
         image = _known_version(view, exported.image) or exported.image
         tag, collection = view.image_tags.get(name), self._access.collection
@@ -195,6 +201,8 @@ def _known_version(view: View, new: ClusterImage) -> ClusterImage | None:
 
     A push compresses the layers of a node's image. That must not give it a new digest here.
     """
+    if new.kind:
+        return view.images.get(new.id)
     same = view.images.find("image_id", new.image_id)
     found = [row for row in same if row.holders or row.is_in_bucket]
     rows = [row for row in found if (row.id == new.id or not row.is_pushed)]

@@ -40,6 +40,7 @@ from proto.imagestore import Export, MoveName, Publication
 from proto.levels import ACCESS_LEVEL, COMPRESSED_BLOBS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import ImageBlob, StorageSettings
 from proto.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
+from proto.storenames import store_name
 from proto.waiting import until_first
 from worker.images.api import Image
 from worker.images.blobs.exchange import export, install
@@ -192,6 +193,23 @@ class ClusterImages:
                 await self._images.within(access).mark_published([name], image.image_id)
         log.info("image_published", image=name, digest=outcome.digest, copies=outcome.copies)
         return outcome
+
+    async def publish_index(
+        self, text: str, references: Sequence[str], access: ImageAccess, *, is_dry_run: bool = False
+    ) -> Publication:
+        """Give a name to the index of some images of the store, for different platforms."""
+        from manager.controllers.images.indexes import combine_images  # noqa: PLC0415 -- few clusters are mixed
+        from manager.controllers.images.publisher import Publisher  # noqa: PLC0415 -- a worker never loads it
+
+        manager, name = self._working_manager(), store_name(text)
+        if not name:
+            raise InvalidError("an index needs a name without a registry or a digest")
+        index = combine_images(await _fresh_view(manager), references, access)
+        if is_dry_run:
+            return Publication(name=name, digest=index.image.id)
+        publisher = Publisher(manager, self._images, self.copies, self._peers, access)
+        async with self._publishing.setdefault(name, asyncio.Lock()):
+            return await publisher.publish_export(name, index)
 
     async def move_name(self, name: str, collection: str) -> None:
         """Move a name of the store, and its image, to another collection."""

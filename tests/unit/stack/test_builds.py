@@ -71,6 +71,22 @@ def test_files_are_merged_and_paths_belong_to_their_file():
     assert (db["context"], db["additional_contexts"]) == ("/s/db", {"x": "/s/x"})
 
 
+def test_image_must_run_wherever_one_of_its_services_may():
+    """Only the constraints that they share count, and `platform` overrides `platforms`."""
+    builds, _ = planned("""
+services:
+  a: {build: ., deploy: {placement: {constraints: [node.role==worker, node.id==1]}}}
+  b: {image: "shop_a:latest", deploy: {placement: {constraints: [node.role==worker]}}}
+  c: {build: {platforms: [linux/amd64, linux/arm64]}}
+  d: {build: {platforms: [linux/amd64, linux/arm64]}, platform: linux/arm64}
+""")
+    assert {name: (build.platforms, build.constraints) for name, build in builds.items()} == {
+        "a": ((), ("node.role==worker",)),
+        "c": (("linux/amd64", "linux/arm64"), ()),
+        "d": (("linux/arm64",), ()),
+    }
+
+
 def test_secrets_of_builds_alone_are_not_deployed():
     """One that a service mounts as well is."""
     builds, manifest = planned(
@@ -102,7 +118,6 @@ def test_a_build_waits_for_the_images_that_it_may_use():
         ("a: {build: {contxt: .}}", r"0.yml:1:\d+: services.a.build.contxt .*did you mean context"),
         ("a: {build: [x]}", "must be a mapping"),
         ("a: {build: {dockerfile: a, dockerfile_inline: b}}", "mutually exclusive"),
-        ("a: {build: {platforms: [linux/amd64, linux/arm64]}}", "several platforms"),
         ("a: {build: {secrets: [x]}}", "service a: undefined secret 'x'"),
         ("a: {build: {additional_contexts: [x=service:b]}}", "unknown service b"),
         ("a: {build: {additional_contexts: [x=service:a]}}", "need one another: a"),
