@@ -36,6 +36,9 @@ BUILDING, INCOMING, READING = "building", "incoming", "reading"
 ALIAS = "alias"
 """A temporary copy of a snapshot; see `Image.prepare_parent`."""
 _RECORD = "copy.json"
+# Before version 6.7 the default is the page size, which is 16 or 64 KiB on some arm64 machines.
+# Copies of a volume need the same size on all nodes, because a stream clones whole sectors.
+_SECTOR_SIZE = "--sectorsize=4096"
 _MKFS_SECONDS_MAX = 120
 
 
@@ -150,7 +153,7 @@ class Image:
             self._allocate(draft, size_bytes)
             options = ("--quiet", "--nodiscard", "--metadata=single", "--data=single")
             done = subprocess.run(
-                ["mkfs.btrfs", *options, str(draft)],
+                ["mkfs.btrfs", *options, _SECTOR_SIZE, str(draft)],
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 text=True,
