@@ -79,9 +79,9 @@ class Cluster:
         """Return a host as it is now."""
         return Lab(self.name).running(name)
 
-    def sh(self, host, script, *, check=True):
+    def sh(self, host, script, **more):
         """Run a shell script in a VM."""
-        return run(*self.host(host).enter(["sh", "-ec", script]), check=check)
+        return run(*self.host(host).enter(["sh", "-ec", script]), **more)
 
     def swarm(self, host, *arguments, **more):
         """Run `swarm` against a host's daemon."""

@@ -55,6 +55,14 @@ def test_qemu_gets_one_accelerator_and_only_the_labs_network(accelerator, cpu):
     assert values("-netdev") == ["tap,id=lab,ifname=w1,script=no,downscript=no"]
 
 
+def test_arm64_vm_has_its_own_emulator_and_files():
+    """Its serial port has another name."""
+    line = qemu.command_line("w1", "10.77.0.2", VmState("trixie", "tcg", 1024, "arm64"))
+    assert line[0] == "qemu-system-aarch64"
+    assert "../trixie-arm64/kernel" in line
+    assert "console=ttyAMA0" in line[line.index("-append") + 1]
+
+
 def test_missing_programs_are_named_by_their_packages():
     """The message is a command that installs them."""
 
@@ -75,6 +83,8 @@ def test_missing_programs_are_named_by_their_packages():
         (VmOptions(suites=("bookworm", "noble")), "'noble'; use bookworm or trixie"),
         (VmOptions(accelerator="xen"), "'xen'; use auto, kvm or tcg"),
         (VmOptions(downloads=("-o",)), "name of a Debian package, not '-o'"),
+        (VmOptions(architectures=("aarch64",)), "'aarch64'; use amd64 or arm64"),
+        (VmOptions(architectures=("arm64",), accelerator="kvm"), "KVM cannot run arm64"),
         (VmOptions(memory_mib=2), "at least 512"),
     ],
 )
@@ -99,11 +109,12 @@ def test_each_suite_needs_exactly_one_package():
         match_packages(["bookworm"], versions)
 
 
-def make_package(directory, name, version):
+def make_package(directory, name, version, architecture="amd64"):
     """Build an empty Debian package."""
     (directory / "tree/DEBIAN").mkdir(parents=True, exist_ok=True, mode=0o755)
     (directory / "tree/DEBIAN/control").write_text(
-        f"Package: {name}\nVersion: {version}\nArchitecture: all\nMaintainer: x\nDescription: x\n"
+        f"Package: {name}\nVersion: {version}\nArchitecture: {architecture}\n"
+        "Maintainer: x\nDescription: x\n"
     )
     package = directory / f"{len(list(directory.iterdir()))}.deb"
     command = ["dpkg-deb", "--build", directory / "tree", package]
@@ -118,6 +129,9 @@ def test_packages_are_recognized_by_their_content(tmp_path):
         for suite in ("trixie", "bookworm")
     }
     assert given_packages(["bookworm", "trixie"], [tmp_path]) == packages
+    arm64 = make_package(tmp_path, "swarm-orchestrator", "1~trixie", "arm64")
+    assert given_packages(["trixie"], [tmp_path], "arm64") == {"trixie": arm64}
+    assert given_packages(["trixie"], [tmp_path]) == {"trixie": packages["trixie"]}
     with pytest.raises(InvalidError, match="contains hello"):
         given_packages(["trixie"], [make_package(tmp_path, "hello", "1~trixie")])
     (tmp_path / "text.deb").write_text("text")
