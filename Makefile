@@ -122,11 +122,11 @@ outages: setup
 
 # A million malformed questions, and a million for names that nobody knows, from one container.
 floods: setup
-	SWARM_DNS_MESSAGES=1000000 $(PY) -m pytest tests/netns/resolver/test_floods.py
+	SWARM_DNS_MESSAGES=$(or $(COUNT),1000000) $(PY) -m pytest tests/netns/resolver/test_floods.py
 
 # 100,000 connections while a service is scaled and rolled, and a worker's power is cut.
 traffic: setup
-	$(PY) tests/torture/traffic/run.py
+	$(PY) tests/torture/traffic/run.py --connections $(or $(COUNT),100000)
 
 # A shop of HAProxy, Python, Redis and PostgreSQL, whose customers must notice nothing of updates, new
 # passwords, drained nodes and lost leaders. SIZE=small leaves out PostgreSQL, and takes half a minute.
@@ -140,12 +140,12 @@ cycles: setup
 # The power of the manager that has just built an image is cut 100 times. `make test-all` does it once.
 .PHONY: power-cuts
 power-cuts: setup
-	SWARM_POWER_CUTS=100 $(PY) -m pytest tests/integration/cluster/test_image_store.py -k power
+	SWARM_POWER_CUTS=$(or $(COUNT),100) $(PY) -m pytest tests/integration/cluster/test_image_store.py -k power
 
 # 1,000 pushes to the registry while managers lose power and garbage is collected. `make test-all` does 40.
 .PHONY: pushes
 pushes: setup
-	SWARM_PUSHES=1000 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/registry/test_faults.py
+	SWARM_PUSHES=$(or $(COUNT),1000) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/registry/test_faults.py
 
 # COUNT backups of PostgreSQL, MariaDB and SQLite under faults; each good one is restored and checked.
 # SEED chooses the moments. SIZE=small makes three, with one fault.
@@ -171,11 +171,11 @@ git-peers: setup
 # 1,000 deployments from source and from a registry, on nodes with a 2 GiB disk. `make test-all` does 22.
 .PHONY: year
 year: setup
-	SWARM_DEPLOYMENTS=1000 $(PY) -m pytest -s tests/integration/cluster/test_year.py
+	SWARM_DEPLOYMENTS=$(or $(COUNT),1000) $(PY) -m pytest -s tests/integration/cluster/test_year.py
 
 # 1,500 generated specs of each kind against a real daemon; SEED chooses them.
 specs: setup
-	SWARM_SPECS=1500 SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py
+	SWARM_SPECS=$(or $(COUNT),1500) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest tests/integration/node/test_odd_specs.py
 
 # A Debian package of the last commit, in `dist`. SUITE is bookworm or trixie; ARCH is amd64 or arm64,
 # by default this machine's. It installs only what the build needs.
@@ -194,7 +194,8 @@ machines: setup
 	$(PY) -m pytest -rsfEP tests/machines
 
 # A Debian 12 VM and a Debian 13 VM under software emulation: installation, upgrade, firewalls, reboots.
-# It tests the package of the last commit. K selects tests as pytest's -k does: K=kernel.
+# Then an arm64 VM joins an x86-64 one. It tests the package of the last commit.
+# K selects tests as pytest's -k does: K=kernel.
 vm-test: setup
 	@tools/need qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
 	$(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
@@ -226,6 +227,12 @@ migration: setup
 # The demo inside one privileged container of a Docker engine, which the test starts itself.
 engine: setup
 	SWARM_DOCKER_TESTS=1 $(PY) -m pytest -rs tests/integration/lab/test_docker_engine.py
+
+# Every long suite, and each soak test for a short time, with a table of what has passed on which commit.
+# Run it again to resume. SUITES="migration vm-test" selects suites, and SUITES=--table runs none.
+.PHONY: release-check
+release-check: setup
+	@$(PY) -m tests.release.run $(SUITES)
 
 # Renews generated code and golden files; look at the difference before you commit it.
 gen: setup

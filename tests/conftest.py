@@ -20,6 +20,19 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # By default Python looks for cycles after every 700 new objects, among millions that stay.
 gc.set_threshold(50_000, 10, 10)
 
+# The file in which `make release-check` counts tests. A nested pytest does not add to it.
+OUTCOMES = os.environ.pop("SWARM_TEST_OUTCOMES", "")
+
+
+def record_outcome(report):
+    """Append the outcome of a test, or of a file that was not collected, to `OUTCOMES`."""
+    if OUTCOMES and (not report.passed or report.when == "call"):
+        with Path(OUTCOMES).open("a") as file:
+            print(report.outcome, report.nodeid, file=file)
+
+
+pytest_collectreport = pytest_runtest_logreport = record_outcome
+
 
 def pytest_collection_finish():
     """Exempt the loaded modules and the collected tests from later searches for cycles."""

@@ -1,0 +1,61 @@
+"""The suites of `make release-check`: all that `make test-all` and CI leave out."""
+
+from typing import NamedTuple
+
+CONDA = ("micromamba",)
+
+
+class Suite(NamedTuple):
+    """A make target.
+
+    Attributes:
+        variables: for make. They shorten the soak tests.
+        packages: Debian packages to install, beyond those that the target installs itself.
+        servers: Debian packages to unpack, because installing them would start a service.
+        programs: what must be on PATH and is in no package of Debian 12.
+        ignored: test files that another suite runs.
+        uses_pytest: if so, the suite has run only if a test has passed.
+    """
+
+    name: str
+    variables: str = ""
+    packages: tuple[str, ...] = ()
+    servers: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()
+    ignored: tuple[str, ...] = ()
+    uses_pytest: bool = True
+
+    @property
+    def command(self):
+        """The arguments of make, as one text."""
+        return f"{self.name} {self.variables}".strip()
+
+
+SUITES = (
+    Suite("migration"),
+    Suite("ui-test"),
+    Suite("pythons", programs=CONDA),
+    Suite("machines", programs=CONDA, ignored=("tests/machines/test_pythons.py",)),
+    Suite("peers", packages=("iptables", "mmdebstrap", "time"), programs=CONDA),
+    Suite("proxy-peers", servers=("bind9",), programs=CONDA),
+    Suite("backup-peers", programs=CONDA),
+    Suite("git-peers", programs=CONDA),
+    Suite("engine", packages=("iptables",)),
+    Suite("application"),
+    Suite("sim"),
+    Suite("properties", "FACTOR=3"),
+    Suite("repetitions"),
+    Suite("torture", "MINUTES=2", uses_pytest=False),
+    Suite("stalls", "MINUTES=2", uses_pytest=False),
+    Suite("outages", "PLANNED=1", uses_pytest=False),
+    Suite("traffic", "COUNT=20000", uses_pytest=False),
+    Suite("floods", "COUNT=100000"),
+    Suite("cycles", "CYCLES=1000"),
+    Suite("power-cuts", "COUNT=10"),
+    Suite("pushes", "COUNT=200"),
+    Suite("restores", "COUNT=28"),
+    Suite("failovers", "COUNT=6"),
+    Suite("year", "COUNT=100"),
+    Suite("specs", "COUNT=300"),
+    Suite("vm-test"),
+)
