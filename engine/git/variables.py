@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from engine.gate.rights import act_for_caller
 from engine.gate.state import transact
 from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
 from manager.control.stacks.variables import change_variables, read_variables
@@ -32,6 +33,7 @@ def get_stack_name(request: web.Request) -> str:
 
 async def list_variables(request: web.Request) -> web.StreamResponse:
     """List the variables, without the values of the secret ones."""
+    act_for_caller(request)  # An administrator's request may name a collection too.
     view, for_previews = backend_of(request).control().view(), flag(request, "previews")
     known = read_variables(view, get_stack_name(request), for_previews=for_previews)
     variables = [WireVariable(name=name, value=value) for name, value in known.values.items()]

@@ -13,7 +13,7 @@ from aiohttp import web
 from engine.convert.compose import StackMemory, WireCompose, WireConverted, WireProblem
 from engine.convert.stack import WireService
 from engine.gate.call import principal_of
-from engine.gate.rights import rights_of
+from engine.gate.rights import act_for_caller, rights_of
 from engine.requests import asked_of, backend_of, json_response
 from engine.routes.distribution import described_image
 from engine.shared import SHARED
@@ -30,6 +30,7 @@ async def convert(request: web.Request) -> web.StreamResponse:
     """Return the deployment that a compose file stands for, or its problems with their lines."""
     stack, asked = request.match_info["name"], await asked_of(request, WireCompose)
     check_stack_name(stack)
+    act_for_caller(request)  # Also an administrator's collection decides on the variables.
     view = backend_of(request).control().view()
     existing = [
         f"{noun} {row.spec.name}"
