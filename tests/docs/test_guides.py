@@ -1,0 +1,87 @@
+"""A reader follows the guides, one after another in one lab. The tests build on each other.
+
+`tests/migration/test_guides.py` has those on upgrading and on moving from Docker Swarm.
+"""
+
+import shutil
+from types import SimpleNamespace
+
+import pytest
+
+from lab.lab import Lab, known_names
+from lab.switch import CLIENT_ADDRESS
+from tests import needs
+from tests.alertreceiver import URL, run_receiver
+from tests.docs import hub
+from tests.docs.reader import Reader
+from tests.gitserver import ENVIRONMENT, run_git_server
+from tests.labnames import own_name, remove_leftovers
+from tests.machines.environments import conda_program
+from tests.packages import ROOT
+
+pytestmark = pytest.mark.integration
+TOKEN = "sesame"
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory):
+    """Five servers in no cluster, with Docker Hub, a git server, a chat and a backup target."""
+    needs.root()
+    remove_leftovers()
+    lab, directory = Lab(own_name("guides")), tmp_path_factory.mktemp("guides")
+    (target := directory / "target").mkdir()
+    try:
+        lab.up(5, 0, is_formed=False, daemon_options=hub.DAEMON_OPTIONS)
+        with (
+            hub.run_mirror(lab, directory),
+            run_receiver(lab) as receiver,
+            run_git_server(directory / "git", CLIENT_ADDRESS, 8000, lab.switch().enter) as git,
+        ):
+            repository = git.create("shop", TOKEN)
+            repository.git("config", "http.receivepack", "true")
+            repository.git("config", "receive.denyCurrentBranch", "ignore")
+            replacements = {
+                "origin https://git.example.com/acme/shop.git": "origin "
+                + repository.url.replace("//", f"//reader:{TOKEN}@"),
+                "https://git.example.com/acme/shop.git": repository.url,
+                "YOUR_TOKEN": TOKEN,
+                "s3://backups/prod --endpoint https://s3.example.com": str(target),
+                "https://hooks.slack.com/services/YOUR/WEBHOOK": f"{URL}/hook",
+                "https://monitor.example.com/ping/YOUR-CHECK": f"{URL}/ping",
+                "10G": "256M",
+            }
+            identity = {name: text for name, text in ENVIRONMENT.items() if name != "PATH"}
+            reader = Reader(lab.name, directory, replacements, identity)
+            yield SimpleNamespace(reader=reader, receiver=receiver, followed=[])
+    finally:
+        if lab.name in known_names():
+            Lab(lab.name).down()
+
+
+GUIDES = ("first-server", "three-servers", "git", "ci", "team", "server-died", "all-servers-died")
+
+
+@pytest.mark.parametrize("guide", GUIDES)
+def test_a_reader_can_follow(guide, world):
+    """Each guide goes on from where the previous one has ended."""
+    before = list(GUIDES[: GUIDES.index(guide)])
+    assert world.followed == before, "the guides before this one have to pass first"
+    if guide == "ci" and shutil.which("micromamba"):  # Runners have buildx.
+        plugin = world.reader.home("outside") / ".docker/cli-plugins/docker-buildx"
+        plugin.parent.mkdir(parents=True)
+        plugin.symlink_to(conda_program(plugin.name, "0.34"))
+    world.reader.follow(guide)
+    world.followed.append(guide)
+
+
+def test_the_chat_and_the_monitor_were_called(world):
+    """The first guide has set them up."""
+    assert world.receiver.read("/hook")
+    assert world.receiver.read("/ping")
+
+
+def test_each_guide_is_followed_somewhere():
+    """A new guide needs a test."""
+    migration = (ROOT / "tests/migration/test_guides.py").read_text()
+    guides = {path.stem for path in (ROOT / "docs/guides").iterdir()}
+    assert {guide for guide in guides if f'.follow("{guide}"' not in migration} == set(GUIDES)
