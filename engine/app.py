@@ -4,31 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import random
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.alerts import table as alerts
 from engine.audit.trail import Trail
 from engine.backend import Backend
-from engine.backups import table as backups
 from engine.commands import COMMANDS, Commands
 from engine.figures import API_FIGURES, ApiFigures
 from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
 from engine.freshness import Freshness, Patience
 from engine.gate.entrances import SocketPeers
+from engine.gate.groups import RouteGroup, load_root
 from engine.gate.policy import Policy
-from engine.git import table as git
-from engine.history import table as history
+from engine.gate.route import Route
+from engine.gate.table import add_groups
 from engine.journal import JOURNAL, Journal, keep_journal
 from engine.lists import WRITTEN, WrittenServices
 from engine.metrics import PAGE, MetricsPage
-from engine.metrics import ROUTES as METRICS_ROUTES
 from engine.middleware import access_logged, add_headers
 from engine.peers import Peers
 from engine.pipeline import install_gate
-from engine.proxy import table as proxy
-from engine.registry import table as registry
-from engine.replication import table as replication
 from engine.requests import (
     BACKEND,
     BODY_BYTES_MAX,
@@ -41,108 +37,127 @@ from engine.requests import (
     RNG,
     STREAMS,
 )
-from engine.routes import (
-    access,
-    attach,
-    audit,
-    backup,
-    balance,
-    build,
-    clients,
-    commands,
-    containers,
-    distribution,
-    doctor,
-    events,
-    files,
-    images,
-    imagestore,
-    innerports,
-    inside,
-    join,
-    login,
-    logs,
-    networks,
-    nodes,
-    openapi,
-    others,
-    runs,
-    services,
-    simulation,
-    stacks,
-    swarm,
-    system,
-    taskapi,
-    tasks,
-    volumes,
-)
-from engine.scanning import table as scans
 from engine.shared import SHARED
-from engine.signin import table as signin
-from engine.space import table as space
-from engine.storage import table as storage
+from engine.storedblobs import SENDS, SENDS_MAX
 from engine.streams import Streams
-from engine.trust import table as trust
-from engine.ui import table as ui
 from engine.uploads import UPLOADS, DirectUploads
 from engine.versions import API_VERSION, text_of
 from engine.webstate import WEB, WebState
 from proto.clock import Clock, SystemClock
+from proto.late import LateName
 from proto.pacing import Pace
 
-# aiohttp tries the paths with an API version one after the other, so those that clients poll
+if TYPE_CHECKING:
+    import engine.alerts.table
+    import engine.backups.table
+    import engine.git.table
+    import engine.history.table
+    import engine.metrics
+    import engine.proxy.table
+    import engine.registry.table
+    import engine.replication.table
+    import engine.routes.access
+    import engine.routes.attach
+    import engine.routes.audit
+    import engine.routes.backup
+    import engine.routes.balance
+    import engine.routes.build
+    import engine.routes.clients
+    import engine.routes.commands
+    import engine.routes.containers
+    import engine.routes.distribution
+    import engine.routes.doctor
+    import engine.routes.events
+    import engine.routes.files
+    import engine.routes.images
+    import engine.routes.imagestore
+    import engine.routes.innerports
+    import engine.routes.inside
+    import engine.routes.join
+    import engine.routes.login
+    import engine.routes.logs
+    import engine.routes.networks
+    import engine.routes.nodes
+    import engine.routes.openapi
+    import engine.routes.others
+    import engine.routes.runs
+    import engine.routes.services
+    import engine.routes.simulation
+    import engine.routes.stacks
+    import engine.routes.swarm
+    import engine.routes.system
+    import engine.routes.taskapi
+    import engine.routes.tasks
+    import engine.routes.volumes
+    import engine.scanning.table
+    import engine.signin.table
+    import engine.space.table
+    import engine.storage.table
+    import engine.trust.table
+    import engine.ui.table
+
+    ROUTES: tuple[Route, ...]
+    """The route table: everything that the API serves. Reading it loads all groups."""
+else:
+    engine = LateName("engine")
+
+    def __getattr__(name: str) -> object:
+        if name != "ROUTES":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return tuple(route for group in _GROUPS for route in group.load())
+
+
+# Paths with the same first segment are tried one after the other, so those that clients poll
 # come first.
-_TABLES = (
-    services.ROUTES,
-    tasks.ROUTES,
-    containers.ROUTES,
-    system.ROUTES,
-    swarm.ROUTES,
-    backup.ROUTES,
-    join.ROUTES,
-    clients.ROUTES,
-    nodes.ROUTES,
-    balance.ROUTES,
-    attach.ROUTES,
-    runs.ROUTES,
-    inside.ROUTES,
-    innerports.ROUTES,
-    commands.ROUTES,
-    logs.ROUTES,
-    images.ROUTES,
-    imagestore.ROUTES,
-    events.ROUTES,
-    distribution.ROUTES,
-    doctor.ROUTES,
-    simulation.ROUTES,
-    login.ROUTES,
-    volumes.ROUTES,
-    networks.ROUTES,
-    files.ROUTES,
-    stacks.ROUTES,
-    git.ROUTES,
-    build.ROUTES,
-    others.ROUTES,
-    audit.ROUTES,
-    access.ROUTES,
-    taskapi.ROUTES,
-    signin.ROUTES,
-    registry.ROUTES,
-    scans.ROUTES,
-    trust.ROUTES,
-    proxy.ROUTES,
-    alerts.ROUTES,
-    backups.ROUTES,
-    replication.ROUTES,
-    storage.ROUTES,
-    space.ROUTES,
-    ui.ROUTES,
-    history.ROUTES,
-    openapi.ROUTES,
-    METRICS_ROUTES,
+_GROUPS = (
+    RouteGroup(engine.routes.services.ROUTES, "checks", "services"),
+    RouteGroup(engine.routes.tasks.ROUTES, "tasks"),
+    RouteGroup(engine.routes.containers.ROUTES, "containers"),
+    RouteGroup(engine.routes.system.ROUTES, "_ping", "info", "system", "version"),
+    RouteGroup(engine.routes.swarm.ROUTES, "swarm"),
+    RouteGroup(engine.routes.backup.ROUTES, "backup"),
+    RouteGroup(engine.routes.join.ROUTES, "join"),
+    RouteGroup(engine.routes.clients.ROUTES, "clients"),
+    RouteGroup(engine.routes.nodes.ROUTES, "nodes"),
+    RouteGroup(engine.routes.balance.ROUTES, "doctor", "services"),
+    RouteGroup(engine.routes.attach.ROUTES, "containers"),
+    RouteGroup(engine.routes.runs.ROUTES, "containers"),
+    RouteGroup(engine.routes.inside.ROUTES, "commit", "containers"),
+    RouteGroup(engine.routes.innerports.ROUTES, "containers"),
+    RouteGroup(engine.routes.commands.ROUTES, "containers", "exec"),
+    RouteGroup(engine.routes.logs.ROUTES, "containers", "services", "stacks", "tasks"),
+    RouteGroup(engine.routes.images.ROUTES, "images"),
+    RouteGroup(engine.routes.imagestore.ROUTES, "imagestore"),
+    RouteGroup(engine.routes.events.ROUTES, "events"),
+    RouteGroup(engine.routes.distribution.ROUTES, "distribution"),
+    RouteGroup(engine.routes.doctor.ROUTES, "checks", "doctor"),
+    RouteGroup(engine.routes.simulation.ROUTES, "doctor"),
+    RouteGroup(engine.routes.login.ROUTES, "auth"),
+    RouteGroup(engine.routes.volumes.ROUTES, "volumes"),
+    RouteGroup(engine.routes.networks.ROUTES, "checks", "networks"),
+    RouteGroup(engine.routes.files.ROUTES, "configs", "secrets"),
+    RouteGroup(engine.routes.stacks.ROUTES, "stacks"),
+    RouteGroup(engine.git.table.ROUTES, ".well-known", "git", "stacks"),
+    RouteGroup(engine.routes.build.ROUTES, "build", "grpc", "session"),
+    RouteGroup(engine.routes.others.ROUTES, "plugins"),
+    RouteGroup(engine.routes.audit.ROUTES, "audit"),
+    RouteGroup(engine.routes.access.ROUTES, "access"),
+    RouteGroup(engine.routes.taskapi.ROUTES, "tasks"),
+    RouteGroup(engine.signin.table.ROUTES, "providers", "signin", "tokens", "web"),
+    RouteGroup(engine.registry.table.ROUTES, "registry", "v2"),
+    RouteGroup(engine.scanning.table.ROUTES, "imagestore", "scans"),
+    RouteGroup(engine.trust.table.ROUTES, "trust"),
+    RouteGroup(engine.proxy.table.ROUTES, "proxy"),
+    RouteGroup(engine.alerts.table.ROUTES, "alerts"),
+    RouteGroup(engine.backups.table.ROUTES, "backups"),
+    RouteGroup(engine.replication.table.ROUTES, "replication"),
+    RouteGroup(engine.storage.table.ROUTES, "imagestore", "registry"),
+    RouteGroup(engine.space.table.ROUTES, "disk", "imagestore"),
+    RouteGroup(engine.ui.table.ROUTES, "stacks", "usage", "watch"),
+    RouteGroup(engine.history.table.ROUTES, "history"),
+    RouteGroup(engine.routes.openapi.ROUTES, "openapi"),
+    RouteGroup(engine.metrics.ROUTES, "metrics"),
 )
-ROUTES = tuple(route for table in _TABLES for route in table)
-"""The route table: everything that the API serves."""
 
 
 def make_app(
@@ -180,11 +195,11 @@ def make_app(
         app[FORWARDER] = Forwarder(peers, patience, pause_seconds_max)
         app.on_cleanup.append(_close_forwarder)
     app[STREAMS] = Streams()
-    app[UPLOADS] = DirectUploads(ROUTES)
+    app[UPLOADS] = DirectUploads(load_root(_GROUPS, "containers"))
     app[LASTING] = set()
     app[COMMANDS] = Commands()
     app[PACE] = Pace()
-    app[imagestore.SENDS] = asyncio.Semaphore(imagestore.SENDS_MAX)
+    app[SENDS] = asyncio.Semaphore(SENDS_MAX)
     app[FRESHNESS] = Freshness(patience)
     app[CLOCK] = clock or SystemClock()
     app[RNG] = rng or random.SystemRandom()
@@ -197,7 +212,8 @@ def make_app(
     if journal is None:
         app.cleanup_ctx.append(keep_journal)
     app[HEADERS] = _headers_of(backend)
-    install_gate(app, ROUTES, SocketPeers(), policy=policy, trail=trail)
+    install_gate(app, (), SocketPeers(), policy=policy, trail=trail)
+    add_groups(app, _GROUPS)
     app.on_response_prepare.append(add_headers)
     app.on_shutdown.append(_end_streams)
     return app

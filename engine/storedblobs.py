@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
+
+from aiohttp import web
 
 from proto.objects import ClusterImage, ImageBlob
 
 if TYPE_CHECKING:
     from proto.imagestore import StoreChange
     from worker.images.blobs.directory import BlobDirectory
+
+SENDS_MAX = 8
+"""How many large blobs a node sends at once; others wait, and then ask another manager."""
+SENDS: web.AppKey[asyncio.Semaphore] = web.AppKey("blob sends", asyncio.Semaphore)
 
 
 class StoredBlobs(Protocol):

@@ -14,6 +14,7 @@ import re
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
+from functools import cache, partial
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
@@ -151,13 +152,19 @@ class DirectUploads:
     """The uploads to one listener whose bodies aiohttp has not got."""
 
     def __init__(self, routes: Iterable[Route] = ()) -> None:
-        """Begin without uploads; `routes` say which requests have a direct body."""
-        self._head = _head_pattern(routes)
+        """Begin without uploads; `routes` say which requests have a direct body.
+
+        They are read at the first PUT request.
+        """
+        self._load_head = cache(partial(_head_pattern, routes))
         self._kept: dict[RequestHandler, DirectBody] = {}
 
     def watched(self, protocol: RequestHandler) -> asyncio.Protocol:
         """Return the protocol of a new connection, which wraps aiohttp's own."""
-        return _FirstData(protocol, self._kept, self._head)
+        return _FirstData(protocol, self._kept, self._is_direct)
+
+    def _is_direct(self, head: bytes) -> bool:
+        return head.startswith(b"PUT ") and self._load_head().match(head) is not None
 
     def body_of(self, request: web.Request) -> DirectBody | None:
         """Return a request's body if it can be read directly."""
@@ -192,10 +199,10 @@ class _FirstData(HandedOn):
         self,
         protocol: RequestHandler,
         kept: dict[RequestHandler, DirectBody],
-        head: re.Pattern[bytes],
+        is_direct: Callable[[bytes], bool],
     ) -> None:
         super().__init__(protocol)
-        self._head = head
+        self._is_direct = is_direct
         self._has_data = False
         self._kept = kept
         self._transport: asyncio.Transport | None = None
@@ -211,7 +218,7 @@ class _FirstData(HandedOn):
         if not self._has_data:
             self._has_data = True
             head, end, rest = data.partition(_HEAD_END)
-            if end and self._head.match(head):
+            if end and self._is_direct(head):
                 assert self._transport is not None
                 self._transport.pause_reading()
                 self._kept[self.handler] = DirectBody(self, self._transport, rest)

@@ -156,6 +156,8 @@ class Route(msgspec.Struct, frozen=True):
             or self.resource.scope is Scope.EXISTING,
             "a larger body must be streamed": self.body.is_streamed
             or (limit is not None and limit <= BUFFERED_BYTES_MAX),
+            "a direct body is a PUT to a container": not self.body.is_direct
+            or (self.method == "PUT" and self.path.startswith("/containers/")),
             "an upload is not forwarded to the leader": not self.body.is_streamed
             or self.place is not Place.LEADER,
             "only a node's own objects are reached on others": not self.reaches_nodes

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import partial
 
 from aiohttp import web
 
+from engine.gate.groups import VERSION_PREFIX, GroupResource, RouteGroup
 from engine.gate.route import Route
 from proto.errors import InvariantViolationError
 
-VERSION_PREFIX = "/v{version:[0-9]{1,4}\\.[0-9]{1,4}}"
 DECLARED: web.AppKey[dict[web.AbstractRoute, Route]] = web.AppKey("declared")
 
 
@@ -25,9 +26,30 @@ def add_routes(app: web.Application, routes: Iterable[Route], *, has_versions: b
     for route in routes:
         _check_type(route)
         for prefix in ("", VERSION_PREFIX) if has_versions else ("",):
-            for path in (route.path, *route.aliases):
-                added = app.router.add_route(route.method, prefix + path, route.handler)
-                app[DECLARED][added] = route
+            _add_route(app[DECLARED], app.router, route, prefix)
+
+
+def add_groups(app: web.Application, groups: Sequence[RouteGroup]) -> None:
+    """Serve routes that are loaded late. `add_routes` must have been called."""
+    app.router.register_resource(GroupResource(groups, partial(_add_route, app[DECLARED])))
+
+
+def list_declared(app: web.Application) -> list[Route]:
+    """Return each route that an application serves once, which loads all groups."""
+    late = [
+        route
+        for resource in app.router.resources()
+        if isinstance(resource, GroupResource)
+        for route in resource.list_declared()
+    ]
+    return list({id(route): route for route in (*late, *app[DECLARED].values())}.values())
+
+
+def _add_route(
+    declared: dict[web.AbstractRoute, Route], router: web.UrlDispatcher, route: Route, prefix: str
+) -> None:
+    for path in (route.path, *route.aliases):
+        declared[router.add_route(route.method, prefix + path, route.handler)] = route
 
 
 def _check_type(route: object) -> None:
@@ -36,7 +58,8 @@ def _check_type(route: object) -> None:
 
 
 async def _check_declared(app: web.Application) -> None:
-    for served in app.router.routes():
-        if served not in app[DECLARED]:
-            path = "" if served.resource is None else served.resource.canonical
-            raise InvariantViolationError(f"{served.method} {path} is not declared as a Route")
+    for resource in app.router.resources():
+        for served in () if isinstance(resource, GroupResource) else resource:
+            if served not in app[DECLARED]:
+                name = f"{served.method} {resource.canonical}"
+                raise InvariantViolationError(f"{name} is not declared as a Route")

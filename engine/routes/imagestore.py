@@ -34,6 +34,7 @@ from engine.requests import (
     image_backend_of,
     json_response,
 )
+from engine.storedblobs import SENDS, SENDS_MAX
 from manager.access.actions import SCHEDULE
 from manager.store.repositories import blob_in
 from proto.collections import COLLECTION_PARAMETER, ROOT, collection_of_node
@@ -60,16 +61,11 @@ from proto.text import printable
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-SENDS_MAX = 8
-"""How many large blobs a node sends at once; others wait, and then ask another manager."""
-
 SEND_WAIT_SECONDS_MAX = 5.0
 SEND_SILENCE_SECONDS_MAX = 60.0
 _PIECE_BYTES = 512 * 1024
 _PUBLISH = "image.publish"
 _BINARY = "application/octet-stream"
-
-SENDS: web.AppKey[asyncio.Semaphore] = web.AppKey("blob sends", asyncio.Semaphore)
 
 
 async def _lookup(request: web.Request, name: str) -> Resource:

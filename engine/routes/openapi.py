@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from engine.gate.route import Consistency, Doc, Route
-from engine.gate.table import DECLARED
+from engine.gate.table import list_declared
 from engine.gate.targets import DAEMON
 from engine.openapi import openapi_document
 from engine.requests import backend_of, json_response
@@ -13,8 +13,8 @@ from engine.requests import backend_of, json_response
 
 async def document(request: web.Request) -> web.StreamResponse:
     """Return the OpenAPI document."""
-    routes = {id(route): route for route in request.app[DECLARED].values()}
-    return json_response(openapi_document(routes.values(), backend_of(request).facts().version))
+    routes = list_declared(request.app)
+    return json_response(openapi_document(routes, backend_of(request).facts().version))
 
 
 ROUTES = (

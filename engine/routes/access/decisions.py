@@ -13,7 +13,7 @@ from engine.gate.policy import PUBLIC
 from engine.gate.rights import rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.state import transact, view_of
-from engine.gate.table import DECLARED
+from engine.gate.table import list_declared
 from engine.gate.targets import whole
 from engine.requests import backend_of, flag, json_response
 from engine.routes.access.common import PREFIX, Wire, decoder
@@ -104,7 +104,7 @@ async def _collections_of(request: web.Request, action: str, text: str) -> tuple
             f"cannot tell what {quoted(text)} is: use the path of a collection, or KIND/NAME such "
             "as service/web"
         )
-    routes = request.app[DECLARED].values()
+    routes = list_declared(request.app)
     target = next(route.resource for route in routes if route.action == f"{kind}.inspect")
     try:
         resource = await find_visible(request, target, name)
