@@ -35,7 +35,6 @@ from engine.quorum import (
     may_be_stale,
 )
 from engine.requests import BACKEND, CALLER, CLIENT, CLOCK, FRESHNESS, PEERS, STALE, backend_of
-from manager.control.clients import is_trusted
 from nodeport.standing import OpenCall, OpenCalls
 from pki.contexts import peer_identity
 from pki.identity import (
@@ -111,6 +110,8 @@ def check_client(
     Raises:
         DeniedError: the client is refused; the message has the reason.
     """
+    from manager.control.clients import is_trusted  # noqa: PLC0415 -- late
+
     if identity.cluster_id != cluster.id:
         raise DeniedError(
             f"the client's certificate belongs to cluster {identity.cluster_id}, but this is "

@@ -21,7 +21,6 @@ from manager.store import View
 from manager.store.watch import Watch
 from nodeport.relay.api import NodeConnection
 from pki.identity import Credentials
-from proto.bucket import BucketReport
 from proto.checks import Check
 from proto.diskusage import DiskUsage
 from proto.ids import ContainerID, ImageID, NetworkID, NodeID, TaskID
@@ -64,6 +63,7 @@ if TYPE_CHECKING:
     from manager.control import Control
     from manager.controllers.host import BackupLinks, ReplicationLinks
     from manager.doctor.networks import NetworkDoctor
+    from proto.bucket import BucketReport
     from proto.proxywire import WireRequest
     from worker.history.recorder import Recorder
     from worker.volumeholds import VolumeGate

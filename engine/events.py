@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from engine.convert.common import Json, collection_member
-from engine.filters import Filters, matches_labels
 from engine.schema.words import word_of
 from gotext.timestamps import nanoseconds
 from manager.store.watch import Change, Created, Updated
@@ -14,6 +14,9 @@ from proto.objects import NANOSECONDS, Config, Network, Node, ReplicatedMode, Se
 from proto.references import parse_reference
 from proto.text import printable
 from worker.summary import ContainerSummary
+
+if TYPE_CHECKING:
+    from engine.filters import Filters
 
 
 def event_of(change: Change, *, now: float) -> Json | None:  # noqa: C901 -- a case for each kind
@@ -168,6 +171,8 @@ def matches_event(event: Json, filters: Filters) -> bool:
 
     Objects match by the beginning of their ID or name. Source: moby daemon/events/filter.go.
     """
+    from engine.filters import matches_labels  # noqa: PLC0415 -- late
+
     kind, actor, action = str(event["Type"]), event["Actor"], str(event["Action"])
     names = (actor["ID"], actor["Attributes"].get("name", ""))
     for name, wanted in filters.items():

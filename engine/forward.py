@@ -35,7 +35,6 @@ from engine.gate.call import CALL, Call, declared
 from engine.gate.route import Audience, Place
 from engine.leader import LeaderSession, LeaderWatch
 from engine.middleware import NOT_LEADER, REFUSAL, UNKNOWN
-from engine.ownnetworks import concerns_this_node
 from engine.peers import Peers
 from engine.requests import ATTEMPT, CALLER, RNG, Attempt, backend_of, body_bytes
 from engine.trust.hooks import has_policies
@@ -295,6 +294,8 @@ def _path_for_leader(request: web.Request, own: NodeID) -> str:
 @web.middleware
 async def sent_to_leader(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Forward requests that only the leader can answer; answer all others here."""
+    from engine.ownnetworks import concerns_this_node  # noqa: PLC0415 -- late
+
     forwarder = request.app.get(FORWARDER)
     if forwarder is None:
         return await handler(request)

@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import hdrs, web
 
-from engine.convert.service import service_to_json
 from engine.requests import json_response
 from proto.ids import ServiceID
 from proto.objects import Service
@@ -65,6 +64,8 @@ class WrittenServices:
 
     def json_of(self, service: Service) -> msgspec.Raw:
         """Return what `service_to_json` makes of a service, as text."""
+        from engine.convert.service import service_to_json  # noqa: PLC0415 -- late
+
         kept = self._kept.get(service.id)
         if kept is None or kept[0] is not service:
             if len(self._kept) >= KEPT_MAX:

@@ -20,21 +20,16 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_protocol import RequestHandler
 
-from engine.build.handover import RELAY_PATH
 from engine.gate.call import CALL, MANDATE_HEADER, is_relayed
 from engine.gate.entrances import ENTRANCE
 from engine.gate.route import Audience
 from engine.principal import PRINCIPAL_HEADER, Principal
 from engine.requests import container_backend_of
-from engine.routes.containers import found_container
 from engine.serverlog import SERVER_LOGGER
 from proto.aliases import module_getattr
-from proto.backupwire import NODE_PATH
 from proto.errors import DeniedError, NotFoundError
-from proto.replication.wire import NODE_PATH as REPLICATION_PATH
 
 SHUTDOWN_SECONDS_MAX = 1.0
-_MANAGER_PATHS = frozenset({RELAY_PATH, NODE_PATH, REPLICATION_PATH})
 _HEADER_BYTES_MAX = 2 * 1024 * 1024  # A mandate has the caller's grants.
 
 
@@ -122,9 +117,14 @@ class RelayListener:
 
 
 def _check_for_task(request: web.Request) -> None:
+    from engine.build.handover import RELAY_PATH  # noqa: PLC0415 -- late
+    from engine.routes.containers import found_container  # noqa: PLC0415 -- late
+    from proto.backupwire import NODE_PATH  # noqa: PLC0415 -- late
+    from proto.replication.wire import NODE_PATH as REPLICATION_PATH  # noqa: PLC0415 -- late
+
     route = request[CALL].route
     is_for_nodes = route is not None and route.audience is Audience.NODES
-    is_for_manager = route is not None and route.path in _MANAGER_PATHS
+    is_for_manager = route is not None and route.path in {RELAY_PATH, NODE_PATH, REPLICATION_PATH}
     if not (is_for_nodes or is_for_manager or is_relayed(request)):
         raise DeniedError("other nodes may only access task containers on this port")
     name = request.match_info.get("name")

@@ -14,6 +14,7 @@ import os
 import socket
 import stat
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
@@ -23,9 +24,16 @@ from engine.app import make_app
 from engine.idle import IdleGuard
 from engine.inherited import take_inherited
 from engine.serverlog import SERVER_LOGGER
-from engine.tls import TlsListener, serve_tls
 from engine.uploads import UPLOADS
 from proto.errors import InUseError, UnavailableError
+from proto.late import LateName, export_late
+
+# A worker has no API port.
+if TYPE_CHECKING:
+    from engine.tls import TlsListener, serve_tls
+else:
+    _TLS = LateName("engine").tls
+    __getattr__ = export_late(__name__, (_TLS.TlsListener, _TLS.serve_tls))
 
 __all__ = [
     "HEAD_SECONDS_MAX",

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
@@ -26,8 +27,7 @@ from engine.gate.clusterpolicy import ClusterPolicy
 from engine.journal import Journal, keep_journal
 from engine.metrics import serve_metrics
 from engine.relaylistener import RelayListener
-from engine.server import ApiSocket, serve_tls, serve_unix
-from engine.tls import TlsListener
+from engine.server import ApiSocket, serve_unix
 from engine.webstate import WebState
 from node.auditing import audit_trail
 from node.config import DaemonConfig
@@ -73,6 +73,9 @@ from worker.runtime.userns import check_kernel
 from worker.standalone.containers import StandaloneContainers
 from worker.standalone.networks import StandaloneNetworks
 from worker.volumes import VolumeStore
+
+if TYPE_CHECKING:
+    from engine.tls import TlsListener
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -274,6 +277,8 @@ async def serve_others(
         InUseError: the address is in use; if another swarmd has it, the message names it.
         UnavailableError: the machine does not have the address.
     """
+    from engine.tls import serve_tls  # noqa: PLC0415 -- a worker never loads it
+
     try:
         return await serve_tls(make_manager_app(), address, credentials)
     except InUseError as error:

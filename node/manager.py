@@ -33,7 +33,6 @@ from manager.control.validation import ELECTION_TICKS_MAX
 from manager.controllers.supervisor import Supervisor
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.switch import DispatcherSwitch
-from manager.doctor.checkup import check_cluster
 from manager.doctor.networks import NetworkDoctor
 from manager.logbroker.collector import Collector
 from manager.logbroker.connector import Connector
@@ -526,6 +525,8 @@ class Manager:
         Raises:
             NotLeaderError: another manager leads.
         """
+        from manager.doctor.checkup import check_cluster  # noqa: PLC0415 -- late
+
         return await check_cluster(
             await self.store.newest(),
             self.doctor,

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Protocol
 import structlog
 
 from disk.files import Files
-from engine.tls import throwaway_credentials
 from manager.controllers.supervisor import Supervisor
 from node.certificate import NodeCertificate
 from node.config import DaemonConfig
@@ -28,7 +27,6 @@ from pki.kek import Kek
 from proto.address import node_port_address
 from proto.clock import Clock
 from proto.errors import SwarmError
-from raft.keys import KeyRing
 from raft.settings import Settings
 
 if TYPE_CHECKING:
@@ -188,6 +186,7 @@ class Managing:
         await asyncio.to_thread(self._force, identity)
 
     def _force(self, identity: Identity) -> None:
+        from raft.keys import KeyRing  # noqa: PLC0415 -- late
         from raft.node import force_cluster_of_one  # noqa: PLC0415 -- a worker never loads it
 
         keys = KeyRing.open(
@@ -333,6 +332,8 @@ class Managing:
 
         The certificate is a temporary one, since the manager's own private key is encrypted.
         """
+        from engine.tls import throwaway_credentials  # noqa: PLC0415 -- late
+
         if self.serve_tls is None:
             return
         credentials = throwaway_credentials(self._clock.wall())

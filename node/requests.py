@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from manager.authority.external_rules import check_external_cas
 from node import events as on
 from node import plans
 from node.addresses import resolve_advertise, resolve_data_path, resolve_listen
@@ -74,6 +73,8 @@ def answer(
 
 
 def _found(event: on.InitRequested, identity: Identity | None) -> on.Instructions:
+    from manager.authority.external_rules import check_external_cas  # noqa: PLC0415 -- late
+
     if identity is not None:
         raise UnavailableError(_ALREADY_IN_SWARM)
     request = event.request

@@ -16,7 +16,6 @@ import msgspec
 from engine.backend import RestoreRequest
 from manager.authority.authority import CertificateAuthority
 from manager.control.nodes import demote_others
-from manager.control.storage.bucket import mark_restored
 from manager.orchestrator.runs import without_overdue
 from manager.store import Store
 from manager.store.backup import load_state
@@ -100,6 +99,8 @@ async def restore(
         ResourceExhaustedError, UnavailableError: the disk failed, or an authority outside the
             cluster did not sign.
     """
+    from manager.control.storage.bucket import mark_restored  # noqa: PLC0415 -- late
+
     view = request.view
     lost = view.require_cluster()
     cluster = msgspec.structs.replace(

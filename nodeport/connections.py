@@ -8,13 +8,9 @@ from typing import TYPE_CHECKING
 
 from nodeport.channel import ChannelLimits
 from nodeport.leader import LeaderClient
-from nodeport.logs.publisher import LogPublisher, Read
-from nodeport.logs.subscriber import LogSubscriber
 from nodeport.relay.api import Accept
 from nodeport.relay.detour import Detours
-from nodeport.relay.offering import ConnectionOffers
 from nodeport.remotes import Remotes
-from nodeport.served import Served, Subscribers
 from nodeport.sessions.client import DispatcherClient
 from pki.identity import CredentialsSource
 from proto.assignments import AgentState, SessionInfo
@@ -28,7 +24,11 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
 
     from nodeport.authorize import Authorizer
+    from nodeport.logs.publisher import LogPublisher, Read
+    from nodeport.logs.subscriber import LogSubscriber
     from nodeport.raft.transport import Transport
+    from nodeport.relay.offering import ConnectionOffers
+    from nodeport.served import Served, Subscribers
     from nodeport.sessions.uplink import UplinkClient
     from proto.managers import ManagerPeer
     from raft.node import RaftNode
@@ -136,10 +136,14 @@ class Connections:
 
     def log_publisher(self, read: Read) -> LogPublisher:
         """Create the client that sends managers the output of this node's tasks, read by `read`."""
+        from nodeport.logs.publisher import LogPublisher  # noqa: PLC0415 -- late
+
         return LogPublisher(self._cluster_id, self._credentials, read, opener=self._detours.channel)
 
     def connection_offers(self, accept: Accept) -> ConnectionOffers:
         """Create the client that connects managers with this node's API, served by `accept`."""
+        from nodeport.relay.offering import ConnectionOffers  # noqa: PLC0415 -- late
+
         return ConnectionOffers(
             self._cluster_id, self._credentials, accept, opener=self._detours.channel
         )
@@ -151,6 +155,8 @@ class Connections:
         own_subscribers: Callable[[], Awaitable[Subscribers]],
     ) -> LogSubscriber:
         """Create the client that subscribes to the output of tasks; see `LogSubscriber`."""
+        from nodeport.logs.subscriber import LogSubscriber  # noqa: PLC0415 -- late
+
         return LogSubscriber(
             self._cluster_id,
             self._credentials,

@@ -11,13 +11,13 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 
 from overlay import forwarding, names, segment
 from overlay.api import Attachment, Outlook
 from overlay.deserted import Tracker, deserted
-from overlay.inspection import KnownNetwork, NetworkInspection, inspect_network, inspect_node
 from overlay.instance import Instance
 from overlay.macvlan import ParentLinks, disconnect, is_connected
 from overlay.members import ConnectedContainer, KernelNetwork, NetworkMembers, client_of
@@ -38,6 +38,9 @@ from overlay.underlay import Underlay
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networks import NetworkUpdate, OverlayNetwork, tunnel_ends
+
+if TYPE_CHECKING:
+    from overlay.inspection import NetworkInspection
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -293,6 +296,8 @@ class Fabric:
 
     def inspect(self, network_ids: Iterable[NetworkID]) -> dict[NetworkID, NetworkInspection]:
         """Compare networks of this node with the kernel, and change nothing."""
+        from overlay.inspection import KnownNetwork, inspect_network, inspect_node  # noqa: PLC0415 -- late
+
         found = {}
         common = inspect_node(self._instance, self._nft, self._home, self.state, self._node_id)
         for network_id in network_ids:

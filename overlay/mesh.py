@@ -11,6 +11,7 @@ import errno
 import ipaddress
 from collections.abc import Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -35,12 +36,14 @@ from overlay.nft import Nft, trim_soon
 from overlay.ports import range_rules
 from overlay.ports.range_rules import MeshRanges
 from overlay.ports.ranges import numbers_of, runs_of, written
-from overlay.probing import Way
 from overlay.sharing import ports_of_others
 from overlay.state import NetworkState, StateChanges
 from proto.examination import KernelDifference
 from proto.ids import NodeID
 from proto.networks import OverlayPeer, mesh_network
+
+if TYPE_CHECKING:
+    from overlay.probing import Way
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -169,6 +172,8 @@ class Mesh:
         return way, found
 
     def _inspect_link(self, state: NetworkState) -> tuple[Way | None, list[KernelDifference]]:
+        from overlay.probing import Way  # noqa: PLC0415 -- late
+
         name = self._instance.mesh_link
         netns.enter_namespace(self._home)
         with NetlinkSocket() as route:

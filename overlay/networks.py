@@ -32,8 +32,6 @@ from overlay.nft import Nft, open_nft
 from overlay.node import CHECK_SECONDS, CHECK_SHARE_MAX, DEFAULT_RUN
 from overlay.ports.kept import KeptPorts
 from overlay.ports.ranges import merged
-from overlay.probes import receptions
-from overlay.probing import probe
 from overlay.rtnetlink import Interface, IPAddress
 from overlay.state import NetworkState
 from overlay.tunnel import Tunnel
@@ -175,6 +173,9 @@ class OverlayNetworks(Overlays):
         Raises:
             RuntimeFailedError: the kernel refused.
         """
+        from overlay.probes import receptions  # noqa: PLC0415 -- late
+        from overlay.probing import probe  # noqa: PLC0415 -- late
+
         async with self._lock:
             fabric, home = self._started(), self._home
             assert home is not None

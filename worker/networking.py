@@ -39,7 +39,6 @@ from resolver.api import Asker, Resolver
 from worker.networktypes import NOBODY, NameSettings, NetworkFigures
 from worker.nodemade import NodeMadeNetworks
 from worker.runtime import hostdns
-from worker.tracing import listeners, trace
 
 __all__ = [
     "FORMER_SECONDS_MAX",
@@ -472,6 +471,8 @@ class Networking(ContainerNetworks):
 
     @override
     async def examine(self, examination: OverlayExamination) -> ExaminationResult:
+        from worker.tracing import listeners, trace  # noqa: PLC0415 -- late
+
         if self._overlays is None or not self._is_started:
             raise UnavailableError("this node's swarm networks have not started yet")
         if isinstance(examination, NetworkExamination):

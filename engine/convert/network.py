@@ -14,7 +14,6 @@ from engine.convert.wire import decoded
 from engine.schema.exceptions import IPAM_DRIVER, LOCAL_SCOPE
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
-from manager.allocator.addresses import range_of
 from overlay.bridges.options import ICC, MASQUERADE, NAME
 from proto.fixed_addresses import IPAddress
 from proto.ids import NetworkID, container_id_of, endpoint_id_of
@@ -89,6 +88,8 @@ def status_to_json(subnets: Iterable[SubnetConfig], addresses: Iterable[str]) ->
 
 
 def _subnet_status(config: SubnetConfig, taken: Collection[IPAddress]) -> Json:
+    from manager.allocator.addresses import range_of  # noqa: PLC0415 -- late
+
     subnet = ipaddress.ip_network(config.subnet)
     # A network without a gateway keeps no address for it.
     gateway = config.gateway or str(subnet.network_address)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -10,10 +10,11 @@ from engine.convert.common import Json, compact, meta
 from engine.convert.wire import decoded_fields
 from engine.schema.exceptions import SIGNING_CERTIFICATE, SIGNING_KEY, Given
 from engine.schema.write import to_json
-from manager.authority.issue import issuer_names, signer_of
-from manager.authority.rootchange import NewRoot
 from proto.errors import InvalidError
 from proto.objects import Cluster, ClusterSpec
+
+if TYPE_CHECKING:
+    from manager.authority.rootchange import NewRoot
 
 
 def cluster_spec_of(value: Any, base: ClusterSpec) -> ClusterSpec:
@@ -38,6 +39,8 @@ def cluster_spec_from(given: Given, base: ClusterSpec) -> ClusterSpec:
 
 def new_root_from(given: Given) -> NewRoot:
     """Return the new root certificate that an update contains, if any."""
+    from manager.authority.rootchange import NewRoot  # noqa: PLC0415 -- late
+
     return NewRoot(
         certificate_pem=given.get(SIGNING_CERTIFICATE, ""), key_pem=given.get(SIGNING_KEY, "")
     )
@@ -49,6 +52,8 @@ def refuse_new_root(given: Given) -> None:
     Raises:
         InvalidError: the request contains one.
     """
+    from manager.authority.rootchange import NewRoot  # noqa: PLC0415 -- late
+
     if new_root_from(given) != NewRoot():
         raise InvalidError(
             "a new cluster generates its own root CA: omit SigningCACert and SigningCAKey, and "
@@ -80,6 +85,8 @@ def _tls_info_to_json(cluster: Cluster) -> Json:
     While the root is replaced, the issuer is the new root: clients compare it with each node's
     issuer to count the nodes that have renewed their certificates.
     """
+    from manager.authority.issue import issuer_names, signer_of  # noqa: PLC0415 -- late
+
     members = compact({"TrustRoot": cluster.root_ca_certificate_pem})
     issuer = signer_of(cluster).certificate_pem
     if issuer:

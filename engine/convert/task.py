@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping
 
 from engine.convert.common import Json, compact, meta
 from engine.convert.network import attached_network_to_json
-from engine.convert.service import task_spec_to_json
 from engine.schema.exceptions import generic_to_json, int64
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
@@ -68,6 +67,8 @@ def task_list_to_json(
     Tasks that were made from the same spec share its JSON, and those on the same network share
     that network's, so they must not be changed.
     """
+    from engine.convert.service import task_spec_to_json  # noqa: PLC0415 -- late
+
     attached = _AttachedNetworks(networks)
     # Each spec is kept together with its JSON, so that no other object gets its `id`.
     written: dict[int, tuple[ServiceSpec, Json]] = {}

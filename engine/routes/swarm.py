@@ -37,8 +37,6 @@ from engine.requests import (
     to_the_end,
     version_of,
 )
-from manager.allocator.subnets import check_address_pool, check_data_path_port
-from manager.authority.rootchange import NewRoot
 from proto.errors import InvalidError, SequenceConflictError
 from proto.objects import SUBNET_SIZE, ClusterSpec
 
@@ -55,6 +53,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 
 async def init(request: web.Request) -> web.StreamResponse:
     """Create a cluster."""
+    from manager.allocator.subnets import check_address_pool, check_data_path_port  # noqa: PLC0415 -- late
+
     wire = decoded(await json_body(request), WireInit)
     refuse_new_root(wire.spec)
     spec = cluster_spec_from(wire.spec, ClusterSpec())
@@ -116,6 +116,8 @@ async def _fields_in(request: web.Request) -> dict[str, Any]:
 
 
 def _audit_details(request: web.Request, given: dict[str, Any]) -> dict[str, str]:
+    from manager.authority.rootchange import NewRoot  # noqa: PLC0415 -- late
+
     old = backend_of(request).control().cluster.get().spec
     new = cluster_spec_from(given, old)
     is_rotation = new.ca_force_rotate != old.ca_force_rotate or new_root_from(given) != NewRoot()
@@ -129,6 +131,8 @@ def _audit_details(request: web.Request, given: dict[str, Any]) -> dict[str, str
 
 async def update(request: web.Request) -> web.StreamResponse:
     """Change the cluster's spec; on request also replace its root, join tokens and unlock key."""
+    from manager.authority.rootchange import NewRoot  # noqa: PLC0415 -- late
+
     control = backend_of(request).control()
     version = version_of(request, "swarm")
     given = await _fields_in(request)

@@ -44,10 +44,6 @@ from engine.requests import (
     image_backend_of,
     json_response,
 )
-from engine.routes.build import own_cache_records
-from engine.routes.containers import described, users_of_images, visible_containers
-from engine.routes.images import image_resource
-from engine.routes.volumes import volume_resource
 from engine.versions import Version
 from gotext.timestamps import nanoseconds
 from proto.errors import InvalidError
@@ -91,6 +87,9 @@ async def info(request: web.Request) -> web.StreamResponse:
 
 def _visible_facts(request: web.Request, facts: NodeInfo) -> NodeInfo:
     """Count only what the caller may see, and leave out the warnings, which may name anything."""
+    from engine.routes.containers import visible_containers  # noqa: PLC0415 -- late
+    from engine.routes.images import image_resource  # noqa: PLC0415 -- late
+
     view, visibility = state_of(request), visibility_of(request)
     states = Counter(container.state for container in visible_containers(request))
     nodes = [] if view is None else list(visibility.rows(view.nodes, node_resource))
@@ -110,6 +109,11 @@ def _visible_facts(request: web.Request, facts: NodeInfo) -> NodeInfo:
 
 async def disk_usage(request: web.Request) -> web.StreamResponse:
     """Return how much disk space each kind of object takes, or only those of `type`."""
+    from engine.routes.build import own_cache_records  # noqa: PLC0415 -- late
+    from engine.routes.containers import described, visible_containers  # noqa: PLC0415 -- late
+    from engine.routes.images import image_resource  # noqa: PLC0415 -- late
+    from engine.routes.volumes import volume_resource  # noqa: PLC0415 -- late
+
     backend, version = daemon_of(request), api_version_of(request)
     kinds = _kinds_of(request, version)
     found: dict[Kind, DiskUse] = {}
@@ -152,6 +156,8 @@ def _kinds_of(request: web.Request, version: Version) -> tuple[Kind, ...]:
 
 
 def _images_of(backend: Backend, images: Sequence[Image], layers: Mapping[str, int]) -> list[Json]:
+    from engine.routes.containers import users_of_images  # noqa: PLC0415 -- late
+
     users = users_of_images(backend)
     owners = Counter(diff_id for image in images for diff_id in set(image.diff_ids))
     return [

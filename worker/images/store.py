@@ -31,7 +31,6 @@ from worker.images import archive, holdings, registry, removal, saving
 from worker.images import state as states
 from worker.images.api import HINT_MARK, Deletion, Image, ProgressMessage, PushedManifest, TagCheck
 from worker.images.cached import PullCache
-from worker.images.changes import apply_changes
 from worker.images.compression import Hashing, decompressed
 from worker.images.config import (
     ImagePlatform,
@@ -301,6 +300,8 @@ class ImageStore:
                 not valid.
             ResourceExhaustedError: the disk is full.
         """
+        from worker.images.changes import apply_changes  # noqa: PLC0415 -- late
+
         name = references.parse_new_name(ref) if ref else None
         if name is not None and name.digest:
             raise InvalidError("cannot import digest reference")

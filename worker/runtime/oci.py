@@ -39,7 +39,6 @@ from worker.diskspace import FULL_ERRNOS, full_disk
 from worker.files import filling
 from worker.runtime import (
     apparmor,
-    attaching,
     binds,
     cgroups,
     conmon,
@@ -47,7 +46,6 @@ from worker.runtime import (
     dockersocket,
     execution,
     helpers,
-    interactive,
     joining,
     memoryfiles,
     prepare,
@@ -57,7 +55,6 @@ from worker.runtime import (
     rootfs,
     spawn,
     starting,
-    swapping,
     syscalls,
     usage,
     userns,
@@ -584,6 +581,8 @@ class OciRuntime:
         Raises:
             RuntimeFailedError: the container has changed its mounts, or the kernel cannot do it.
         """
+        from worker.runtime import swapping  # noqa: PLC0415 -- late
+
         directory = self._directory(container_id)
         record = directory.record()
         if record is None or record.boot_id != self._boot_id:
@@ -771,6 +770,8 @@ class OciRuntime:
         Raises:
             RuntimeFailedError: the container is not running, or the command cannot be run.
         """
+        from worker.runtime import interactive  # noqa: PLC0415 -- late
+
         self.expect_process()
         directory, config, document = await self._for_command(container_id, command)
         return await interactive.begin(
@@ -779,6 +780,8 @@ class OciRuntime:
 
     async def attach(self, container_id: ContainerID) -> ContainerConsole:
         """Connect with a container that was created; nothing is lost of what it writes later."""
+        from worker.runtime import attaching  # noqa: PLC0415 -- late
+
         return await attaching.attach(self._directory(container_id))
 
     async def clear(self, container_id: ContainerID) -> None:
@@ -978,6 +981,8 @@ class OciRuntime:
 
     async def resize(self, container_id: ContainerID, rows: int, columns: int) -> None:
         """Change the size of a container's terminal."""
+        from worker.runtime import attaching  # noqa: PLC0415 -- late
+
         attaching.resize(self._directory(container_id), rows, columns)
 
     async def freeze(self, container_id: ContainerID, *, is_frozen: bool) -> None:
