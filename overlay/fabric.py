@@ -30,6 +30,7 @@ from overlay.ports import shadows
 from overlay.proxy.path import ProxyPath
 from overlay.removal import Removals
 from overlay.rtnetlink import IPAddress
+from overlay.rulewatch import RuleWatch
 from overlay.state import NetworkState, StateChanges
 from overlay.tunnel import Tunnel
 from overlay.tunnel_config import OVERHEAD_BYTES as TUNNEL_BYTES
@@ -81,7 +82,7 @@ class Fabric:
         self._segments: dict[NetworkID, KernelNetwork] = {}
         # The smallest MTU of all nodes' links to the others; 0 if not known.
         self._underlay_mtu = 0
-        self._generation = -1
+        self._rules = RuleWatch(instance, nft, home)
         self._was_changed = False
         self._underlay = Underlay(instance, nft, home)
         self._removals = Removals()
@@ -152,6 +153,7 @@ class Fabric:
             Addresses that are gone or out of reach: connections that were translated to them are to
             be forgotten there.
         """
+        self._rules.note_own_change()
         changes = self.state.apply(update)
         if changes.networks:
             self._parents.follow(self.state.networks.values())
@@ -255,8 +257,9 @@ class Fabric:
         """Compare everything with the kernel, and repair what other programs have changed."""
         # A change that another program makes during a repair looks like one of ours, so everything
         # is repaired twice.
-        have_rules_changed = is_changed = self._generation != segment.generation(self._home)
-        if is_changed or self._was_changed:
+        is_changed = self._rules.have_changed()
+        have_rules_changed = is_changed or self._was_changed
+        if have_rules_changed:
             self._restate_rules()
         self._was_changed = is_changed
         self._mesh.check(self.state)
@@ -273,6 +276,8 @@ class Fabric:
                     self._members.equip(member)
                 member.was_changed = is_changed
         self.proxy.check(have_rules_changed=have_rules_changed, is_tunnel_up=self._is_tunnel_up)
+        if have_rules_changed and self.state.version:
+            self._rules.note_repair()
         # Last, as it may fail: it runs a program.
         own = self.state.peers.get(self._node_id)
         if (encrypted or self.proxy.has_tunnel) and own is not None and self._tunnel is not None:
@@ -615,7 +620,6 @@ class Fabric:
         self._underlay.guard_encrypted(self.state)
         self._confine()
         self._mesh.repair(self.state)
-        self._generation = segment.generation(self._home)
 
     def _namespaces(self) -> list[Path]:
         found = sorted(self._run.iterdir()) if self._run.is_dir() else []

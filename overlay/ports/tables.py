@@ -25,7 +25,7 @@ _GET_CHAIN, _GET_RULES = 10 << 8 | 4, 10 << 8 | 7
 _GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
 _CHAIN_TABLE, _CHAIN_NAME = 1, 3
 _RULE_TABLE, _RULE_CHAIN, _RULE_USERDATA = 1, 2, 7
-_FAMILIES = {"inet": 1, "ip": 2, "bridge": 7, "ip6": 10}
+_FAMILIES = {"inet": 1, "ip": 2, "netdev": 5, "bridge": 7, "ip6": 10}
 _HEADER = struct.Struct("=BBH")
 _COMMENT = 0
 _DIGEST_BYTES = 4

@@ -45,6 +45,12 @@ def cluster(proxy_lab, eventually):
     return proxy_lab
 
 
+def test_an_idle_node_writes_no_rules(cluster, eventually):
+    """The proxy's own repair does not count as another program's change."""
+    monitor = ("timeout", "7", "nft", "monitor")
+    eventually(lambda: not cluster.host("w1").exec(*monitor, check=False).stdout)
+
+
 def test_large_responses_fit_the_links(cluster):
     """Both links have a smaller MTU than the containers."""
     for service in ("plain", "secret"):

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from overlay.api import Attachment
+from overlay.node import CHECK_SECONDS
 from tests.netns.overlay.hosts import Cluster, Host, eventually, play, publish
 
 pytestmark = pytest.mark.netns
@@ -244,6 +245,32 @@ def test_udp(tmp_path: Path) -> None:
         ]
 
     play(scenario, tmp_path, hosts=3)
+
+
+def test_changes_of_other_tables_cause_no_repair(tmp_path: Path) -> None:
+    """A repair is a change too, so two daemons would repair for ever. One lost rule is noticed."""
+
+    async def scenario(cluster: Cluster) -> None:
+        one, two = cluster.hosts
+        await publish(cluster, (two, await started(cluster, two, 1)))
+
+        def list_rules() -> str:
+            return one.sh("nft --handle list table inet swarm_overlay")
+
+        async def is_left_alone() -> bool:
+            before = list_rules()
+            one.sh("nft add table inet other; nft delete table inet other")
+            await asyncio.sleep(1.5 * CHECK_SECONDS)
+            return list_rules() == before
+
+        async def is_repaired() -> bool:
+            return "notrack" in one.sh("nft list chain inet swarm_overlay untracked")
+
+        await eventually(is_left_alone)
+        one.sh("nft flush chain inet swarm_overlay untracked")
+        await eventually(is_repaired)
+
+    play(scenario, tmp_path)
 
 
 @pytest.mark.parametrize("fault", ["ip link delete swmesh", "nft flush ruleset", "ip rule flush"])
