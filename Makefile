@@ -110,8 +110,10 @@ torture: setup
 	$(PY) tests/torture/raft/run.py --system pysyncobj --minutes 5 --until-lost; test $$? -eq 1
 
 # Daemons are paused for 2 to 4 s at random; no healthy task may be replaced, and the timeouts shrink again.
+# Then a worker among 50 and 1,500 nodes is cut from its manager.
 stalls: setup
 	$(PY) tests/torture/stalls/run.py --minutes $(MINUTES) --recover
+	$(PY) tests/torture/stalls/cuts.py
 
 # Nodes die, are cut off and are locked: each outage is reported and resolved once. Then planned work
 # goes on for PLANNED minutes, and nothing is reported.

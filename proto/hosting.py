@@ -30,6 +30,7 @@ class Greeting(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         attempt: counts the program's registrations from 1, so that a later session always wins.
         insists: whether the node does not want to be sent to another manager.
+        is_early: whether it comes before its turn (`proto.spread`), and so may be refused.
         tasks: the fingerprints of the assignments that it has (`proto.resuming`).
         networks: the digests of what it has of networks (`proto.networkchanges`).
     """
@@ -38,6 +39,7 @@ class Greeting(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     insists: bool = False
     tasks: Mapping[TaskID, bytes] = {}
     networks: Mapping[str, bytes] = {}
+    is_early: bool = False
 
 
 class Failure(msgspec.Struct, frozen=True):

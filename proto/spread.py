@@ -11,6 +11,11 @@ for the log and for those who are back. If more come than it can take, all wait 
 and the leader is replaced for its silence."""
 
 SPREAD_NODES_MIN = 32
+EARLY_SECONDS_MAX = 8.0
+"""A node whose manager answers no packet asks another within this time, even before its turn."""
+EARLY_PER_SECOND = 20
+"""How many of those a manager accepts. If more come, their manager has failed, so they can wait."""
+_MOVE_SECONDS = 1.0
 
 
 def spread_seconds(nodes: int) -> float:
@@ -27,3 +32,9 @@ def spread_seconds(nodes: int) -> float:
 def return_seconds(nodes: int) -> float:
     """Return by when so many nodes have had their turn, and another if the managers were busy."""
     return 2 * spread_seconds(nodes)
+
+
+def cut_seconds(nodes: int) -> float:
+    """Return how much later than in a small cluster a node is back that is cut from its manager."""
+    spread = spread_seconds(nodes)
+    return spread and min(spread, EARLY_SECONDS_MAX) + _MOVE_SECONDS

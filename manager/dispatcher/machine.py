@@ -116,7 +116,7 @@ from proto.levels import ABSENCE_LEVEL
 from proto.managers import ManagerPeer
 from proto.objects import Cluster, Node, NodeRole, NodeState, Task, root_certificates_pem
 from proto.objects.absence import DOWN_REASONS
-from proto.spread import return_seconds, spread_seconds
+from proto.spread import cut_seconds, return_seconds, spread_seconds
 from proto.states import TaskState
 
 REVIEW_SECONDS = 1.0
@@ -1063,7 +1063,9 @@ class DispatcherMachine:
         def extra(node_id: NodeID) -> float:
             node = view.nodes.get(node_id)
             is_manager = node is not None and node.role is NodeRole.MANAGER
-            return max(of_node(node_id), extra_for(facts.managers_delay_seconds * is_manager))
+            slow = max(of_node(node_id), extra_for(facts.managers_delay_seconds * is_manager))
+            # A manager has its session with itself, so it never waits for a turn.
+            return slow if is_manager else max(slow, cut_seconds(len(view.nodes)))
 
         return extra
 

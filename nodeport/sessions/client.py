@@ -23,7 +23,7 @@ from grpc import aio
 from nodeport.channel import ChannelLimits, open_channel
 from nodeport.errors import error_of, error_of_call
 from nodeport.leader import LeaderSearch
-from nodeport.reachability import is_cut_off, is_reachable_again
+from nodeport.reachability import PROBE_SECONDS, is_cut_off, is_reachable_again
 from nodeport.remotes import Remotes
 from nodeport.sessions import wire
 from nodeport.sessions.describing import keep_described
@@ -58,6 +58,7 @@ from proto.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
 from proto.proxy import RouteCounters
 from proto.resuming import KnownAssignments
+from proto.spread import EARLY_SECONDS_MAX
 from proto.usage import TaskUsage
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
@@ -232,11 +233,13 @@ class DispatcherClient:
         is_interrupted, self._is_interrupted = self._is_interrupted, False
         if former is not None and (is_interrupted or pause > self._heartbeat_seconds):
             # If only this node has lost its session, it would be taken for dead during the pause.
-            await asyncio.sleep(self._rng.uniform(0, min(self._heartbeat_seconds, pause)))
-            try:
-                return await self._open(former, description, timeout=REGISTER_SECONDS / 2)
-            except (TimeoutError, UnavailableError):
-                pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
+            if not is_interrupted and await is_cut_off([former.address]):
+                node = await self._ask_another(former, description, pause)
+            else:
+                node = await self._ask_former(former, description, pause)
+            if node is not None:
+                return node
+            pause = self._turn.seconds_left(self._clock.monotonic(), self._spread_seconds)
         if former is not None:
             self._doubtful = former.address
         await asyncio.sleep(pause)
@@ -246,6 +249,34 @@ class DispatcherClient:
         except BaseException:  # Also if it is cancelled: the turn is used up.
             self._turn.failed(self._clock.monotonic() - began)
             raise
+
+    async def _ask_former(
+        self, former: ManagerPeer, description: NodeDescription, pause: float
+    ) -> Node | None:
+        """Try the manager of the last session, within a heartbeat period."""
+        await asyncio.sleep(self._rng.uniform(0, min(self._heartbeat_seconds, pause)))
+        try:
+            return await self._open(former, description, timeout=REGISTER_SECONDS / 2)
+        except (TimeoutError, UnavailableError) as error:
+            log.debug("session_not_reopened", address=former.address, reason=reason_of(error))
+            return None
+
+    async def _ask_another(
+        self, former: ManagerPeer, description: NodeDescription, pause: float
+    ) -> Node | None:
+        """Try one other manager before this node's turn, if the leader would not wait for that."""
+        peer = self._remotes.choose(self._rng, tried={former.address})
+        if peer is None or pause <= EARLY_SECONDS_MAX:
+            return None
+        await asyncio.sleep(self._rng.uniform(0, EARLY_SECONDS_MAX - PROBE_SECONDS))
+        try:
+            self._session, node = await self._opened(
+                peer, description, timeout=REGISTER_SECONDS, insists=True, is_early=True
+            )
+        except (TimeoutError, UnavailableError) as error:
+            log.debug("session_not_moved", address=peer.address, reason=reason_of(error))
+            return None
+        return node
 
     async def _search(self, description: NodeDescription) -> Node:
         """Ask one manager after the other for a session."""
@@ -291,7 +322,13 @@ class DispatcherClient:
         return node
 
     async def _opened(
-        self, peer: ManagerPeer, description: NodeDescription, *, timeout: float, insists: bool
+        self,
+        peer: ManagerPeer,
+        description: NodeDescription,
+        *,
+        timeout: float,
+        insists: bool,
+        is_early: bool = False,
     ) -> tuple[_ClientSession, Node]:
         """Return a new session that sends its heartbeats, and this node's row."""
         while True:
@@ -302,6 +339,7 @@ class DispatcherClient:
                 insists=insists,
                 tasks=self._known.fingerprints(),
                 networks=self._known_networks.digests(),
+                is_early=is_early,
             )
             info = await session.open(
                 description, self._address, timeout=timeout, state=self._state(), greeting=greeting

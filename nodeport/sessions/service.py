@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError
 from grpc import aio
 from typing_extensions import override
 
+from nodeport.allowance import Allowance, Rate
 from nodeport.claims import session_address
 from nodeport.errors import abort
 from nodeport.peer import address_of, identity_of
@@ -30,8 +31,9 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
-from proto.ids import TaskID
+from proto.ids import NodeID, TaskID
 from proto.objects import AttachmentRequest, NodeDescription
+from proto.spread import EARLY_PER_SECOND
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
 from proto.waiting import until_first
@@ -43,6 +45,8 @@ HELLO_SECONDS_MAX = 5.0
 
 REPORTS_MAX = 4
 """How many reports of one session may be in work; until one is stored, no more are read."""
+
+_ALL_NODES = NodeID("")
 
 Context = aio.ServicerContext[Any, Any]
 
@@ -59,6 +63,7 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
         """
         self._dispatcher = dispatcher
         self._leader = leader
+        self._early = Allowance(Rate(burst=EARLY_PER_SECOND, per_second=EARLY_PER_SECOND))
 
     @override
     async def Session(self, request_iterator: object, context: Context) -> None:  # type: ignore[override]  # grpc.aio takes a coroutine, too
@@ -103,7 +108,10 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
             {"state": wire.state_of(first.hello.state)} if first.hello.state else {}
         )
         if first.hello.greeting:
-            state["greeting"] = wire.greeting_of(first.hello.greeting)
+            greeting = state["greeting"] = wire.greeting_of(first.hello.greeting)
+            now = asyncio.get_running_loop().time()
+            if greeting.is_early and self._early.take(_ALL_NODES, now):
+                raise UnavailableError("many nodes have lost their manager; wait for your turn")
         return await self._dispatcher.register(
             identity.node_id,
             wire.description_of(first.hello.description),

@@ -12,6 +12,7 @@ from nodeport.sessions import client as clients
 from proto.assignments import AssignmentChanges, CompleteAssignments, StatusUpdate
 from proto.autoscaling import AUTOSCALE
 from proto.errors import DeniedError, ResourceExhaustedError, UnavailableError
+from proto.managers import ManagerPeer
 from proto.objects import (
     Node,
     NodeDescription,
@@ -401,3 +402,25 @@ async def test_a_report_takes_the_place_of_a_heartbeat(manager, client):
     await one.update_statuses("w1", [])
 
     assert session._next_beat.when() >= before + session._heartbeat_seconds
+
+
+@pytest.mark.parametrize("is_storm", [False, True])
+async def test_a_node_that_is_cut_from_its_manager_asks_another_before_its_turn(
+    start_manager, client, monkeypatch, is_storm
+):
+    """If many do so, they are refused, and wait for their turns."""
+    monkeypatch.setattr("manager.dispatcher.machine.spread_seconds", lambda _nodes: 1e6)
+    monkeypatch.setattr(clients, "EARLY_SECONDS_MAX", clients.PROBE_SECONDS)
+    monkeypatch.setattr(clients, "REGISTER_SECONDS", 60.0)
+    if is_storm:
+        used_up = Mock(take=Mock(return_value=1.0))
+        monkeypatch.setattr("nodeport.sessions.service.Allowance", lambda _rate: used_up)
+    first, second = await start_manager("a"), await start_manager("b")
+    one = client("w1", first)
+    await one.register("w1", NodeDescription())
+    one._remotes.replace([ManagerPeer(m.node_id, m.address) for m in (first, second)])
+
+    found = await one._ask_another(one._leader, NodeDescription(), 1e6)
+
+    assert (found is None) is is_storm
+    assert second.state("w1") is (NodeState.UNKNOWN if is_storm else NodeState.READY)

@@ -323,3 +323,18 @@ def test_a_plan_from_before_the_return_is_discarded(lost):
     assert wanted_after_return(lost) == ["t"]
     assert not lost.change(lambda tx: write(tx, plan, down={"a"}))
     assert lost.change(lambda tx: write(tx, plan))
+
+
+@pytest.mark.parametrize(("nodes", "kept", "down"), [(50, 4.5, 5.5), (2000, 12, 13)])
+def test_a_silent_node_of_a_large_cluster_has_the_time_for_its_turn(nodes, kept, down):
+    """Its link may be cut. Its tasks leave the load balancers as soon as in a small cluster."""
+    driver = make()
+    for number in range(nodes - len(NAMES)):
+        driver.change(lambda tx, number=number: tx.create(node(f"absent{number}")))
+    live(driver, 10)
+    live(driver, 3.5, silent="a")
+    assert seen(driver) == (NodeState.DISCONNECTED, False)
+    live(driver, kept - 3.5, silent="a")
+    assert seen(driver)[0] is NodeState.DISCONNECTED
+    live(driver, down - kept, silent="a")
+    assert seen(driver)[0] is NodeState.DOWN
