@@ -31,6 +31,7 @@ from lab.processes import command_name, outer
 from tests import debian
 from tests.bench.measure_memory import memory_kib
 from tests.bench.measure_run import pss_kib
+from tests.bench.oneserver import measure_servers
 from tests.peers.docker_swarm.engines import docker_engines
 
 MANAGERS, WORKERS = 3, 2
@@ -65,6 +66,9 @@ ROWS = (
         for field, title in (("VmRSS", "RSS"), ("RssAnon", "private (RssAnon)"))
     ),
     ("many", "task_MiB", "Overhead per running task (PSS)"),
+    ("server", "VmRSS_MiB", "One server with an application, all processes: RSS"),
+    ("server", "RssAnon_MiB", "One server with an application, all processes: private (RssAnon)"),
+    ("server", "cpu_%", "One server with an application: idle CPU, of one core"),
 )
 
 
@@ -257,7 +261,7 @@ MEMORY_STEPS = ("idle", "used")
 # What kills comes last, since the memory is to be that of daemons which have done all the rest.
 STEPS = (
     *("idle", "one", "one_finely", "many", "scale", "update", "unobserved", "drain", "used"),
-    *("kill_leader", "kill_worker"),
+    *("kill_leader", "kill_worker", "server"),
 )
 
 
@@ -312,18 +316,10 @@ def table(runs):
     return "\n".join(lines + failures)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("directory", type=Path, nargs="?", default=PEER)
-    parser.add_argument("--rounds", type=int, default=2)
-    parser.add_argument("--repetitions", type=int, default=3)
-    parser.add_argument("--only", type=lambda text: text.split(","), default=STEPS)
-    parser.add_argument("--out", type=Path, help="a file for the figures of each turn, as JSON")
-    options = parser.parse_args()
-    if not set(options.only) <= set(STEPS):
-        parser.error(f"the steps are {', '.join(STEPS)}")
+def compare_clusters(options, steps, record):
+    """Run steps against both clusters in turn."""
     directory = options.directory.resolve()
-    measure, runs = load_measure(directory), []
+    measure = load_measure(directory)
     with contextlib.ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="peer-")))
         make_rootfs_tar(scratch / "rootfs.tar")
@@ -334,18 +330,40 @@ def main():
         )
         ours = stack.enter_context(our_cluster(measure, scratch))
         docker_version = theirs.api()("GET", "/version")["Version"]
-        for step in options.only:
+        for step in steps:
             rounds = options.rounds
             if step in MEMORY_STEPS:
                 time.sleep(REST_SECONDS)
                 rounds = 1
             for side, cluster in rounds * list(zip(SIDES, (ours, theirs), strict=True)):
                 run = {"step": step, "side": side, "load": round(os.getloadavg()[0], 2)}
-                runs.append(run | run_step(measure, cluster, step, options.repetitions))
-                print(json.dumps(runs[-1]), file=sys.stderr, flush=True)
-                if options.out:
-                    options.out.write_text(json.dumps(runs, indent=1))
+                record(run | run_step(measure, cluster, step, options.repetitions))
     print(f"Docker {docker_version}, Linux {os.uname().release}, {os.cpu_count()} CPUs\n")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("directory", type=Path, nargs="?", default=PEER)
+    parser.add_argument("--rounds", type=int, default=2)
+    parser.add_argument("--repetitions", type=int, default=3)
+    parser.add_argument("--only", type=lambda text: text.split(","), default=STEPS)
+    parser.add_argument("--out", type=Path, help="a file for the figures of each turn, as JSON")
+    options = parser.parse_args()
+    if not set(options.only) <= set(STEPS):
+        parser.error(f"the steps are {', '.join(STEPS)}")
+    runs = []
+
+    def record(run):
+        runs.append(run)
+        print(json.dumps(run), file=sys.stderr, flush=True)
+        if options.out:
+            options.out.write_text(json.dumps(runs, indent=1))
+
+    if steps := [step for step in options.only if step != "server"]:
+        compare_clusters(options, steps, record)
+    if "server" in options.only:
+        for side, found in zip(SIDES, measure_servers(), strict=True):
+            record({"step": "server", "side": side, "load": round(os.getloadavg()[0], 2)} | found)
     print(table(runs))
 
 
