@@ -390,6 +390,8 @@ def check_choices(labels: Mapping[str, str]) -> None:
     Raises:
         InvalidError: a value is not allowed; the message has those that are.
     """
+    if not any(label.startswith("swarm.") for label in labels):
+        return
     for choice in CHOICES:
         choice.check(labels)
     for period in PERIODS:

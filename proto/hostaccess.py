@@ -24,6 +24,7 @@ ALLOWABLE = ("privileged", "devices", *(f"host-{kind}" for kind in NAMESPACES))
 DEVICES_MAX = 64
 ALL_GPUS = "all"
 _DIGITS_MAX = 4
+_LABELS = frozenset({PRIVILEGED, DEVICES, GPUS, *NAMESPACES.values()})
 _ACCESS = frozenset("rwm")
 
 
@@ -66,6 +67,8 @@ def host_access_of(labels: Mapping[str, str]) -> HostAccess:
     Raises:
         InvalidError: one has a value without a meaning; the message has an example.
     """
+    if _LABELS.isdisjoint(labels):
+        return HostAccess()
     devices = [_device(text) for text in labels.get(DEVICES, "").split(",") if text.strip()]
     if len(devices) > DEVICES_MAX:
         raise InvalidError(f"the container has {len(devices)} devices: the limit is {DEVICES_MAX}")

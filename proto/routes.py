@@ -136,15 +136,17 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 
 def route_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels that hold routes, sorted by name."""
-    names = (name for name in labels if name == ROUTE_LABEL or name.startswith(ROUTE_LABEL + "."))
-    return {name: labels[name] for name in sorted(names)}
+    names = [name for name in labels if name == ROUTE_LABEL or name.startswith(ROUTE_LABEL + ".")]
+    return {name: labels[name] for name in sorted(names)} if names else {}
 
 
 def read_routes(labels: Mapping[str, str]) -> tuple[tuple[Route, ...], tuple[str, ...]]:
     """Return the valid routes in a service's labels, and an error for each invalid label."""
+    if not (texts := route_labels(labels)):
+        return (), ()
     routes: dict[str, Route] = {}
     errors: list[str] = []
-    for name, text in route_labels(labels).items():
+    for name, text in texts.items():
         try:
             parsed = parse_routes(text)
         except InvalidError as error:

@@ -12,6 +12,8 @@ from manager.store import Store, View
 from proto.objects import Object
 from proto.waiting import until_first
 
+RECHECK_SECONDS = 0.5
+
 
 def start_controllers(
     controllers: Iterable[Controller], context: Context, supervisor: Supervisor
@@ -41,8 +43,13 @@ async def until_any(
     store: Store, *kinds: type[Object], is_needed: Callable[[View], bool] | None = None
 ) -> None:
     """Wait until the store has a row of one of some kinds, or one that `is_needed` looks for."""
+    # Such rows exist without the feature, and may change hundreds of times in a second.
+    pause_seconds = RECHECK_SECONDS if is_needed else 0.0
     is_needed = is_needed or (lambda view: any(len(view.table(kind)) for kind in kinds))
     async with store.watch(*kinds) as watch:
         while not is_needed(store.view()):
             if await anext(watch, None) is None:
                 await asyncio.Event().wait()  # The manager stops, and cancels this.
+            if pause_seconds:
+                await asyncio.sleep(pause_seconds)
+                watch.drain()

@@ -18,6 +18,7 @@ import random
 from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import islice
+from typing import Any
 
 import msgspec
 import structlog
@@ -478,12 +479,16 @@ class Orchestrator:
         stored = self._store.update_without_barrier(partial(write, plan=plan, down=down))
         if stored.done():
             return stored.result()
-        # All fail with the first, whose error `_catch_up` raises, or when the leadership ends.
-        stored.add_done_callback(lambda done: done.cancelled() or done.exception())
-        self._proposed.append(stored)
+        self._defer(stored)
         for old, new in (*plan.updated, *((None, task) for task in plan.created)):
             self._has_room |= self._usage.apply(old, new)
         return True
+
+    def _defer(self, stored: asyncio.Future[Any]) -> None:
+        """Let `_catch_up` wait for a transaction."""
+        # All fail with the first, whose error `_catch_up` raises, or when the leadership ends.
+        stored.add_done_callback(lambda done: done.cancelled() or done.exception())
+        self._proposed.append(stored)
 
     def _rest(self, service_id: ServiceID, took: float) -> None:
         """Have a service rest after a pass that took so many seconds, unless that is little."""
@@ -511,7 +516,10 @@ class Orchestrator:
         """Delete the versions of a service's spec that are not needed any more."""
         if unused_specs(self._store.head(), service_id):
             delete = partial(delete_unused_specs, service_id=service_id)
-            await self._store.update_without_barrier(delete)
+            if service_id in self._store.head().services:
+                await self._store.update_without_barrier(delete)
+            else:  # The services of a removed stack share one commit.
+                self._defer(self._store.update_without_barrier(delete))
 
 
 def _is_large(view: View, service_id: ServiceID) -> bool:

@@ -28,6 +28,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 AUTOSCALED = ("autoscaled", True)
 """The index of services that have a rule, and its only key."""
+IDLE_SECONDS = 0.5
+"""Without such a service, changes of others wake the autoscaler no more often than this."""
 
 
 class Autoscaler:
@@ -51,6 +53,7 @@ class Autoscaler:
                     self._windows.clear()
                     self._verdicts.clear()
                     await anext(watch)
+                    await asyncio.sleep(IDLE_SECONDS)
                     watch.drain()
                     continue
                 watch.drain()

@@ -62,6 +62,8 @@ I = TypeVar("I")  # noqa: E741 -- an item
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
+_KIND_SETS_MAX = 256
+
 
 class _Proposed(msgspec.Struct):
     """A transaction in the queue: it was proposed to the log and is not committed yet."""
@@ -107,6 +109,8 @@ class Store:
         self._queue: deque[_Proposed] = deque()
         self._row_futures = RowChanges()
         self._watches: list[Watch | RowChanges] = [self._row_futures]
+        # Of some thirty watches, a transaction concerns a few. Emptied when one begins or ends.
+        self._watches_by_kinds: dict[frozenset[type], list[Watch | RowChanges]] = {}
         self._parts = PartJoiner()
         self._saver = Saver(log, clock, self._state_to_save)
         self._confirmations = Confirmations(log)
@@ -345,7 +349,7 @@ class Store:
             kinds,
             committed=self.view,
             enter=self._enter_watch,
-            leave=self._watches.remove,
+            leave=self._leave_watch,
         )
 
     def row_changed(self, row_id: str) -> asyncio.Future[None]:
@@ -354,8 +358,24 @@ class Store:
 
     def _enter_watch(self, watch: Watch) -> None:
         self._watches.append(watch)
+        self._watches_by_kinds.clear()
         if self._is_closed:
             watch.close()
+
+    def _leave_watch(self, watch: Watch) -> None:
+        self._watches.remove(watch)
+        self._watches_by_kinds.clear()
+
+    def _publish(self, changes: tuple[Change, ...]) -> None:
+        kinds = frozenset([type(change.new or change.old) for change in changes])
+        watches = self._watches_by_kinds.get(kinds)
+        if watches is None:
+            if len(self._watches_by_kinds) >= _KIND_SETS_MAX:
+                self._watches_by_kinds.clear()
+            watches = [w for w in self._watches if not isinstance(w, Watch) or w.wants(kinds)]
+            self._watches_by_kinds[kinds] = watches
+        for watch in watches:
+            watch.publish(changes)
 
     def check(self) -> None:
         """Verify all tables, indexes and the queue; for tests and the simulator."""
@@ -409,8 +429,7 @@ class Store:
             return
         self._committed, changes = applied
         self._head = self._committed
-        for watch in self._watches:
-            watch.publish(changes)
+        self._publish(changes)
 
     async def install(self, index: int, chunks: Iterator[bytes]) -> None:
         """Replace the state by that of a snapshot; watchers start again from it."""
@@ -498,8 +517,7 @@ class Store:
             return
         self._parts.clear()
         self._committed = proposed.view
-        for watch in self._watches:
-            watch.publish(proposed.changes)
+        self._publish(proposed.changes)
         proposed.end(None)
         self._saver.grew(proposed.byte_count)
         self._saver.save_if_due()

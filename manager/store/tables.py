@@ -669,20 +669,27 @@ class TableView(Generic[T]):
         old, key_source = self._rows.get(row.id), self.spec.key_source
         if old is not None and key_source is not None and key_source(old) == key_source(row):
             return TableView(self.spec, self._rows.set(row.id, row), self._indexes)
-        indexes = tuple(
-            _reindexed(index, entries, old, row)
-            for index, entries in zip(self.spec.indexes, self._indexes, strict=True)
-        )
-        return TableView(self.spec, self._rows.set(row.id, row), indexes)
+        return TableView(self.spec, self._rows.set(row.id, row), self._reindex(old, row))
 
     def without_row(self, row_id: str) -> TableView[T]:
         """Return this table without the row, which must exist."""
-        old = self._rows[row_id]
-        indexes = tuple(
-            _reindexed(index, entries, old, None)
-            for index, entries in zip(self.spec.indexes, self._indexes, strict=True)
-        )
+        indexes = self._reindex(self._rows[row_id], None)
         return TableView(self.spec, self._rows.delete(row_id), indexes)
+
+    def _reindex(self, old: T | None, new: T | None) -> tuple[_IndexMap, ...]:
+        """Return the indexes after the row `old` was replaced by `new`.
+
+        Most changes of a row leave its keys as they are, and then an index stays the same object.
+        """
+        indexes = list(self._indexes)
+        for position, index in enumerate(self.spec.indexes):
+            old_keys = () if old is None else index.keys(old)
+            new_keys = () if new is None else index.keys(new)
+            if old_keys != new_keys:
+                row = new or old
+                assert row is not None
+                indexes[position] = _move_row(indexes[position], row.id, old_keys, new_keys)
+        return tuple(indexes)
 
     def check(self) -> None:
         """Verify that each row is stored under its ID, and that each index matches the rows.
@@ -706,25 +713,18 @@ class TableView(Generic[T]):
                 raise InvariantViolationError(f"{name}: index {index.name} is not unique")
 
 
-def _reindexed(index: Index[T], entries: _IndexMap, old: T | None, new: T | None) -> _IndexMap:
-    """Return an index after the row `old` was replaced by `new`.
-
-    Most changes of a row leave its keys as they are, and then the index stays the same object.
-    """
-    old_keys = index.keys(old) if old is not None else ()
-    new_keys = index.keys(new) if new is not None else ()
-    if old_keys == new_keys:
-        return entries
+def _move_row(
+    entries: _IndexMap, row_id: str, old_keys: tuple[Hashable, ...], new_keys: tuple[Hashable, ...]
+) -> _IndexMap:
+    """Return an index in which a row has other keys."""
     old_set, new_set = set(old_keys), set(new_keys)
-    if old is not None:
-        for key in old_keys:
-            if key not in new_set:
-                bucket = _bucket_without(entries[key], old.id)
-                entries = entries.delete(key) if bucket is None else entries.set(key, bucket)
-    if new is not None:
-        for key in new_keys:
-            if key not in old_set:
-                entries = entries.set(key, _bucket_with(entries.get(key), new.id))
+    for key in old_keys:
+        if key not in new_set:
+            bucket = _bucket_without(entries[key], row_id)
+            entries = entries.delete(key) if bucket is None else entries.set(key, bucket)
+    for key in new_keys:
+        if key not in old_set:
+            entries = entries.set(key, _bucket_with(entries.get(key), row_id))
     return entries
 
 
@@ -779,7 +779,7 @@ class View:
     @property
     def cluster(self) -> Cluster | None:
         """The cluster's row; None on a manager that has not received the state yet."""
-        return next(iter(self.clusters), None)
+        return next(iter(self._tables[0]), None)
 
     @property
     def feature_level(self) -> int:

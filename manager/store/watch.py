@@ -134,6 +134,10 @@ class Watch:
         self._event_count = 0
         return events
 
+    def wants(self, kinds: frozenset[type]) -> bool:
+        """Tell whether it is for any of these types of objects."""
+        return not self._kinds or not self._kinds.isdisjoint(kinds)
+
     def publish(self, changes: tuple[Change, ...]) -> None:
         """Queue the changes of a committed transaction; only the store calls this."""
         if self._must_resync:

@@ -7,6 +7,7 @@ length. So a spec that was stored before a rule existed can still be scaled and 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -44,8 +45,8 @@ def check_fields(table: Iterable[Field], spec: object, former: object = None) ->
         InvalidError: the message names the field.
     """
     for field in table:
-        value, known = _value_of(spec, field.attribute), _value_of(former, field.attribute)
-        if not value or value == known:
+        path = _split_path(field.attribute)
+        if not (value := _value_of(spec, path)) or value == (known := _value_of(former, path)):
             continue
         entries, known_entries = _entries(value), _entries(known) if known else ()
         if len(entries) > max(field.entries_max, len(known_entries)):
@@ -63,8 +64,13 @@ def check_fields(table: Iterable[Field], spec: object, former: object = None) ->
             raise InvalidError(f"invalid {field.name}: {error.message}") from None
 
 
-def _value_of(spec: object, attribute: str) -> object:
-    for name in attribute.split("."):
+@cache
+def _split_path(attribute: str) -> tuple[str, ...]:
+    return tuple(attribute.split("."))
+
+
+def _value_of(spec: object, path: tuple[str, ...]) -> object:
+    for name in path:
         if spec is None:
             break
         spec = getattr(spec, name)
@@ -72,6 +78,8 @@ def _value_of(spec: object, attribute: str) -> object:
 
 
 def _entries(value: object) -> Collection[object]:
+    if isinstance(value, str):
+        return (value,)
     if isinstance(value, Mapping):
         return value.items()
     return value if isinstance(value, tuple | list) else (value,)
