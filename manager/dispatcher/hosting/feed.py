@@ -74,6 +74,11 @@ class Feed:
         """Whether a ticket has not been used yet."""
         return bool(self._waiting)
 
+    @property
+    def has_unsent_tasks(self) -> bool:
+        """Whether the host's state has changes of tasks that the node was not sent."""
+        return bool(self._unsent)
+
     def tell(self, info: SessionInfo) -> None:
         """Take the leader's information; the session keeps its ID with another leader."""
         self._info = msgspec.structs.replace(info, session_id=self._session.id)

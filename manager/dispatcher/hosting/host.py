@@ -15,6 +15,7 @@ from manager.dispatcher.descriptions import accepted
 from manager.dispatcher.events import Registration
 from manager.dispatcher.hosting.feed import Feed
 from manager.dispatcher.hosting.link import HostLink
+from manager.dispatcher.hosting.rejoins import Rejoins
 from manager.dispatcher.hosting.session import HostedSession
 from manager.dispatcher.hosting.standing import Standing, ping_seconds
 from manager.dispatcher.liveness import HeartbeatSettings
@@ -123,6 +124,7 @@ class SessionHost:
         self._outbox: dict[Hashable, FromHost] | None = None
         self._beats: dict[int, None] = {}
         self._has_mail = asyncio.Event()
+        self._rejoins = Rejoins()
         # The state that messages are built from, and the sessions that wait for a newer one.
         self._view = store.view()
         self._directory: NetworkDirectory | None = None
@@ -220,6 +222,16 @@ class SessionHost:
         if not self._sessions:
             self._has_sessions.clear()
         self.post(Left(session.key, is_goodbye))
+        self._rejoins.remove(session.key)
+        self._rejoin_some()
+
+    def hurry(self, key: int) -> None:
+        """Register a session again before those of idle nodes, if it waits for that."""
+        self._rejoins.hurry(key)
+
+    def _rejoin_some(self) -> None:
+        for key in self._rejoins.take():
+            self.post(self._sessions[key].joined())
 
     async def take_turn(self) -> None:
         """Wait until a session may build a message, so that the log is served in between."""
@@ -281,13 +293,16 @@ class SessionHost:
                 session.close(UnavailableError(f"node {session.node_id} sent no heartbeat in time"))
         self._outbox = {}
         self._beats.clear()
+        self._rejoins = Rejoins(self._sessions)
         for session in self._sessions.values():
-            self.post(session.joined())
+            if session.has_work:
+                self.hurry(session.key)
+        self._rejoin_some()
         log.info("uplink_opened", kept_sessions=len(self._sessions))
         try:
             await until_first(self._send_all(uplink, is_own=is_own), self._receive_all(uplink))
         finally:
-            self._outbox = None
+            self._outbox, self._rejoins = None, Rejoins()
             for session in list(self._sessions.values()):
                 session.uplink_lost()
 
@@ -327,11 +342,13 @@ class SessionHost:
                 elif (session := self._sessions.get(message.key)) is None:
                     continue
                 elif isinstance(message, Told):
+                    self._rejoins.remove(message.key)
                     session.take(message)
                 elif isinstance(message, Answered):
                     session.answer(message)
                 else:
                     session.close(message.failure.error())
+            self._rejoin_some()
 
     # --- being up to date ---
 
@@ -403,6 +420,7 @@ class SessionHost:
         for node_id, task_id in changed_assignments(view, watched):
             if (session := self._of_node.get(node_id)) is not None and session.feed is not None:
                 session.feed.task_changed(task_id)
+                self.hurry(session.key)
         for change in watched:
             if change.new is None and isinstance(change.old, Node):
                 session = self._of_node.get(change.old.id)

@@ -39,6 +39,9 @@ class Host(Protocol):
     def remove(self, session: HostedSession, *, is_goodbye: bool) -> None:
         """Forget a session."""
 
+    def hurry(self, key: int) -> None:
+        """Register a session again soon."""
+
     async def take_turn(self) -> None:
         """Wait until a session may build a message."""
 
@@ -158,6 +161,11 @@ class HostedSession:
 
     # --- for the host ---
 
+    @property
+    def has_work(self) -> bool:
+        """Whether a report or a change of a task waits for the leader to accept the session."""
+        return bool(self._reports) or (self.feed is not None and self.feed.has_unsent_tasks)
+
     def wake(self) -> None:
         """Look for a message again."""
         self._changed.set()
@@ -220,6 +228,8 @@ class HostedSession:
         try:
             if self.is_accepted:
                 self._host.post(report)
+            else:
+                self._host.hurry(self.key)
             await stored
         finally:
             del self._reports[report.call]

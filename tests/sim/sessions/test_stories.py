@@ -36,6 +36,12 @@ def _quiet():
     structlog.reset_defaults()
 
 
+@pytest.fixture(autouse=True)
+def _few_rejoins(monkeypatch):
+    """Let sessions wait for their registration, as they do among thousands."""
+    monkeypatch.setattr("manager.dispatcher.hosting.rejoins.UNANSWERED_MAX", 4)
+
+
 def passed(seed, node_count, script):
     """Play a story that must violate nothing, and return its counts."""
     story = run(seed, node_count, script)
@@ -57,9 +63,10 @@ def test_random_faults(node_count, seed):
     assert counts["drains"]
 
 
-def test_a_node_that_loses_one_link_is_not_marked_down():
+@pytest.mark.parametrize("node_count", [SMALL, LARGE])
+def test_a_node_that_loses_one_link_is_not_marked_down(node_count):
     """It has a session with another manager before its timeout is over."""
-    assert not passed(FIRST, SMALL, scripts.cut_from_own_manager)["nodes down"]
+    assert not passed(FIRST, node_count, scripts.cut_from_own_manager)["nodes down"]
 
 
 def test_nodes_leave_a_manager_that_has_lost_the_leader():
