@@ -43,6 +43,8 @@ def openapi_document(routes: Iterable[Route], version: str) -> Json:
         "components": {"schemas": components},
     }
     # Generated clients name their classes after the schemas.
+    names = {_PREFIX.sub(b"", name.encode()) for name in components}
+    assert len(names) == len(components), "two schemas differ only in their prefix"
     return msgspec.json.decode(_PREFIX.sub(b"", msgspec.json.encode(document)), type=Json)
 
 

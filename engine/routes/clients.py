@@ -47,7 +47,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 _ZIP = "application/zip"
 
 
-class _WireRequest(msgspec.Struct, frozen=True, rename="pascal"):
+class _WireClientRequest(msgspec.Struct, frozen=True, rename="pascal"):
     """The request of a client for a certificate."""
 
     name: str = ""
@@ -123,8 +123,8 @@ async def _lookup(request: web.Request, reference: str) -> Resource:
 
 
 @once_per_request
-async def _request_in(request: web.Request) -> _WireRequest:
-    return await asked_of(request, _WireRequest)
+async def _request_in(request: web.Request) -> _WireClientRequest:
+    return await asked_of(request, _WireClientRequest)
 
 
 def _asker(request: web.Request) -> str:
@@ -240,7 +240,7 @@ ROUTES = (
         outlives_revocation=True,
         doc=Doc(
             "Issue or renew a client certificate.",
-            request=_WireRequest,
+            request=_WireClientRequest,
             response=_WireIssued,
             status=201,
         ),

@@ -39,7 +39,7 @@ _HOST_LETTERS_MAX = 253
 _NAMED_IN_FINDINGS = ("client", "container", "network", "node", "service", "volume")
 
 
-class _WireFinding(msgspec.Struct, frozen=True, rename="pascal"):
+class _WireDoctorFinding(msgspec.Struct, frozen=True, rename="pascal"):
     """Something that is wrong; see `manager.doctor.findings.Finding`."""
 
     kind: str
@@ -93,7 +93,7 @@ class _WireDiagnosis(msgspec.Struct, frozen=True, rename="pascal"):
     """The answer to a test of networks."""
 
     networks: tuple[_WireNetwork, ...]
-    findings: tuple[_WireFinding, ...]
+    findings: tuple[_WireDoctorFinding, ...]
 
 
 class _WireScaling(msgspec.Struct, frozen=True, rename="pascal"):
@@ -120,8 +120,8 @@ def _checks_response(request: web.Request, checks: Iterable[Check]) -> web.Respo
     return json_response(visibility_of(request).reports(checks, mentioned))
 
 
-def _to_wire(one: Finding) -> _WireFinding:
-    return _WireFinding(one.kind, one.networks, one.nodes, one.problem, one.remedy)
+def _to_wire(one: Finding) -> _WireDoctorFinding:
+    return _WireDoctorFinding(one.kind, one.networks, one.nodes, one.problem, one.remedy)
 
 
 async def networks(request: web.Request) -> web.StreamResponse:

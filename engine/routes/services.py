@@ -75,7 +75,7 @@ NAME_ATTEMPTS_MAX = 10
 COUNTED_MAX = 50
 
 
-class _WireRevision(msgspec.Struct, frozen=True, rename="pascal"):
+class _WireServiceRevision(msgspec.Struct, frozen=True, rename="pascal"):
     """A stored version of a service, with the number of its tasks."""
 
     version: int
@@ -138,7 +138,7 @@ async def history(request: web.Request) -> web.StreamResponse:
     kept = await asyncio.to_thread(services.history, request.match_info["id"])
     return json_response(
         [
-            _WireRevision(
+            _WireServiceRevision(
                 version=one.row.spec_version,
                 created_at=rfc3339(one.row.created_at),
                 tasks=one.tasks,
@@ -420,7 +420,7 @@ ROUTES = (
         consistency=Consistency.FRESH,
         doc=Doc(
             "List the stored revisions of a service, the newest first.",
-            response=list[_WireRevision],
+            response=list[_WireServiceRevision],
         ),
     ),
     Route(

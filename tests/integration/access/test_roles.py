@@ -389,6 +389,8 @@ def test_lists_show_the_own_objects(world):
         "/metrics": "own-container",
         f"/events?since=1&until={time.time():.6f}": "own-container",
     }
+    # The page of an earlier request is reused for a second.
+    eventually(lambda: "own-container" in bundle.ask(world.follower, "GET", "/metrics")[1])
     for path, name in paths.items():
         status, text = bundle.ask(world.follower, "GET", path)
         assert (status, name in text, "foreign" in text) == (200, True, False), path
