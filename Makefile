@@ -161,6 +161,12 @@ restores: setup
 failovers: setup
 	SWARM_FAILOVERS=$(or $(COUNT),100) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/failovers/test_$(SIZE).py
 
+# Stacks from git, databases, backups and HTTP/2 clients at once, for MINUTES, while nodes die, are cut off,
+# promoted, drained and upgraded. SEED chooses the order.
+.PHONY: soak
+soak: setup
+	SWARM_MINUTES=$(MINUTES) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/soak
+
 # Backups to SeaweedFS and OpenSSH, and the manual's recipes for databases. Needs micromamba.
 backup-peers: setup
 	$(PY) -m pytest -rs tests/restores/test_targets.py tests/restores/test_recipes.py

@@ -82,6 +82,11 @@ class Database:
         self._control, self._kind = control, kind
         self._lost = set()
 
+    @property
+    def lost_count(self):
+        """How many acknowledged commits `verify` has found missing."""
+        return len(self._lost)
+
     def create_volume(self, *options):
         """Create the replicated volume; without it, the service gets a local one."""
         flags = (f"--opt={option}" for option in options)

@@ -83,7 +83,7 @@ def test_compiled_modules_of_the_arm64_package_load(mixed):
 def test_arm64_container_is_confined(mixed):
     """The seccomp filter names the right system calls."""
     script = "uname -m; grep Seccomp: /proc/self/status; unshare --user true || echo denied"
-    said = mixed.swarm("w1", "run", "--rm", "web:1", "sh", "-c", script)
+    said = mixed.docker("w1", "run", "--rm", "web:1", "sh", "-c", script)
     assert said.split() == ["aarch64", "Seccomp:", "2", "denied"]
 
 
