@@ -10,7 +10,8 @@ Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks s
   Of the PLACES, `local` has the task on the same node, and `remote` on another; the peers reach it
   by a port in host mode, without any tunnel. In `mesh` they reach the other node through the
   routing mesh. `http2` is like `local`, with 8 streams on each of 8 HTTP/2 connections.
-  Results are medians of ROUNDS; memory is the RSS after the load.
+  Results are medians of ROUNDS of LOAD_SECONDS; memory is the RSS after the load. `cpu_us` is a
+  proxy's processor time for a request, including its share of the 64 handshakes.
 - `deploy`: seconds from `stack deploy --wait` of a folder with `build:` until all five nodes have
   answered with a certificate of the private CA (`answer`), and until the command has returned
   (`command`), which like Docker's watches the new tasks for 5 s.
@@ -50,7 +51,8 @@ UPDATES = int(os.environ.get("UPDATES", "100"))
 REQUESTS = int(os.environ.get("REQUESTS", "1000000"))
 PEERS = os.environ.get("PEERS", "haproxy,strict,small,traefik").split(",")
 MEASURED_PLACES = os.environ.get("PLACES", "local,remote,mesh,http2").split(",")
-LOAD_SECONDS, ROUTES, POWER_SECONDS = 2, 1000, 30
+LOAD_SECONDS = int(os.environ.get("LOAD_SECONDS", "2"))
+ROUTES, POWER_SECONDS = 1000, 30
 # The task's node, and the port that it publishes for the peers with its mode.
 PLACES = {
     "local": ("w1", 8001, "host"),
@@ -170,10 +172,9 @@ def peers(lab):
         ],
     }
     commands = {name: commands[name] for name in PEERS}
-    started = [
-        subprocess.Popen(host.enter(command), env=host.environment, stdout=subprocess.DEVNULL)
-        for command in commands.values()
-    ]
+    # The kernel shares the processors among sessions, and the proxy has one of its own too.
+    options = {"env": host.environment, "stdout": subprocess.DEVNULL, "start_new_session": True}
+    started = [subprocess.Popen(host.enter(command), **options) for command in commands.values()]
     namespace = Path(f"/proc/{host.init_pid}/ns/pid").readlink()
 
     def find(program, argument):
@@ -213,14 +214,20 @@ def measure_speed(lab):
     with peers(lab) as pids:
         for place in MEASURED_PLACES:
             rates = {proxy: [] for proxy in ("swarm", *PEERS)}
+            costs = {proxy: [] for proxy in rates}
             for proxy in rates:
                 until(lambda p=place, proxy=proxy: not run_load(lab, p, proxy, 0.5)["failed"])
             for _ in range(ROUNDS):
                 for proxy, found in rates.items():
+                    before = running_ns(pids[proxy])
                     counted = run_load(lab, place, proxy, LOAD_SECONDS)
                     assert not counted["failed"], (proxy, counted)
+                    assert counted["per_second"], "the machine is too busy: raise LOAD_SECONDS"
+                    spent_us = (running_ns(pids[proxy]) - before) / 1000
+                    costs[proxy].append(spent_us / (counted["per_second"] * LOAD_SECONDS))
                     found.append(counted["per_second"])
             results[place] = {proxy: round(statistics.median(r)) for proxy, r in rates.items()}
+            results[place]["cpu_us"] = {p: round(statistics.median(c)) for p, c in costs.items()}
             for peer in PEERS:
                 ratios = [a / b for a, b in zip(rates["swarm"], rates[peer], strict=True)]
                 results[place][f"of_{peer}"] = round(statistics.median(ratios), 2)
@@ -230,6 +237,11 @@ def measure_speed(lab):
     if "traefik" in memory:
         memory["of_traefik"] = round(memory["swarm"] / memory["traefik"], 2)
     return results | {"rss_mib": memory}
+
+
+def running_ns(pid):
+    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(thread.read_text().split()[0]) for thread in threads)
 
 
 def rss_mib(pid):
