@@ -93,11 +93,13 @@ bench-peer: setup
 
 # The tests that run that Docker: tests/peers/docker_swarm/README.md.
 peers: setup
+	@tools/need rpm
 	$(PY) -m pytest -rs tests/peers
 
 # The registry with cosign, oras, SeaweedFS and an outside registry; the scanner beside syft and osv-scanner.
 .PHONY: registry-peers
 registry-peers: setup
+	@tools/need rpm
 	$(PY) -m pytest -rs $(foreach name,cosign oras seaweedfs pull_cache scanners,tests/peers/test_$(name).py)
 
 # The same containers, networks, API objects and builds on that Docker and here; docs/differences.md lists what differs.
