@@ -93,7 +93,7 @@ def test_stack_from_source_runs_on_both_architectures(mixed, tmp_path):
         (tmp_path / name).write_text(text)
     file = str(tmp_path / "compose.yml")
     mixed.swarm("m1", "stack", "deploy", "--wait", "--compose-file", file, "app")
-    (service,) = mixed.get("m1", "/services")
+    service = mixed.get("m1", "/services/app_web?insertDefaults=1")
     platforms = service["Spec"]["TaskTemplate"]["Placement"]["Platforms"]
     assert sorted(row["Architecture"] for row in platforms) == ["amd64", "arm64"]
     for host in HOSTS:
