@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from manager.orchestrator.evicting import EVICTION_SECONDS_MAX
-from manager.store import View
+from manager.store import Store, View
 from manager.store.history import history_of
 from manager.store.watch import Change, Watch
 from proto.ids import ContainerID, NodeID, TaskID, container_id_of
@@ -93,6 +93,15 @@ class Spy(Watch):
         self.statuses = statuses
         self.services = services
         self.exit_code_of = exit_code_of
+
+    def wants(self, _kinds: frozenset[type]) -> bool:
+        """Take all kinds of objects."""
+        return True
+
+    def attach(self, store: Store) -> None:
+        """See each transaction before the store's other watches do."""
+        store._watches.insert(0, self)
+        store._watches_by_kinds.clear()
 
     def publish(self, changes: tuple[Change, ...]) -> None:
         """Check the changes of one transaction."""

@@ -296,7 +296,7 @@ class Fleet(Trace):
             exit_code_of=self._exit_code_of,
         )
         spy.given_up, spy.moved = self.given_up, self.moved
-        store._watches.insert(0, spy)
+        spy.attach(store)
 
     def _exit_code_of(self, container_id: ContainerID) -> int | None:
         codes = (worker.machine.runtime.exit_code_of(container_id) for worker in self.workers)

@@ -233,7 +233,7 @@ class Host(Trace):
             services=self.services,
             exit_code_of=self.machine.runtime.exit_code_of,
         )
-        self.store._watches.insert(0, spy)
+        spy.attach(self.store)
 
     def doubt(self, queue: list[Any]) -> None:
         """Note the states of failed transactions of which nobody can tell whether they are kept."""

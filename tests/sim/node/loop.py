@@ -39,6 +39,8 @@ class _VirtualSelector(selectors.SelectSelector):
         self.turns += 1
         if timeout > 0:
             self.now += timeout
+        # From then on, the loop's clock resolution is lost in rounding, and no timer is ever due.
+        assert self.now < 2**24, "the story has waited for half a year"
         return []
 
 

@@ -253,7 +253,7 @@ async def test_empty_file_does_not_select_the_default_ca(web):
 
 
 def test_daemon_without_the_port_loads_none_of_its_code():
-    """It only declares the routes. Nor does it load the libraries for providers."""
+    """Not even its routes. Nor does it load the libraries for providers."""
     script = "import json, sys, node.main, node.manager; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True)
     lazy = (
@@ -264,4 +264,4 @@ def test_daemon_without_the_port_loads_none_of_its_code():
         "manager.control.signin.tokens",
     )
     loaded = {name for name in json.loads(done.stdout) if name.startswith(lazy)}
-    assert loaded == {"engine.signin", "engine.signin.table"}
+    assert loaded == set()
