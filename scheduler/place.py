@@ -147,6 +147,12 @@ def eligible(spec: TaskSpec, nodes: Iterable[Node]) -> list[NodeID]:
     return [node.id for node in nodes if lasting_refusal(node, spec, constraints) is None]
 
 
+def has_eligible(spec: TaskSpec, nodes: Iterable[Node]) -> bool:
+    """Tell whether `eligible` would list any node; this stops at the first."""
+    constraints, message = constraints_of(spec)
+    return not message and any(lasting_refusal(node, spec, constraints) is None for node in nodes)
+
+
 def meets_constraints(spec: TaskSpec, node: Node) -> bool:
     """Tell whether a node satisfies all constraints of a task's spec, and its author may use it."""
     constraints, message = constraints_of(spec)

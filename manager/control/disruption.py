@@ -15,7 +15,7 @@ from manager.store.volume_homes import follow_constraints, homing_for, is_bound,
 from proto.collections import SYSTEM, collection_of_node
 from proto.objects import Node, Service, is_global, ownership_of
 from proto.states import TaskState
-from scheduler import eligible, volumes_on_nodes
+from scheduler import has_eligible, volumes_on_nodes
 from scheduler.filters import may_use_node
 
 _NAMED_MAX = 5
@@ -56,7 +56,7 @@ def _refuse_lost_nodes(view: View, service: Service, former: Service) -> None:
     tasks = view.tasks.find("service_id", service.id)
     used = {task.node_id for task in tasks if task.desired_state <= TaskState.RUNNING}
     homes = set(homes_of(view, service).values()) if is_bound(new) else set()
-    has_node = bool(eligible(new, view.nodes))
+    has_node = has_eligible(new, view.nodes)
     # Replicas without data lose nothing by leaving the managers, where users never start tasks.
     may_leave_managers = not is_global(service.spec.mode) and has_node
     for node in filter(None, map(view.nodes.get, sorted(used | homes))):
@@ -98,9 +98,9 @@ def _refuse_lost_volumes(view: View, service: Service, former: Service) -> None:
 
 def _warn_of_no_node(view: View, service: Service, former: Service | None) -> list[str]:
     """Say so if a change leaves a service without nodes; the node or its label may still come."""
-    if former is None or any(eligible(service.spec.task, [node]) for node in view.nodes):
+    if former is None or has_eligible(service.spec.task, view.nodes):
         return []
-    if not eligible(former.spec.task, view.nodes):
+    if not has_eligible(former.spec.task, view.nodes):
         return []
     warning = (
         f"service {service.spec.name}: no available node fits its new constraints, platform or "

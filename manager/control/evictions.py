@@ -16,7 +16,7 @@ from proto.collections import SHARED, SYSTEM, collection_of_node
 from proto.errors import PreconditionError
 from proto.objects import Node, NodeAvailability, ReplicatedVolume, Service, is_global
 from proto.states import TaskState
-from scheduler import eligible, meets_constraints
+from scheduler import has_eligible, meets_constraints
 
 _NAMED_MAX = 10
 
@@ -157,7 +157,7 @@ def _classify(view: View, services: Iterable[Service], nodes: Iterable[Node]) ->
             found.stopping.append(service)
         elif list_local_names(view, service.spec.task):
             found.waiting.append(service)
-        elif eligible(service.spec.task, candidates):
+        elif has_eligible(service.spec.task, candidates):
             found.moving.append(service)
         else:
             found.stopping.append(service)

@@ -24,7 +24,7 @@ from manager.orchestrator.plan import is_wanted, number_of, slot_of
 from manager.orchestrator.update import is_dirty
 from proto.objects import Node, NodeAvailability, Task, TaskSpec
 from proto.states import TRANSITIONS, Actor, TaskState
-from scheduler import eligible
+from scheduler import has_eligible
 from scheduler.filters import may_use_node
 
 NODE_REMOVED = "the node was removed from the cluster"
@@ -66,7 +66,7 @@ def retire(draft: Draft) -> None:
 
 def _evict(draft: Draft, tasks: list[Task]) -> None:
     assert draft.service is not None
-    has_node = bool(eligible(draft.service.spec.task, draft.nodes.all))
+    has_node = has_eligible(draft.service.spec.task, draft.nodes.all)
     for task in sorted(tasks, key=lambda task: (slot_of(task), -number_of(task), task.id)):
         if not (has_node and await_successor(draft, task)):
             is_usable = may_use_node(draft.spec_of(task).task, draft.nodes.by_id[task.node_id])
