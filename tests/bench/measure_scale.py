@@ -1,6 +1,6 @@
 """How three managers do with 100 to 3,000 nodes of 100 tasks each; `--nodes 5000` for more.
 
-Prints one JSON line, and draws it into `docs/scale.svg`. The managers are real, the nodes have real
+Prints one JSON line, and draws it into `dist/scale.svg`. The managers are real, the nodes have real
 sessions (see `simnodes`), and with `--agents` real agents. There is a service of 100 replicas for
 each node. All processes share the machine, which cannot carry a heartbeat in each second
 for more than 1,000 nodes: beyond that one comes every five seconds. Eight clients create services.
@@ -44,7 +44,7 @@ QUICK_NODES_MAX, SLOW_HEARTBEAT_SECONDS = 1_000, 5
 IDLE_SECONDS, PROBE_SECONDS = 5.0, 0.05
 ELECTIONS_MAX = 5
 HANDOVER_SECONDS_PER_NODE = 0.02
-PICTURE = Path(__file__).parents[2] / "docs" / "scale.svg"
+PICTURE = Path(__file__).parents[2] / "dist" / "scale.svg"
 COMPARED = {"task": "failover.task_s", "idle_cpu": "idle.cpu_s", "change_bytes": "change_bytes"}
 PANELS = {
     "All tasks running, s": {"elapsed": "create.wall_s", "leader's processor": "create.cpu_s"},
@@ -282,6 +282,7 @@ def main():
             sizes[nodes] = cluster.figures
     print(json.dumps({"name": "scale", "sizes": sizes, "load": round(os.getloadavg()[0], 2)}))
     if len(sizes) >= len(SIZES) and not options.filled:
+        PICTURE.parent.mkdir(exist_ok=True)
         PICTURE.write_text(drawn(sizes))
 
 
