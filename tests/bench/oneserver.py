@@ -160,7 +160,7 @@ def measure_servers():
         found = []
         for number, host in enumerate(hosts):
             own = [sample[number] for sample in samples]
-            figures = {name: statistics.median(one[name] for one in own) for name in own[0]}
+            figures = {name: statistics.median(sample[name] for sample in own) for name in own[0]}
             figures["cpu_%"] = 100 * (count_cpu_seconds(host) - before[number]) / IDLE_SECONDS
             found.append({"medians": figures, "processes": describe_processes(host)})
         return found

@@ -104,12 +104,12 @@ def follow(steps, run, lab="lab", wrap=wrap_in_lab_exec):
         line = re.sub(r"^swarm lab \w+", rf"\g<0> --name {lab}", line)
         print(time.strftime("%X"), line)
         deadline = time.monotonic() + (WITHIN_SECONDS if _LOOKS.match(command) else 0)
-        is_denied = any("access denied" in one for one in shown) and "|| true" not in command
+        is_denied = any("access denied" in text for text in shown) and "|| true" not in command
         codes = {1} if is_denied else {0, 2} if _FINDINGS.match(command) else {0}
         while True:
             done = run(line)
             output = done.stderr if is_denied else done.stdout
-            if done.returncode in codes and all(is_shown(one, output) for one in shown):
+            if done.returncode in codes and all(is_shown(text, output) for text in shown):
                 break
             assert time.monotonic() < deadline, f"{command}\n{done.stdout}{done.stderr}"
             time.sleep(0.5)

@@ -108,6 +108,7 @@ def test_check_resumes_and_attributes_results_to_the_commit(tmp_path, capsys):
         ".gitignore": "dist\n.*\n__pycache__\n",
         "Makefile": f"tests:\n\t{sys.executable} -m pytest\nsoak:\n\techo >>dist/runs\n",
         "conftest.py": (ROOT / "tests/conftest.py").read_text(),
+        # The release check must not count a suite with a skipped test as run.
         "test_it.py": "import pytest\ndef test_a(): pass\ndef test_b(): pytest.skip('no')\n",
     }
     for name, text in files.items():
