@@ -74,13 +74,18 @@ def read_tail(path: Path) -> list[WireRequest]:
     return requests
 
 
+def is_full(path: Path, bytes_max: int = BYTES_MAX) -> bool:
+    """Tell whether the log is due for rotation."""
+    return path.exists() and path.stat().st_size >= bytes_max
+
+
 def rotate(path: Path, bytes_max: int = BYTES_MAX, writers: Sequence[int] = ()) -> None:
     """Move the contents of a full log to `NAME.1`. This blocks.
 
     HAProxy cannot reopen the file, so it is copied and truncated. A line that is written between
     the last read and the truncation is lost.
     """
-    if not path.exists() or path.stat().st_size < bytes_max:
+    if not is_full(path, bytes_max):
         return
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
     with (

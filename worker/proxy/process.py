@@ -41,12 +41,16 @@ class Process:
         number: counts the processes of this run directory.
         layout: None if it is unknown.
         is_exact: False after a failed or interrupted change; then the process must be replaced.
+        was_idle: whether it has had no client between the last two calls of `counters`.
     """
 
     def __init__(self, directory: Path, number: int) -> None:
         self.number = number
         self.layout: Layout | None = None
         self.is_exact = False
+        self.was_idle = False
+        # Its number of requests when the counters were last read, if it had no client then.
+        self._settled_requests: str | None = None
         self._directory = directory
         self.pid = int(self._file("pid").read_text().strip() or 0)
         self._started = procfs.start_time(self.pid) or 0
@@ -172,7 +176,14 @@ class Process:
         """Return what the process has counted since the previous call."""
         if self.layout is None:
             return []
+        # The statistics have a row for each backend and server, so they cost far more than this.
+        (info,) = await self._send(["show info"])
+        requests = _read_field(info, "CumReq") if _read_field(info, "CurrConns") == "0" else None
+        self.was_idle = bool(requests) and requests == self._settled_requests
+        if self.was_idle:
+            return []
         (reply,) = await self._send(["show stat -1 6 -1"])
+        self._settled_requests = requests
         return self._tally.advance(list(parse_stat(reply)), self.layout)
 
     async def has_clients(self) -> bool:
@@ -181,7 +192,7 @@ class Process:
 
     async def _info(self, name: str) -> str:
         (reply,) = await self._send(["show info"])
-        return reply.partition(f"\n{name}: ")[2].partition("\n")[0]
+        return _read_field(reply, name)
 
     async def retire(self) -> None:
         """Make the process close its listeners, and pass all further requests to its successor."""
@@ -231,6 +242,10 @@ class Process:
         """Remove the files of a process that has exited."""
         for suffix in ("pid", "sock", "json"):
             self._file(suffix).unlink(missing_ok=True)
+
+
+def _read_field(info: str, name: str) -> str:
+    return info.partition(f"\n{name}: ")[2].partition("\n")[0]
 
 
 def find_processes(directory: Path) -> list[Process]:

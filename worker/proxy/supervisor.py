@@ -70,6 +70,7 @@ class Proxy:
         self._rejected: set[str] = set()
         self._failure = ""
         self._ticks = 0
+        self._was_idle = False
         self._unread: list[RouteCounters] = []
         self._loops: list[asyncio.Task[None]] = []
 
@@ -137,6 +138,7 @@ class Proxy:
         except RuntimeFailedError as error:
             log.warning("proxy_not_read", pid=process.pid, error=error.message)
         else:
+            self._was_idle = process.was_idle and not self._retired
             self._unread = (self._unread + counted)[-_UNREAD_COUNTERS_MAX:]
 
     async def _adopt(self) -> None:
@@ -271,7 +273,7 @@ class Proxy:
     def _start_loops(self) -> None:
         if not self._loops:
             self._loops = [
-                asyncio.create_task(loop()) for loop in (self._supervise, _abort_stalled)
+                asyncio.create_task(loop()) for loop in (self._supervise, self._abort_stalled)
             ]
 
     async def _stop_loops(self) -> None:
@@ -294,7 +296,9 @@ class Proxy:
             try:
                 async with self._lock:
                     await self._tick()
-                await asyncio.to_thread(accesslog.rotate, self._access_log, writers=self._pids())
+                if accesslog.is_full(self._access_log):
+                    writers = self._pids()
+                    await asyncio.to_thread(accesslog.rotate, self._access_log, writers=writers)
             except OSError as error:
                 log.warning("proxy_upkeep_failed", error=reason_of(error))
 
@@ -331,13 +335,14 @@ class Proxy:
                 except RuntimeFailedError as error:
                     log.warning("proxy_not_read", pid=process.pid, error=error.message)
 
-
-async def _abort_stalled() -> None:
-    while True:
-        await asyncio.sleep(TICK_SECONDS)
-        try:
-            if count := await asyncio.to_thread(stalled.abort_stalled):
-                log.info("proxy_connections_aborted", count=count)
-        except OSError as error:
-            log.warning("proxy_connections_not_aborted", error=reason_of(error))
-            await asyncio.sleep(UPKEEP_TICKS * TICK_SECONDS)
+    async def _abort_stalled(self) -> None:
+        while True:
+            # Only a reading of the counters during this pause shows that no request is waiting.
+            self._was_idle = False
+            await asyncio.sleep(TICK_SECONDS)
+            try:
+                if not self._was_idle and (count := await asyncio.to_thread(stalled.abort_stalled)):
+                    log.info("proxy_connections_aborted", count=count)
+            except OSError as error:
+                log.warning("proxy_connections_not_aborted", error=reason_of(error))
+                await asyncio.sleep(UPKEEP_TICKS * TICK_SECONDS)

@@ -330,3 +330,25 @@ async def test_counters_are_per_route_and_task_since_the_last_reading(site):
     assert await site.proxy.counters() == []
     await site.restart_daemon()
     assert await site.proxy.counters() == []
+
+
+async def test_requests_after_an_idle_time_are_counted(site):
+    """An idle proxy's statistics are not read. A request in flight is no idle time."""
+    await site.serve(["web.1"], web=ROUTE)
+    counted = []
+
+    async def is_idle():
+        counted.extend(row.requests for row in await site.proxy.counters())
+        return site.proxy._current.was_idle
+
+    await until(is_idle)
+    await get("shop.test")
+    await until(is_idle)
+    assert sum(counted) == 1
+    held = asyncio.create_task(get("shop.test", "/hold"))
+    await until(lambda: len(site.tasks["web.1"].requests) == 2)
+    assert [await is_idle() for _ in range(3)] == [False] * 3
+    site.tasks["web.1"].release.set()
+    await held
+    await until(is_idle)
+    assert sum(counted) == 2
