@@ -417,7 +417,7 @@ class Host:
                 connection.connect(str(self.socket))
                 connection.sendall(b"GET /_ping HTTP/1.0\r\n\r\n")
                 return b" 200 " in connection.recv(64)
-        except (FileNotFoundError, ConnectionRefusedError, ConnectionResetError, TimeoutError):
+        except (FileNotFoundError, ConnectionError, TimeoutError):
             # The connection can be reset: a process that a killed daemon was just starting may
             # hold the old socket for a moment.
             return False
