@@ -11,7 +11,7 @@ from manager.alerts.health import is_away, is_in_maintenance
 from manager.alerts.situation import Facts, Situation
 from manager.doctor.cluster import names_of, quorum_checks
 from proto.checks import Check, some_of
-from proto.objects import DiskState, DiskStatus, Node, NodeState
+from proto.objects import Alert, DiskState, DiskStatus, Node, NodeState
 from proto.objects.alerts import CRITICAL, WARNING
 
 
@@ -37,6 +37,8 @@ def _describe_effects(situation: Situation, node: Node) -> str:
 
 def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
     """Yield the nodes that are down, and the managers among them that are locked."""
+    alerts = situation.view.table(Alert)
+    reported = {row.key for row in alerts if row.rule == "manager-locked" and not row.resolved_at}
     for node in situation.view.nodes:
         if node.status.state is not NodeState.DOWN:
             continue
@@ -54,6 +56,8 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
             advice=f"Check the machine and its swarmd. If it is lost, run swarm node rm {name}.",
             since=node.down_since,
             due_at=due_at,
+            # An unlocked manager has yet to register, and a new leader to find that it is locked.
+            hold_seconds=HOLD_SECONDS if f"manager-locked/{node.id}" in reported else 0.0,
             cover=Cover.OTHER if is_locked else Cover.NONE,
         )
         if is_locked:

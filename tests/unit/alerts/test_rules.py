@@ -294,6 +294,18 @@ def test_quorum_is_its_own_alert_only_if_no_node_is_down(story):
     assert "the next failure loses the quorum" in story.alerts[-1].affects
 
 
+@pytest.mark.parametrize("state", [NodeState.READY, NodeState.DOWN])
+def test_unlocked_manager_has_time_to_register(story, state):
+    """It is reported as down only if it stays so."""
+    story.facts = story.facts._replace(unreachable=frozenset({"m2"}), locked=frozenset({"m2"}))
+    story.set_node("m2", NodeState.DOWN)
+    assert story.wait(60) == ["firing manager-locked node/m2"]
+    story.facts = story.facts._replace(unreachable=frozenset(), locked=frozenset())
+    assert story.wait(25) == ["resolved manager-locked node/m2"]
+    story.set_node("m2", state)
+    assert story.wait(60) == ["firing node-down node/m2"] * (state is NodeState.DOWN)
+
+
 def test_disk_is_told_again_only_when_it_is_full(story):
     """It stays one alert. After the second time, it takes ten minutes to be a warning again."""
     description, got = story.view.nodes.get("w1").description, []
