@@ -203,9 +203,22 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
         # Tasks that this pass stops do not count when the others are spread over the nodes.
         for old, new in draft.changes():
             usage.apply(old, new)
+        # The limit of replicas on a node counts both tasks of a slot.
+        if not any(draft.state.specs[v].task.placement.max_replicas_per_node for v, _ in waiting):
+            _discount_replaced(draft, usage)
         room = PLACED_MAX
         for (spec_version, _), tasks in sorted(waiting.items()):
             room -= _place(draft, spec_version, tasks, nodes, usage, room)
+
+
+def _discount_replaced(draft: Draft, usage: Usage) -> None:
+    """Count tasks that run only until their successors do for their node, not for their service.
+
+    Otherwise a start-first update can gather the replicas on one node.
+    """
+    for tasks in draft.slots().values():
+        for old in [task for task in tasks if is_wanted(task)][:-1]:
+            usage.apply(old, msgspec.structs.replace(old, service_id=ServiceID("")))
 
 
 def _place(  # noqa: PLR0917 -- all that a decision depends on

@@ -435,6 +435,20 @@ def test_an_update_start_first_never_goes_below(make_world):
     assert world.service.update_status.state == "completed"
 
 
+@pytest.mark.parametrize("parallelism", [0, 1, 2])
+@pytest.mark.parametrize(("before", "after"), [(2, 2), (3, 3), (1, 3)])
+def test_start_first_updates_keep_one_replica_on_each_node(make_world, before, after, parallelism):
+    """A task that is being replaced does not push its successor to another replica's node."""
+    world = make_world(replicas=before, nodes=after)
+    world.settle()
+    world.scale(after)
+    for number in range(2, 6):
+        update = UpdateConfig(order="start-first", parallelism=parallelism)
+        world.change(image=f"web:{number}", update=update)
+        world.settle()
+        assert len({task.node_id for task in world.running()}) == after
+
+
 def test_two_versions_that_wait_do_not_get_the_same_cores(make_world):
     """Tasks of an old and of a new spec are placed in one step, each beside the other's."""
     world = make_world(replicas=1)
