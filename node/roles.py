@@ -14,13 +14,13 @@ from collections.abc import Collection, Iterable, Sequence
 import msgspec
 import structlog
 
+from manager.control.nodes import write_role
 from manager.store import Store, Transaction, View
 from manager.store.imagecopies import awaited_images, staying_managers
 from nodeport.standing import check_candidate
 from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError
 from proto.ids import NodeID
-from proto.levels import DEMOTION_TIME_LEVEL
 from proto.objects import ClusterImage, Node, NodeRole
 from proto.pacing import rest_after
 from raft.node import MemberStatus, RaftNode
@@ -182,8 +182,4 @@ def _set_role(tx: Transaction, node_id: NodeID, role: NodeRole, *, is_member: bo
         # The node has joined the group again in the meantime. A member must always have the role of
         # a manager, because managers that lag rely on it.
         raise ConflictError(f"node {node_id} is a Raft member again")
-    manager_status = node.manager_status if role is NodeRole.MANAGER else None
-    is_demoted = role is NodeRole.WORKER and node.role is NodeRole.MANAGER
-    if is_demoted and tx.feature_level >= DEMOTION_TIME_LEVEL:
-        node = msgspec.structs.replace(node, demoted_at=tx.now)
-    tx.update(msgspec.structs.replace(node, role=role, manager_status=manager_status))
+    write_role(tx, node, role)

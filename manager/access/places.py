@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from itertools import chain
 
 from manager.access.rights import Rights
 from manager.store import View
@@ -26,6 +27,9 @@ from proto.objects import (
     ImageTag,
     Network,
     Node,
+    NodeAvailability,
+    NodeRole,
+    NodeState,
     Object,
     Secret,
     Service,
@@ -50,15 +54,33 @@ def is_access_used(view: View) -> bool:
     return bool(len(view.accounts) or len(view.collections))
 
 
-def default_node_collections(view: View) -> tuple[str, ...]:
-    """Return the collections on whose own nodes users have the role Scheduler without a grant."""
+def default_node_collections(view: View, demoted: Iterable[Node] = ()) -> tuple[str, ...]:
+    """Return the collections on whose own nodes users have the role Scheduler without a grant.
+
+    The managers in `demoted` are taken to be workers already.
+    """
     settings = view.access_settings
     shared = (SHARED,) if settings.schedules_on_shared else ()
-    # A worker counts from its first session on, so that tasks which leave the managers have a node.
-    # It still counts when it is down: an outage must not put users' code beside the cluster's keys.
-    workers = view.nodes.find("is_worker", True)
-    is_alone = settings.schedules_on_shared and not any(row.description.hostname for row in workers)
+    workers = chain(view.nodes.find("is_worker", True), demoted)
+    is_alone = settings.schedules_on_shared and not any(_counts(view, row) for row in workers)
     return (*shared, SYSTEM) if settings.schedules_on_managers or is_alone else shared
+
+
+def _counts(view: View, worker: Node) -> bool:
+    """Tell whether a worker keeps users' tasks off the managers.
+
+    It counts from its first session on, so that tasks which leave the managers have a node. It
+    still counts when it is down: an outage must not put users' code beside the cluster's keys.
+    """
+    was_manager = worker.demoted_at or worker.role is NodeRole.MANAGER
+    is_active = worker.spec.availability is NodeAvailability.ACTIVE
+    # A state from before the demotion may be stale. A live node's new certificate updates its row.
+    is_ready = worker.status.state is NodeState.READY and worker.updated_at != worker.demoted_at
+    if was_manager and not (is_active and is_ready):
+        # A dead or drained manager is demoted in order to be removed, so it changes nothing.
+        managers = view.nodes.find("is_worker", False)
+        return not any(row.is_open and collection_of_node(row) == SYSTEM for row in managers)
+    return bool(worker.description.hostname)
 
 
 def collection_exists(view: View, path: str) -> bool:

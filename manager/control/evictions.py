@@ -120,7 +120,8 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
 
 def settle_nodes(view: View) -> dict[str, Node]:
     """Return the nodes as they are when the leader's loops have applied roles and settings."""
-    opened = default_node_collections(view)
+    managers = view.nodes.find("is_worker", False)
+    opened = default_node_collections(view, [n for n in managers if n.spec.role < n.role])
     nodes = (msgspec.structs.replace(node, role=node.spec.role) for node in view.nodes)
     return {
         node.id: msgspec.structs.replace(node, is_open=collection_of_node(node) in opened)

@@ -20,7 +20,7 @@ from manager.store import Store, Transaction, View
 from manager.store.imagecopies import awaited_images, staying_managers
 from proto.errors import PreconditionError
 from proto.ids import NodeID
-from proto.levels import check_node_level
+from proto.levels import DEMOTION_TIME_LEVEL, check_node_level
 from proto.objects import (
     Cluster,
     ManagerStatus,
@@ -197,9 +197,16 @@ def demote_others(tx: Transaction, manager_id: NodeID) -> None:
     for node in tx.nodes:
         if node.id != manager_id and NodeRole.MANAGER in {node.role, node.spec.role}:
             spec = msgspec.structs.replace(node.spec, role=NodeRole.WORKER)
-            tx.update(
-                msgspec.structs.replace(node, spec=spec, role=NodeRole.WORKER, manager_status=None)
-            )
+            write_role(tx, msgspec.structs.replace(node, spec=spec), NodeRole.WORKER)
+
+
+def write_role(tx: Transaction, node: Node, role: NodeRole) -> None:
+    """Store a node's actual role, and the time of a demotion."""
+    manager_status = node.manager_status if role is NodeRole.MANAGER else None
+    is_demoted = role is NodeRole.WORKER and node.role is NodeRole.MANAGER
+    if is_demoted and tx.feature_level >= DEMOTION_TIME_LEVEL:
+        node = msgspec.structs.replace(node, demoted_at=tx.now)
+    tx.update(msgspec.structs.replace(node, role=role, manager_status=manager_status))
 
 
 def with_removed(cluster: Cluster, node: Node, *, now: float) -> tuple[RemovedNode, ...]:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from manager.control.nodes import demote_others
 from manager.control.services import write_update
 from proto.errors import DeniedError, PreconditionError
 from proto.objects import (
@@ -10,6 +11,8 @@ from proto.objects import (
     NodeAvailability,
     NodeDescription,
     NodeRole,
+    NodeState,
+    NodeStatus,
     Placement,
     Task,
     TaskStatus,
@@ -84,6 +87,52 @@ async def test_the_first_worker_is_announced_and_counts_from_its_first_session(w
     await world.mark_nodes()
     assert not world.view.nodes.get("m1").is_open
     assert world.control.nodes.warn_of_join() == []
+
+
+async def set_node(world, name, **fields):
+    """Change a node's row as the leader does, and return whether users may use m1 then."""
+    await world.store.update(lambda tx: tx.update(replace(tx.nodes.get(name), **fields)))
+    await world.mark_nodes()
+    return world.view.nodes.get("m1").is_open
+
+
+@pytest.fixture
+async def managers(world):
+    """The managers m1 and m9, no worker, and a user's database on m1."""
+    await world.store.update(lambda tx: [tx.delete(Node, name) for name in ("w1", "w2")])
+    await world.store.update(lambda tx: tx.create(node_of("m9", NodeRole.MANAGER)))
+    await world.mark_nodes()
+    await run(world, "m1", name="db", mounts=DATA)
+    return world
+
+
+@pytest.mark.parametrize("state", [NodeState.DOWN, NodeState.DISCONNECTED])
+async def test_demoting_a_dead_manager_stops_no_task(managers, state):
+    """If it comes back, it is a worker like any other."""
+    await set_node(managers, "m9", status=NodeStatus(state=state))
+    assert await change_node(managers, "m9", role=NodeRole.WORKER) == []
+    assert await set_node(managers, "m9", role=NodeRole.WORKER, demoted_at=1.0)
+    assert not await set_node(managers, "m9", status=NodeStatus(state=NodeState.READY))
+    assert not await set_node(managers, "m9", status=NodeStatus(state=state))
+
+
+async def test_forcing_a_new_cluster_stops_no_task(managers):
+    """Without a quorum, nobody has marked the lost managers as down."""
+    await managers.store.update(lambda tx: demote_others(tx, "m1"))
+    await managers.mark_nodes()
+    assert managers.view.nodes.get("m1").is_open
+    assert await set_node(managers, "m9", status=NodeStatus(state=NodeState.DOWN))
+
+
+async def test_a_manager_becomes_the_first_worker_only_by_force_or_when_drained(managers):
+    """The database would have to leave its node."""
+    with pytest.raises(PreconditionError, match="would stop service db"):
+        await change_node(managers, "m9", role=NodeRole.WORKER)
+    await change_node(managers, "m9", availability=NodeAvailability.DRAIN)
+    assert await change_node(managers, "m9", role=NodeRole.WORKER) == []
+    assert await set_node(managers, "m9", role=NodeRole.WORKER, demoted_at=1.0)
+    with pytest.raises(PreconditionError, match="would stop service db"):
+        await change_node(managers, "m9", availability=NodeAvailability.ACTIVE)
 
 
 async def test_an_author_without_the_service_s_node_is_refused(world):
