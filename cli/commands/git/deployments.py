@@ -39,6 +39,11 @@ def print_log(console: Console, stack: str, number: str) -> Any:
         time.sleep(common.POLL_SECONDS)
 
 
+def describe_result(deployment: Any) -> str:
+    """Return the state of a deployment, unless its tasks have failed since."""
+    return "rollout failed" if deployment["RolloutFailed"] else str(deployment["State"])
+
+
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     stack = checked_name(arguments[0])
     if "logs" in flags:
@@ -46,7 +51,7 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
         return
 
     def convert(row: Any) -> Row:
-        result = "rollout failed" if row["RolloutFailed"] else row["State"]
+        result = describe_result(row)
         shown = {"Commit": row["Commit"][:12], "Revision": row["Revision"] or "", "Result": result}
         return {**row, **shown, "Started": ago(console, row["StartedAt"])}
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
-from cli.commands.git.deployments import print_log
+from cli.commands.git.deployments import describe_result, print_log
 from cli.commands.repo import ago
 from cli.commands.stack_objects import checked_name
 from cli.commands.stack_plan import stack_path
@@ -138,7 +138,7 @@ def _show(console: Console, flags: Flags, arguments: list[str]) -> None:
         "State": source["State"],
         "Error": source["Error"] and f"{source['Error']} (first {ago(console, since)})",
         "Commit": source["Commit"] and f"{source['Commit']}, revision {source['Revision']}",
-        "Last deployment": last and f"{last['ID']}, {last['State']}",
+        "Last deployment": last and f"{last['ID']}, {describe_result(last)}",
         "Account": f"{source['Account']}, in collection {source['Collection']}",
         "Deploy key": source["DeployKey"],
         "Host keys": ", ".join(source["HostKeys"]),
