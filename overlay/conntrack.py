@@ -92,8 +92,10 @@ def parse(body: bytes) -> TrackedConnection | None:
     destination = _address(dict(attributes(original.get(_TUPLE_IP, b""))), _IP_V4_DST, _IP_V6_DST)
     if source is None or destination is None or _PROTO_NUM not in asked:
         return None
-    # The header says the IP version.
-    key = body[: len(_NFGENMSG)] + nested(_TUPLE_ORIG, found[_TUPLE_ORIG])
+    # The header says the IP version. Only the reply tuple names the backend: a client may reuse its
+    # port before the deletion, and that connection can have the same ID too, which is a hash of the
+    # original tuple and a memory address. Source: nf_ct_get_id in Linux.
+    key = body[: len(_NFGENMSG)] + nested(_TUPLE_REPLY, found[_TUPLE_REPLY])
     key += b"".join(attribute(kind, found[kind]) for kind in (_ID, _ZONE) if kind in found)
     return TrackedConnection(
         protocol=asked[_PROTO_NUM][0],

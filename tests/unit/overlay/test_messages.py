@@ -123,7 +123,7 @@ def test_tracked_connection_is_read_and_named_for_deletion() -> None:
     assert (entry.protocol, entry.asked_port) == (17, 5353)
     assert entry.asked_address == IPv4Address("192.0.2.1")
     assert entry.answer_address == IPv4Address("172.18.0.2")
-    assert conntrack.delete(entry).body == b"\2\0\0\0" + original + identity
+    assert conntrack.delete(entry).body == b"\2\0\0\0" + reply + identity
 
 
 @pytest.mark.parametrize("status", [0, 1 << 1 | 1 << 5])
