@@ -45,6 +45,8 @@ _BASE_CHAINS = {
 }
 
 Protocol = Literal["tcp", "udp", "sctp"]
+# Without /etc/protocols, nftables lists protocols by number.
+_PROTOCOL_NAMES = {6: "tcp", 17: "udp", 132: "sctp"}
 Key = PortKey
 
 
@@ -448,7 +450,7 @@ def _parts_of(rule: dict[str, Any]) -> list[dict[str, Any]]:
 
 def _element_key(element: dict[str, Any]) -> Key:
     protocol, number = element["concat"]
-    return protocol, number
+    return _PROTOCOL_NAMES.get(protocol, protocol), number
 
 
 def _read_port(key: Key, rules: list[list[dict[str, Any]]]) -> PublishedPort | None:

@@ -31,6 +31,7 @@ _VERDICTS: dict[str, Verdict] = {
     "reject": "drop",
     "return": "return",
 }
+_WITH_TCP = frozenset({"tcp", "6", "ip", "ip6"})  # TCP is listed as 6 without /etc/protocols.
 _UNCONDITIONAL = frozenset({*_VERDICTS, "jump", "goto", "counter", "log"})
 
 
@@ -183,7 +184,7 @@ def _tcp_ports(match: dict[str, Any]) -> tuple[tuple[int, int], ...] | None:
     key = payload.get("field") or (left.get("meta") or left.get("ct") or {}).get("key")
     is_excluded = (
         payload.get("protocol") in {"udp", "icmp", "icmpv6", "igmp", "sctp"}
-        or (key in {"l4proto", "protocol", "nexthdr"} and not {"tcp", "ip", "ip6"} & _texts(values))
+        or (key in {"l4proto", "protocol", "nexthdr"} and not _WITH_TCP & _texts(values))
         or (key == "state" and "new" not in values)
         or (key == "status" and "dnat" in values)
         or (key in {"iif", "iifname"} and all(map(_is_local_link, _texts(values))))

@@ -139,3 +139,10 @@ def test_one_port_may_lead_elsewhere_at_another_address() -> None:
     assert rules.are_apart(here, there)
     assert not rules.are_apart(found, there)
     assert not rules.are_apart(here, port(80))
+
+
+def test_protocols_are_read_by_name_and_by_number():
+    """A host without /etc/protocols lists numbers."""
+    elements = [{"concat": key} for key in (["tcp", 1], [6, 2], [17, 3], [132, 4])]
+    listing = json.dumps({"nftables": [{"set": {"elem": elements}}]})
+    assert rules.listed_ports(listing) == {("tcp", 1), ("tcp", 2), ("udp", 3), ("sctp", 4)}
