@@ -20,7 +20,8 @@ ip rule | grep fwmark || true
 find /var/lib/swarm /run/swarm -mindepth 1 2>/dev/null || true
 ls -d /run/docker.sock /usr/bin/docker 2>/dev/null || true
 ls -d /etc/swarm /usr/lib/swarm /sys/fs/cgroup/*/swarm 2>/dev/null | grep -v unified || true
-ip -brief link | grep -E '^(gw|sw)' || true
+ip -brief link | grep -E '^(gw|sw|br-)' || true
+ip route show table all | grep 'table [0-9]' || true
 nft list tables
 """
 # debconf takes the answer from standard input, as from somebody at a terminal.
@@ -64,7 +65,7 @@ def test_the_life_of_an_installation(lab, suite):
     assert "Git commit" in shell("swarm version")
     shell("swarm init")
     shell("swarm image load -i /root/images/web.tar")
-    shell("swarm network create back")
+    shell("swarm network create back; swarm network create --driver bridge own")
     shell("swarm service create --detach=false --name web --network back -p 80 web:1 sleep 12345")
     (process,) = shell("pgrep -f '^sleep 12345'").split()
 
