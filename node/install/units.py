@@ -59,10 +59,10 @@ def planned_files(
     def adapted(name: str) -> str:
         text = texts[name].replace("/usr/lib/swarm/bin", SCRIPTS_DIRECTORY)
         text = text.replace("/usr/bin/swarm", f"{programs}/swarm")
-        # pipx installs no man pages, and the backup's unit hides home directories.
+        # pipx installs no man pages, and the backup's unit hides home and temporary directories.
         text = re.sub(r"(?m)^Documentation=man:.*\n", "", text)
-        homes = [path for path in environment if _is_in_home(path)]
-        shown = "".join(f"BindReadOnlyPaths={path}\n" for path in homes)
+        hidden = [path for path in environment if _is_hidden(path)]
+        shown = "".join(f"BindReadOnlyPaths={path}\n" for path in hidden)
         return text.replace("ProtectHome=tmpfs\n", f"ProtectHome=tmpfs\n{shown}")
 
     return [
@@ -92,5 +92,5 @@ def planned_links(programs: str) -> dict[str, str]:
     }
 
 
-def _is_in_home(path: str) -> bool:
-    return PurePosixPath(path).parts[1:2] in {("root",), ("home",)}
+def _is_hidden(path: str) -> bool:
+    return PurePosixPath(path).parts[1:2] in {("root",), ("home",), ("tmp",)}

@@ -34,6 +34,7 @@ def test_units_run_the_programs_of_the_installation():
 def test_backup_unit_sees_an_installation_in_a_home_directory():
     """It hides home directories otherwise."""
     assert "BindReadOnlyPaths=/root/v\n" in planned("/root/v")["swarm-backup.service"]
+    assert "BindReadOnlyPaths=/tmp/v\n" in planned("/tmp/v")["swarm-backup.service"]
     assert "BindReadOnlyPaths" not in planned("/opt/v")["swarm-backup.service"]
 
 
