@@ -67,7 +67,7 @@ def test_a_reader_can_upgrade_the_last_release(make_cluster, rootfs, tmp_path, e
         cluster.lab.start(host)
 
     def reboot(host):
-        assert has_risen(cluster, FEATURE_LEVEL)
+        eventually(lambda: has_risen(cluster, FEATURE_LEVEL), what="the level rises")
         cluster.lab.reboot(host)
 
     with using(release):

@@ -45,8 +45,11 @@ class Node(NodeUnderTest):
         return f"br-{self.api.api.create_network(name, **settings)['Id'][:12]}"
 
     def serve(self, name, network, **options):
-        """Start a web server."""
-        self.api.containers.run("bb:1", SERVER, name=name, network=network, detach=True, **options)
+        """Start a web server, and wait until it listens."""
+        server = self.api.containers.run(
+            "bb:1", SERVER, name=name, network=network, detach=True, **options
+        )
+        eventually(lambda: ":80 " in self.inside(server.id, "netstat -ltn"))
 
     def inside(self, name, script):
         """Return the output of a script in a container."""
