@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from manager.alerts.tracker import FLAPS_MIN
 from tests.failovers.test_whole import deal
 from tests.soak.site import LOCAL_NODE, OLD_NODE, STACKS, run_site
 
@@ -24,20 +25,24 @@ def site(tmp_path):
 
 @contextlib.contextmanager
 def fail_node(site, node, begin, end):
-    """Let a node fail until that is alerted and the block has ended; its return is alerted too."""
-    seen = len(site.receiver.events())
+    """Let a node fail until that is alerted and the block has ended; its return is alerted too.
 
-    def wait_for_alert(status):
-        alert = (status, "node-down", f"node/{node}")
-        site.control.wait_for(lambda: alert in site.receiver.events()[seen:])
+    The alert of a node that keeps failing stays active for ten minutes, and covers its next outage.
+    """
+
+    def list_statuses():
+        events = site.receiver.events()
+        return [status for status, *alert in events if alert == ["node-down", f"node/{node}"]]
 
     site.avoid(node)
     begin(node)
-    wait_for_alert("firing")
+    site.control.wait_for(lambda: site.control.get(f"/nodes/{node}")["Status"]["State"] == "down")
+    site.control.wait_for(lambda: list_statuses()[-1:] == ["firing"])
     yield
     end(node)
     site.avoid()
-    wait_for_alert("resolved")
+    if list_statuses().count("resolved") < FLAPS_MIN:
+        site.control.wait_for(lambda: list_statuses()[-1] == "resolved")
 
 
 def cut_power(site, node):
