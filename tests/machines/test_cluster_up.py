@@ -42,7 +42,7 @@ def test_a_user_with_sudo_and_a_key_adds_machines(tmp_path):
         key = shutil.move(lab.lab.data / "ssh/key", tmp_path)
         lab.on("m1", "useradd -m ada; cp -r /root/.ssh /home/ada; chown -R ada /home/ada")
         command = (*UP, "--yes", "--manager", "ada@m1:22")
-        assert "cannot connect to ada@m1 over SSH" in lab.outside(
+        assert "cannot connect to ada@m1:22 over SSH" in lab.outside(
             "setsid", "--wait", *command, fails=True
         )
         command += ("--key", key)

@@ -77,7 +77,8 @@ def test_pipx_installs_a_wheel_on_conda_forge_python(version, wheel, tmp_path):
     programs = pipx_install(wheel, conda_program("python", version), tmp_path)
     check_node(programs)
     python = tmp_path / "venvs/swarm-orchestrator/bin/python"
-    run(sys.executable, "-m", "pip", "--python", python, "install", "-q", *TEST_TOOLS)
+    run(python, "-m", "ensurepip")  # Debian 12's pip does not run on Python 3.12.
+    run(python, "-m", "pip", "install", "-q", *TEST_TOOLS)
     run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *UNIT_TESTS)
 
 

@@ -41,36 +41,30 @@ def is_hybrid() -> bool:
     return Path("/sys/fs/cgroup/unified").is_dir()
 
 
-def reason_to_skip(runtime: str, layout: str) -> str:
-    """Why this combination cannot be tried here, or nothing."""
+def reason_to_skip(runtime: str) -> str:
+    """Why this runtime cannot be tried here, or nothing."""
     if os.geteuid() != 0:
         return "needs root"
     for program in (runtime, "conmon", "unshare", "busybox"):
         if shutil.which(program) is None:
             return f"needs {program}"
-    if layout != "as-it-is" and not is_hybrid():
-        return "the machine has one layout only, which is tried as it is"
-    if layout == "as-it-is" and is_hybrid() and runtime == "crun":
-        return "crun refuses a hybrid layout (the probe's tests see to that)"
-    if layout == "version-2" and runtime == "crun":
-        return "crun loads a device filter, for which it raises a limit that a sandbox may forbid"
     return ""
 
 
 @pytest.mark.parametrize(
     ("runtime", "layout"),
     [
-        ("crun", "as-it-is"),
-        ("crun", "version-1"),
+        # crun refuses a hybrid layout, and only that layout can be reduced to either version.
+        ("crun", "version-1" if is_hybrid() else "as-it-is"),
         ("runc", "as-it-is"),
-        ("runc", "version-2"),
+        *([("runc", "version-2")] if is_hybrid() else []),
     ],
 )
 def test_containers(runtime: str, layout: str, tmp_path: Path):
     """Every promise of the runtime holds, with this program and on this layout of cgroups."""
-    reason = reason_to_skip(runtime, layout)
+    reason = reason_to_skip(runtime)
     if reason:
-        pytest.skip(reason)  # another combination is tried in its place
+        pytest.skip(reason)
     names = [""]
     if layout == "version-2":
         # It is tried for what differs: limits, paths and mounts.
