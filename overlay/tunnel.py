@@ -14,6 +14,7 @@ from __future__ import annotations
 import base64
 import errno
 import ipaddress
+import os
 import re
 import shutil
 import subprocess
@@ -44,6 +45,7 @@ from overlay.tunnel_config import (
 )
 from proto.clock import Clock, SystemClock
 from proto.errors import RuntimeFailedError, UnavailableError
+from proto.linux import memfd_create
 from proto.marks import override
 from proto.networks import mesh_network, tunnel_address, tunnel_networks, tunnel_ports
 
@@ -377,9 +379,18 @@ def _run(command: list[str], text: str = "") -> str:
         RuntimeFailedError: it cannot be run, fails or takes too long.
     """
     try:
-        done = subprocess.run(
-            command, input=text, capture_output=True, text=True, timeout=_SECONDS_MAX, check=False
-        )
+        # A pipe stays empty if the daemon is killed now, and then `wg syncconf` deletes the key.
+        with os.fdopen(memfd_create("input"), "w+") as file:
+            file.write(text)
+            file.seek(0)
+            done = subprocess.run(
+                command,
+                stdin=file,
+                capture_output=True,
+                text=True,
+                timeout=_SECONDS_MAX,
+                check=False,
+            )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise RuntimeFailedError(f"cannot run {command[0]}: {error}") from error
     if done.returncode:
