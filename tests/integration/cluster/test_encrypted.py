@@ -119,16 +119,16 @@ def pinging(cluster, client):
     A daemon that starts on a busy machine is away for longer than three heartbeats of a second.
     Then its node would count as down, and the task that is asked would be replaced.
     """
-    cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
-    with client.start("ping", "-i", "0.1", "tasks.web") as ping:
+    # A pipe would be full after two minutes, and then ping stops reading answers.
+    with cluster.patience(), client.start("sh", "-c", "exec ping -i 0.1 tasks.web >/pings"):
         yield
         client.run("killall", "-INT", "ping")
-        said = ping.stdout.read()
-        # The answer to the last one may still be on its way when the ping is ended.
-        answered = [int(number) for number in re.findall(r"seq=(\d+)", said)]
-        assert answered == list(range(len(answered))), said
-        assert int(re.search(r"(\d+) packets transmitted", said)[1]) <= len(answered) + 1, said
-    cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "1s")
+    said = client.run("cat", "/pings")
+    sent = int(re.search(r"(\d+) packets transmitted", said)[1])
+    answered = [int(number) for number in re.findall(r"seq=(\d+)", said)]
+    assert answered == list(range(len(answered)))
+    # The answer to the last one may still be on its way when the ping is ended.
+    assert sent <= len(answered) + 1
 
 
 @pytest.mark.usefixtures("pinging")
@@ -144,32 +144,36 @@ def test_changes_of_the_keys_drop_nothing(cluster, eventually):
     """Both nodes change theirs at once, and have two devices each for a while.
 
     The devices' aliases say since when, in seconds. A daemon that finds earlier times there takes
-    its next step at once. The leader tells of its own steps after up to five minutes, so the worker
-    still sends to its former device.
+    its next step at once.
     """
-    worker, leader = cluster.host("w1"), cluster.host("m1")
+    worker, leader, now = cluster.host("w1"), cluster.host("m1"), int(time.monotonic())
     assert "198.19.0.1/16" in leader.exec("ip", "addr", "show", "swtun").stdout
 
-    restart(cluster, "w1", "m1", swtun="swarm tunnel -90000 used")
+    restart(cluster, "w1", "m1", swtun=f"swarm tunnel {now - 90_000} used")
     both = (worker, leader)
     eventually(lambda: all(has_key(one, "swtu2") for one in both), what="there are second keys")
-    restart(cluster, "w1", "m1", swtu2="swarm tunnel -2000")
+    restart(cluster, "w1", "m1", swtu2=f"swarm tunnel {now - 3_000}")
     eventually(lambda: all("used" in alias_of(one, "swtu2") for one in both), what="they are used")
     eventually(lambda: leads(leader, "swtu2"), what="also for the node with address 1")
 
     eventually(lambda: received(worker, "swtu2") > 5_000, what="the leader uses the worker's")
-    # A device without peers has no handshakes, as if the last one were long ago.
+    # A device without peers has no handshakes, as if the last one were long ago. It does not
+    # acknowledge the leader's last packets either, so 15 s later the leader asks for a handshake.
+    # That would count as a use of the former key, and must not arrive.
     cluster.lab.kill_daemon("w1")
+    chain = "chain input { type filter hook input priority 0; udp dport 4790 drop; }"
+    worker.exec("nft", f"table ip unused {{ {chain}; }}")
     for peer in worker.exec("wg", "show", "swtun", "peers").stdout.split():
         worker.exec("wg", "set", "swtun", "peer", peer, "remove")
     cluster.lab.start("w1")
     eventually(lambda: not alias_of(worker, "swtun"), what="the former key is gone")
+    worker.exec("nft", "delete table ip unused")
 
     def endpoints():
         return leader.exec("wg", "show", "swtu2", "endpoints").stdout.split()[1::2]
 
     eventually(lambda: endpoints() == [f"{worker.address}:4791"], what="it is known to be gone")
-    restart(cluster, "m1", swtun="swarm tunnel -1000 used")
+    restart(cluster, "m1", swtun=f"swarm tunnel {now - 2_000} used")
     eventually(lambda: not leads(leader, "swtu2"), what="the first device is used again")
 
 
