@@ -41,7 +41,7 @@ from overlay.tunnel_config import (
     TunnelPeer,
     config_text,
     handshakes_of,
-    is_said_by,
+    list_changes,
 )
 from proto.clock import Clock, SystemClock
 from proto.errors import RuntimeFailedError, UnavailableError
@@ -320,18 +320,19 @@ class Tunnel:
     def _configure(self, slot: int, port: int, peers: tuple[TunnelPeer, ...]) -> None:
         name, end = self._names[slot], self._ends[slot]
         config = config_text(end.private_key, port, peers, end.awaited)
-        if not end.config:
-            dump = _run([TOOL, "show", name, "dump"])
-            if is_said_by(dump, end.private_key, port, peers):
-                end.config = config  # An earlier daemon's device goes on without a pause.
         if end.is_remade:
             # The others would notice only after 15 s, so it asks all for new sessions, once.
             asking = config_text(end.private_key, port, peers, {peer.key for peer in peers})
             _run([TOOL, "syncconf", name, "/dev/stdin"], asking)
             end.is_remade = False
         if config != end.config:
-            # The file is the program's input, so that the key is in no list of arguments.
-            _run([TOOL, "syncconf", name, "/dev/stdin"], config)
+            dump = _run([TOOL, "show", name, "dump"])
+            changes = list_changes(dump, end.private_key, port, peers, end.awaited)
+            if changes is None:
+                # The file is the program's input, so that the key is in no list of arguments.
+                _run([TOOL, "syncconf", name, "/dev/stdin"], config)
+            elif changes:
+                _run([TOOL, "set", name, *changes])
             end.config = config
 
     def remove(self, home: int) -> None:

@@ -16,6 +16,7 @@ Source: wireguard.com, "Whitepaper", sec. 5.4.6.
 """
 
 _KEEPALIVE_SECONDS = 5
+_PEER_SETTINGS = ("endpoint", "allowed-ips", "persistent-keepalive")
 
 
 class TunnelKeys(msgspec.Struct, frozen=True):
@@ -72,11 +73,33 @@ def is_said_by(dump: str, private_key: str, port: int, peers: Iterable[TunnelPee
         port: the wanted port.
         peers: the wanted peers.
     """
+    return list_changes(dump, private_key, port, peers) == []
+
+
+def list_changes(
+    dump: str,
+    private_key: str,
+    port: int,
+    peers: Iterable[TunnelPeer],
+    awaited: Collection[str] = (),
+) -> list[str] | None:
+    """Return the arguments of `wg set` for what differs; None if the key or the port does.
+
+    Restating the rest would drop packets: a peer's addresses are removed before they are added,
+    and wireguard-go reopens its socket whenever it is given a port.
+    """
     device, *others = [line.split("\t") for line in dump.splitlines()] or [[]]
     if [device[0:1], device[2:3]] != [[private_key], [str(port)]]:
-        return False
-    found = {(key, endpoint, address, asks) for key, _, endpoint, address, *_, asks in others}
-    return found == {(one.key, one.endpoint, f"{one.address}/32", "off") for one in peers}
+        return None
+    found = {key: (endpoint, address, asks) for key, _, endpoint, address, *_, asks in others}
+    changes: list[str] = []
+    for peer in peers:
+        keepalive = str(_KEEPALIVE_SECONDS) if peer.key in awaited else "off"
+        wanted = (peer.endpoint, f"{peer.address}/32", keepalive)
+        settings = zip(_PEER_SETTINGS, wanted, found.pop(peer.key, ("", "", "")), strict=True)
+        if words := [word for name, new, old in settings if new != old for word in (name, new)]:
+            changes += ["peer", peer.key, *words]
+    return changes + [word for key in found for word in ("peer", key, "remove")]
 
 
 def handshakes_of(dump: str) -> dict[str, float]:

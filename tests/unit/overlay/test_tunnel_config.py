@@ -2,7 +2,14 @@
 
 import pytest
 
-from overlay.tunnel_config import config_text, handshakes_of, is_said_by, tunnel_peers
+from overlay.tunnel_config import (
+    TunnelPeer,
+    config_text,
+    handshakes_of,
+    is_said_by,
+    list_changes,
+    tunnel_peers,
+)
 from proto.ids import NodeID
 from proto.networks import OverlayPeer, tunnel_ends
 from proto.objects import DATA_PATH_PORT
@@ -62,3 +69,18 @@ def test_awaited_peers_are_asked():
     text = config_text("private", 4791, tunnel_peers(nodes, NodeID("x"), DATA_PATH_PORT), {"key3"})
     assert text.count("PersistentKeepalive = 0") == text.count("PersistentKeepalive = 5") == 1
     assert text.index("key3") < text.index("PersistentKeepalive = 5")
+
+
+def test_only_differences_are_set():
+    """The port and the addresses of peers that stay are not restated, which would drop packets."""
+    names = ("same", "asked", "moved", "gone")
+    lines = [f"{name}\t(none)\th:1\t{name}/32\t0\t0\t0\toff" for name in names]
+    dump = "\n".join(["private\tpublic\t4790\toff", *lines])
+    endpoints = {"same": "h:1", "asked": "h:1", "moved": "h:2", "new": "h:3"}
+    peers = [TunnelPeer(name, endpoint, name) for name, endpoint in endpoints.items()]
+    assert " ".join(list_changes(dump, "private", 4790, peers, {"asked"})) == (
+        "peer asked persistent-keepalive 5 peer moved endpoint h:2 "
+        "peer new endpoint h:3 allowed-ips new/32 persistent-keepalive off peer gone remove"
+    )
+    assert list_changes(dump, "another", 4790, peers) is None
+    assert list_changes(dump, "private", 4791, peers) is None
