@@ -19,7 +19,8 @@ pgrep -f '^sleep 12345' || true
 ip rule | grep fwmark || true
 find /var/lib/swarm /run/swarm -mindepth 1 2>/dev/null || true
 ls -d /run/docker.sock /usr/bin/docker 2>/dev/null || true
-ls -d /etc/swarm /usr/lib/swarm /sys/fs/cgroup/*/swarm 2>/dev/null | grep -v unified || true
+find /usr/lib/swarm 2>/dev/null || true
+ls -d /etc/swarm /sys/fs/cgroup/*/swarm 2>/dev/null | grep -v unified || true
 ip -brief link | grep -E '^(gw|sw|br-)' || true
 ip route show table all | grep 'table [0-9]' || true
 nft list tables
@@ -101,7 +102,10 @@ def test_a_purge_keeps_the_state_unless_it_is_told(lab):
     shell(install)
     assert "password" in shell("swarm secret ls")
 
-    shell(f"service swarmd stop; {APT} remove swarm-orchestrator")
+    # A process imports modules, and so writes bytecode, after prerm has deleted it.
+    shell("echo 'swarm --help' >>/var/lib/dpkg/info/swarm-orchestrator.prerm")
+    assert "not empty" in shell(f"service swarmd stop; {APT} remove swarm-orchestrator 2>&1")
+    shell("test ! -e /usr/lib/swarm")
     shell("umount -l /var/lib/swarm /run/swarm; rm -r /var/lib/swarm /run/swarm")
     shell("mkdir -p /srv/disk/raft; ln -s /srv/disk /var/lib/swarm")
     assert QUESTION in shell(PURGE, input="yes\n")
