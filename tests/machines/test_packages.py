@@ -103,8 +103,9 @@ def test_a_purge_keeps_the_state_unless_it_is_told(lab):
     assert "password" in shell("swarm secret ls")
 
     # A process imports modules, and so writes bytecode, after prerm has deleted it.
-    shell("echo 'swarm --help' >>/var/lib/dpkg/info/swarm-orchestrator.prerm")
-    assert "not empty" in shell(f"service swarmd stop; {APT} remove swarm-orchestrator 2>&1")
+    late = "swarm --help; find /usr/lib/swarm -name __pycache__"
+    shell(f"echo '{late}' >>/var/lib/dpkg/info/swarm-orchestrator.prerm")
+    assert "__pycache__" in shell(f"service swarmd stop; {APT} remove swarm-orchestrator")
     shell("test ! -e /usr/lib/swarm")
     shell("umount -l /var/lib/swarm /run/swarm; rm -r /var/lib/swarm /run/swarm")
     shell("mkdir -p /srv/disk/raft; ln -s /srv/disk /var/lib/swarm")
