@@ -7,7 +7,8 @@ three managers, with 1 and 32 callers, each on one connection to the daemon's so
 which the service is read first. Each is the median of ROUNDS runs of TOTAL requests; after each run
 the services are removed. Callers are threads of a process of its own on the same cores, as those of
 the peer's measure.py are. With --peer, `docker_swarm_now` has the same for Debian 13's Docker, or
-for the cluster that DIR's up.sh starts and its down.sh removes.
+for the cluster that DIR's up.sh starts and its down.sh removes. `floor` has the rates of
+`plainapi.py`.
 """
 
 import argparse
@@ -223,6 +224,20 @@ def measure_peer(directory):
     return figures
 
 
+def measure_floor():
+    """Put the same load on a server that only logs its requests."""
+    with tempfile.TemporaryDirectory(prefix="swarm-bench-", dir="/var/tmp") as folder:
+        command = [sys.executable, Path(__file__).with_name("plainapi.py"), folder]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
+            try:
+                server.stdout.readline()
+                path = f"{folder}/api.sock"
+                rates = {n: [pound(path, n, create)[0] for _ in range(ROUNDS)] for n in (1, 32)}
+            finally:
+                server.terminate()
+    return {f"w1_c{callers}": round(statistics.median(found)) for callers, found in rates.items()}
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--peer", type=Path, metavar="DIR", nargs="?", const=PEER)
@@ -231,7 +246,7 @@ def main():
     if options.inside:
         inside(*options.inside)
         return
-    figures = {"name": "api", **measure(3), **measure(1)}
+    figures = {"name": "api", **measure(3), **measure(1), "floor": measure_floor()}
     if options.peer:
         figures["docker_swarm_now"] = measure_peer(options.peer.resolve())
     figures["load"] = round(os.getloadavg()[0], 2)

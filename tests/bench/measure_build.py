@@ -17,6 +17,10 @@ spread    a 200 MB Debian image, from the end of its build until a global servic
           Swarm it includes `swarm image publish`, which a build does without `--local`
 edit      Swarm alone: from saving a file under `stack deploy --watch` until the tasks on all five
           nodes serve it, all replaced at once
+
+`*_floor` is the time that cp, dd, tar and OpenSSL need for the work that a layer cannot do without:
+its files, its archive and that archive's digest, all synced. For `spread` they do so four times at
+once, with no network and no container.
 """
 
 import argparse
@@ -29,6 +33,7 @@ import signal
 import statistics
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections import defaultdict
@@ -58,6 +63,12 @@ RUN chmod +x main.sh
 RUN ./main.sh >built
 CMD ["./main.sh"]
 """
+PACK = "tar -c layer | tee layer.tar | openssl sha256"
+UNPACK = """for i in 1 2 3 4; do
+  (mkdir $i; tee $i.tar <../layer.tar | tar -x -C $i) & jobs="$jobs $!"
+  openssl sha256 ../layer.tar & jobs="$jobs $!"
+done
+for job in $jobs; do wait $job; done"""
 # Asks every node's own task until all serve a text.
 AWAIT_PAGE = """
 import sys, time, urllib.request
@@ -100,6 +111,15 @@ class Side:
         os.sync()
         return self.run("build", "-t", "bench:1", *flags, f"{self.state}/bench/{context}")
 
+    def time_floor(self, script):
+        """Time a script, and the sync of what it has written in a new directory."""
+        with tempfile.TemporaryDirectory(dir=self.host.state / "bench") as folder:
+            os.sync()
+            started = time.monotonic()
+            command = ["bash", "-eo", "pipefail", "-c", f"{script}\nsync -f ."]
+            subprocess.run(command, cwd=folder, check=True, capture_output=True)
+            return time.monotonic() - started
+
     def forget(self):
         self.run("image", "rm", "bench:1")
         self.run("image", "prune", "-f")
@@ -121,14 +141,20 @@ def context(side, number):
     times = {"context": side.build(name)}
     side.write(name, {"src/0/0.txt": "changed"})
     times["context_changed"] = side.build(name)
+    if side.name == "swarm":
+        times["context_changed_floor"] = side.time_floor(f"cp -a ../{name}/src layer; {PACK}")
     shutil.rmtree(side.host.state / "bench" / name)
     return times
 
 
 def output(side, number):
-    step = f"RUN echo {number} && dd if=/dev/urandom of=/big bs=1000000 count=500"
+    write = "dd if=/dev/urandom of=layer bs=1000000 count=500"
+    step = f"RUN echo {number} && {write}"
     side.write("output", {"Dockerfile": f"FROM {IMAGE}\n{step}\n"})
-    return {"output": side.build("output")}
+    times = {"output": side.build("output")}
+    if side.name == "swarm":
+        times["output_floor"] = side.time_floor(f"{write}; {PACK}")
+    return times
 
 
 def anonymous_mib(pid):
@@ -192,7 +218,7 @@ def spread(side, number):
         write_rootfs(directory / "rootfs.tar", 200)
         (directory / "rootfs").mkdir()
         subprocess.run(["tar", "-C", "rootfs", "-xf", "rootfs.tar"], cwd=directory, check=True)
-        (directory / "rootfs.tar").unlink()
+        (directory / "rootfs.tar").rename(directory.parent / "layer.tar")
     is_ours = side.name == "swarm"
     image = f"big:{number}" if is_ours else f"{REGISTRY}/big:{number}"
     side.build("spread", "-t", image, *["--local"] * is_ours)
@@ -242,6 +268,7 @@ def measure_spread(rounds, samples):
                 for number in range(min(rounds, 3)):
                     for side in sides:
                         samples["spread", side.name].append(spread(side, number))
+                    samples["spread_floor", "swarm"].append(sides[0].time_floor(UNPACK))
             finally:
                 server.terminate()
 
@@ -303,9 +330,11 @@ def main():
     if "edit" in wanted:
         found["edit_swarm"] = measure_edit(options.rounds)
     for (case, side), times in samples.items():
-        found[f"{case}_{side}"] = statistics.median(times)
-    for case, _ in samples:
-        found[f"{case}_ratio"] = found[f"{case}_swarm"] / found[f"{case}_docker"]
+        seconds = statistics.median(times)
+        found[case if case.endswith("_floor") else f"{case}_{side}"] = seconds
+        if side == "swarm":
+            of_docker = samples[case.removesuffix("_floor"), "docker"]
+            found[f"{case}_ratio"] = seconds / statistics.median(of_docker)
     print(json.dumps({name: round(value, 3) for name, value in sorted(found.items())}))
 
 

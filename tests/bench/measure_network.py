@@ -4,6 +4,7 @@ Prints one JSON line. `one_net_ratio`: from `service create` of one replica to R
 network, as a multiple of the same without one; the median of pairs. `hundred_net_ratio`: the same
 of a hundred replicas. `healthy_to_traffic_ms`: from the moment at which the first task of a service
 runs until a client outside has reached it by the published port of each of the five nodes, p50.
+`hundred_kernel_ratio`: the ratio of CPU times if the network cost only its time in the kernel.
 REPS.
 """
 
@@ -86,6 +87,24 @@ def seconds_to_run(api, replicas, network):
     return taken
 
 
+def read_ticks():
+    """Return the machine's CPU time in programs, and in the kernel."""
+    user, nice, system, _, _, irq, softirq = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return user + nice, system + irq + softirq
+
+
+def count_ticks(api, network):
+    """Return the CPU times of a hundred starts; it polls rarely, since that counts too."""
+    time.sleep(2.0)
+    before = read_ticks()
+    api("POST", "/services/create", spec("web", 100, network=network))
+    wait(lambda: time.sleep(0.25) or len(running(api, "web")) == 100)
+    spent = [end - start for start, end in zip(before, read_ticks(), strict=True)]
+    api("DELETE", "/services/web")
+    wait(lambda: not api("GET", "/tasks"))
+    return spent
+
+
 def measure_starts(api, figures):
     """Create services with and without a network, in turns."""
     api("POST", "/networks/create", {"Name": "app", "Driver": "overlay"})
@@ -97,6 +116,9 @@ def measure_starts(api, figures):
         ]
         figures[f"{name}_net_ratio"] = round(statistics.median(a / b for a, b in pairs), 2)
         figures[f"{name}_net_ms"] = round(statistics.median(a for a, _ in pairs) * 1e3)
+    ticks = [(count_ticks(api, "app"), count_ticks(api, "")) for _ in range(HUNDREDS)]
+    ratios = [(user + overlay) / (user + kernel) for (_, overlay), (user, kernel) in ticks]
+    figures["hundred_kernel_ratio"] = round(statistics.median(ratios), 2)
 
 
 def measure_traffic(lab, api, figures):

@@ -16,7 +16,9 @@ of processor time that client and server took, which a busy machine disturbs les
 `of_handmade_bps`: the throughput between the two containers, as a part of that through a VXLAN
 device made by hand in each of the two hosts without rules. `of_bridged_bps`: the same if that
 device is in a bridge with a veth pair to another namespace, which is the least that containers
-need. `of_*_cpu` compare bytes for each second of processor time. ONLY=throughput measures just
+need. `of_tracked_bps`: the same with one NAT rule in each namespace, as VIPs and published ports
+need, which turns connection tracking on.
+`of_*_cpu` compare bytes for each second of processor time. ONLY=throughput measures just
 these, and ONLY=traffic and ONLY=programming the other paragraphs.
 
 `program_ms`: a node is told of 10,000 endpoints on other nodes, until its kernel follows. Of a
@@ -46,6 +48,10 @@ BULK_SECONDS = 0.15
 BULK_BYTES = 1 << 20
 GREETED, BULK, PUBLISHED = 80, 81, 8080
 ENDPOINTS, SERVICES, BACKENDS, CHANGES, JOINS = 10_000, 1_000, 10, 30, 9
+ONE_NAT_RULE = (
+    "add table ip t; add chain ip t c { type nat hook output priority -100; }; "
+    "add rule ip t c ip daddr 10.2.0.1 dnat to 10.2.0.2"
+)
 
 
 # --- processes inside a host; they import nothing of ours ---
@@ -165,13 +171,18 @@ def add_tunnels(cluster, number, other):
 async def measure_throughput(cluster, figures):
     from overlay import netns
     from tests.netns.overlay.hosts import offer, overlay
+    from tests.netns.overlay.shell import sh
 
     network = cluster.add(overlay(2))
     offer(cluster, "10.0.2.2", network=2)
     client = await cluster.run(cluster.hosts[0], 20, network)
     task = await cluster.run(cluster.hosts[1], 21, network, service="web")
     near, far = add_tunnels(cluster, 103, 104), add_tunnels(cluster, 104, 103)
+    tracked = (*add_tunnels(cluster, 105, 106), *add_tunnels(cluster, 106, 105))
+    for path in tracked:
+        sh(f"nft '{ONE_NAT_RULE}'", path)
     paths = {
+        "tracked": (tracked[1], tracked[3], "10.2.0.106"),
         "overlay": (client.netns_path, task.netns_path, "10.0.2.21"),
         "handmade": (near[0], far[0], "10.1.0.104"),
         "bridged": (near[1], far[1], "10.2.0.104"),
@@ -193,7 +204,7 @@ async def measure_throughput(cluster, figures):
         for server in servers.values():
             server.kill()
             server.communicate()
-        for path in (*near, *far):
+        for path in (*near, *far, *tracked):
             netns.unpin(path)
     figures["overlay_bps"] = round(statistics.median(found["overlay", "bps"]))
     for (name, unit), rates in found.items():
