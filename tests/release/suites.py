@@ -58,5 +58,6 @@ SUITES = (
     Suite("soak", "MINUTES=15"),
     Suite("year", "COUNT=100"),
     Suite("specs", "COUNT=300"),
-    Suite("vm-test"),
+    # Four cuts cover each pair of a host and a database.
+    Suite("vm-test", "SWARM_POWER_CUTS=4"),
 )

@@ -19,7 +19,8 @@ STACK = Path(__file__).with_name("stack.yml")
 SUITES = {"m1": "bookworm", "w1": "trixie"}
 HOSTS = tuple(SUITES)
 DOWNLOADS = ("ufw", "firewalld", "docker.io")
-SECONDS_MAX = 900.0
+# Under emulation on a slow host, apt alone can take a quarter of an hour.
+SECONDS_MAX = 3600.0
 MESH_PORT, HOST_PORT = 8080, 8081
 PAGE = "hello from swarm\n"
 VERSION = "curl --silent --fail --unix-socket /var/run/docker.sock http://swarm/version"

@@ -30,7 +30,7 @@ def vms(request):
             options.append(f"--package={packages}")
         if any(item.name.startswith("test_readme") for item in request.session.items):
             options.append("--no-install")
-        lab.lab("up", *options, seconds=3600)
+        lab.lab("up", *options)
     yield lab
     if not kept:
         lab.lab("down")

@@ -50,7 +50,7 @@ def mixed():
     try:
         if lab.host("w1").daemon_status() == "no daemon":
             install = f"{APT} update; {APT} install ./swarm-orchestrator_*.deb"
-            on_both(lambda host: lab.sh(host, install, seconds=3600))
+            on_both(lambda host: lab.sh(host, install))
             lab.sh("w1", re.search(r"swarm join --token .*", lab.sh("m1", "swarm init"))[0])
             on_both(lambda host: lab.sh(host, "swarm image load --input images/web.tar"))
         yield lab
