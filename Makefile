@@ -205,10 +205,10 @@ machines: setup
 
 # A Debian 12 VM and a Debian 13 VM under software emulation: installation, upgrade, firewalls, reboots.
 # Then an arm64 VM joins an x86-64 one. It tests the package of the last commit.
-# K selects tests as pytest's -k does: K=kernel.
+# K selects tests as pytest's -k does: K=kernel. COUNT is the number of power cuts.
 vm-test: setup
 	@tools/need qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
-	$(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
+	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
 
 # Installations by pipx on conda-forge's Python 3.11 to 3.14, and with the lowest dependency versions. Needs micromamba.
 pythons: setup

@@ -59,5 +59,5 @@ SUITES = (
     Suite("year", "COUNT=100"),
     Suite("specs", "COUNT=300"),
     # Four cuts cover each pair of a host and a database.
-    Suite("vm-test", "SWARM_POWER_CUTS=4"),
+    Suite("vm-test", "COUNT=4"),
 )
