@@ -8,6 +8,7 @@ from tests.vm.cluster import HOSTS, eventually, on_both
 
 STUBBORN_GRACE_SECONDS = 20
 SYSTEMD_TIMEOUT_SECONDS = 90
+MARK = "the-test-reboots"
 UFW = """
 ufw allow 22,2377,2378/tcp
 ufw --force enable
@@ -58,6 +59,7 @@ def rebooted(ufw, deployed):  # noqa: ARG001 -- the firewall has to be on
     """Reboot the worker, then the manager; return the IDs of the boots that ended."""
     boots = on_both(lambda host: deployed.sh(host, "cat /proc/sys/kernel/random/boot_id").strip())
     for host in ("w1", "m1"):
+        deployed.sh(host, f"echo {MARK} | systemd-cat; journalctl --sync")
         deployed.lab("reboot", host)
         deployed.wait_for_stack()
     return boots
@@ -81,7 +83,8 @@ def test_reboot_waits_for_the_grace_period_only(rebooted, cluster, host):
     lines = cluster.record(host, f"stubborn-{rebooted[host]}")
     signalled, last_alive = (float(line.split()[0]) for line in (lines[0], lines[-1]))
     assert STUBBORN_GRACE_SECONDS / 2 < last_alive - signalled < SYSTEMD_TIMEOUT_SECONDS / 2
-    journal = cluster.journal(host, f"--boot={uuid.UUID(rebooted[host]).hex} _PID=1")
+    boot = uuid.UUID(rebooted[host]).hex
+    journal = cluster.journal(host, f"--boot={boot} _PID=1 + MESSAGE={MARK}")
     stopped = {
         entry["UNIT"]: int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6
         for entry in journal
@@ -89,5 +92,8 @@ def test_reboot_waits_for_the_grace_period_only(rebooted, cluster, host):
     }
     assert last_alive < stopped["swarm-shutdown.service"] <= stopped["swarmd.service"]
     assert last_alive < stopped["network.target"]
+    # The same boot has seen other tests kill the daemon, and devices that were slow to appear.
+    messages = [entry["MESSAGE"] for entry in journal]
+    shutdown = messages[messages.index(MARK) :]
     for trouble in ("timed out", "Killing process", "Failed with result", "Failed unmounting"):
-        assert [entry["MESSAGE"] for entry in journal if trouble in entry["MESSAGE"]] == []
+        assert [message for message in shutdown if trouble in message] == []
