@@ -682,9 +682,7 @@ class BridgeNetwork(NodeNetwork):
         self._openings.remove()
         if self._subnet is not None:
             self._subnet.release()
-        # Standalone containers may have their namespaces in the same directory.
-        if self._run.is_dir() and not any(self._run.iterdir()):
-            self._run.rmdir()
+        # The directory stays: standalone containers use it, and Docker's path may link to it.
 
     async def _detach(self, container_id: ContainerID) -> None:
         """Remove a container's link together with those of all that wait for the same.

@@ -19,6 +19,7 @@ pgrep -f '^sleep 12345' || true
 ip rule | grep fwmark || true
 find /var/lib/swarm /run/swarm -mindepth 1 2>/dev/null || true
 ls -d /run/docker.sock /usr/bin/docker 2>/dev/null || true
+find /run/docker -type l 2>/dev/null || true
 find /usr/lib/swarm 2>/dev/null || true
 ls -d /etc/swarm /sys/fs/cgroup/*/swarm 2>/dev/null | grep -v unified || true
 ip -brief link | grep -E '^(gw|sw|br-)' || true

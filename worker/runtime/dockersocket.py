@@ -69,14 +69,17 @@ def claim(api_socket: Path, path: Path = PATH) -> None:
 def claim_namespaces(namespaces: Path, path: Path = NAMESPACES_PATH) -> None:
     """Link Docker's directory of network namespaces to ours, if Docker's socket is ours too.
 
-    Our link is removed if dockerd was installed since. A failure is logged.
+    If dockerd was installed since, our link is replaced with a directory. The path must always lead
+    to one: dockerd creates it only once, and panics at a dangling link. A failure is logged.
     """
     socket = path.parent.with_name(PATH.name)
     try:
         if installed_dockerd():
             if path.is_symlink() and path.readlink() == namespaces:
                 path.unlink()
+                path.mkdir(exist_ok=True)
         elif socket.resolve().parent == namespaces.parent.resolve():
+            namespaces.mkdir(mode=0o700, parents=True, exist_ok=True)
             path.parent.mkdir(mode=0o700, exist_ok=True)
             if _is_empty_directory(path):
                 path.rmdir()

@@ -453,7 +453,7 @@ def test_forward_chain_that_drops_is_reported(on_node: OnNode) -> None:
 
 
 def test_destroy_leaves_nothing_and_does_not_need_a_start(on_node: OnNode) -> None:
-    """Table, bridge, links, namespaces and directory are gone; a second time is fine."""
+    """Table, bridge, links and namespaces are gone; a second time is fine."""
 
     async def scenario(lab: Any) -> None:
         links = lab.sh("ip -o link | cut -d: -f2")
@@ -466,7 +466,7 @@ def test_destroy_leaves_nothing_and_does_not_need_a_start(on_node: OnNode) -> No
         await BridgeNetwork(lab.run).destroy()
         await BridgeNetwork(lab.run).destroy()
 
-        assert not lab.run.exists()
+        assert list(lab.run.iterdir()) == []
         assert lab.mounts() == []
         assert lab.sh("ip -o link | cut -d: -f2") == links
         assert lab.sh("nft list ruleset") == ""

@@ -77,6 +77,8 @@ def test_dockers_namespace_directory_goes_with_the_socket(paths, tmp_path, monke
     assert not link.parent.exists()
     dockersocket.claim_namespaces(own, link)
     assert link.readlink() == own
+    assert link.is_dir(), "dockerd panics at a dangling link"
     monkeypatch.setattr(dockersocket, "installed_dockerd", lambda: "/usr/sbin/dockerd")
     dockersocket.claim_namespaces(own, link)
     assert not link.is_symlink()
+    assert link.is_dir(), "a dockerd that runs does not create it again"
