@@ -63,6 +63,10 @@ _AWAIT_FIRST_BYTE = [
     ),
     ".endif",
 ]
+# After an early response, HAProxy 3.0 discards the rest of an HTTP/1 upload. If it was forwarding
+# the body without copies, it stops reading instead, and the client hangs until its timeout.
+# Source: H1C_F_WANT_FASTFWD and H1_CS_DRAINING in src/mux_h1.c of 3.0.11.
+_NO_ZERO_COPY = [".if version_atleast(3.0)", "tune.h1.zero-copy-fwd-recv off", ".endif"]
 # Source: Mozilla's "intermediate" configuration, without the slow DHE ciphers.
 _CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 # The query is left out, since it often holds tokens.
@@ -163,6 +167,7 @@ def _global(surroundings: Surroundings) -> list[str]:
         f"tune.maxrewrite {4096 + rules.ADDED_BYTES_MAX}",
         f"tune.http.maxhdr {HEADERS_MAX}",
         "tune.pattern.cache-size 0",
+        *_NO_ZERO_COPY,
         # Nearly all clients resume sessions with tickets, which need no cache.
         "tune.ssl.cachesize 1000",
         "ssl-load-extra-files none",
