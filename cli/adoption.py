@@ -202,6 +202,8 @@ def _file(kind: Kind, spec: Json, contents: Mapping[str, bytes]) -> Adoption:
             "secret in this swarm"
         )
         return Adoption(kind, name, "cannot", (note,))
+    if not contents[name]:
+        return Adoption(kind, name, "cannot", ("its file in the --secrets directory is empty",))
     body = {key: value for key, value in spec.items() if key != "Driver"}
     return Adoption(
         kind, name, "make", (), {**body, "Data": base64.b64encode(contents[name]).decode()}

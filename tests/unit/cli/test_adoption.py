@@ -75,3 +75,11 @@ def test_networks_that_only_seem_to_be_here():
     first, second = plan_adoption({**EMPTY, "network": [back, ingress]}, here, {})
     assert first.action == "cannot"
     assert "encrypted" in second.notes[0]
+
+
+def test_plan_refuses_an_empty_secret_file():
+    """A failed copy leaves one, and the dry run must report it before the downtime."""
+    there = {**EMPTY, "secret": [{"Spec": {"Name": "key"}}]}
+    (step,) = plan_adoption(there, EMPTY, {"key": b""})
+    assert step.action == "cannot"
+    assert "empty" in step.notes[0]
