@@ -36,8 +36,8 @@ def is_open(one):
         return True
     except ConnectionError:
         return False
-# On a slow machine some have been closed meanwhile, as they said nothing.
-print("held", sum(map(is_open, held)), flush=True)
+# On a slow machine the manager may have closed all of them by now, at its handshake timeout.
+print(len(held), sum(map(is_open, held)), flush=True)
 sys.stdin.read()
 """
 
@@ -85,9 +85,9 @@ def test_fifteen_thousand_connections(pair, port):
         text=True,
     )
     with crowd:
-        what, held = crowd.stdout.readline().split()
-        assert what == "held"
-        assert 0 < int(held) <= MEMBER_CONNECTIONS_MAX
+        accepted, still_open = map(int, crowd.stdout.readline().split())
+        assert accepted > 0
+        assert still_open <= MEMBER_CONNECTIONS_MAX
         assert memory_mib(pair.host("m1")) <= MEMORY_MIB_MAX
         for name in ("m1", "m2"):
             states = {n: node["Status"]["State"] for n, node in pair.nodes(name).items()}
