@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 from lab.host import CLIENT_ADDRESS, HOST_ADDRESS
 from tests.peers.docker_swarm.engines import IMAGE
@@ -256,9 +257,10 @@ def ipv6(engine):
     engine.see("route", engine.inside("db", "ip -6 route | grep default | cut -d' ' -f1-5"))
     # Docker's bridge cannot use its address until it has checked for duplicates.
     # Until then the host gets no answer, or sends from its link-local address.
-    attempts = (from_host(engine, "fd00:30:1::77") for _ in range(50))
-    settled = (seen for seen in attempts if not seen.startswith(("no answer", "fe80:")))
-    engine.see("host_to_container", next(settled, ""))
+    deadline = time.monotonic() + 30
+    while (seen := from_host(engine, "fd00:30:1::77")).startswith(("no answer", "fe80:")):
+        assert time.monotonic() < deadline, seen
+    engine.see("host_to_container", seen)
     engine.see("names", engine.inside("db", "nslookup -type=aaaa web. | grep 'Address: '"))
     engine.see("published", from_host(engine, "::1", 8080) != "no answer")
     engine.see_json("network", engine.api.inspect_network("six")["IPAM"])
