@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from tests.livefiles import read_files
+
 LOCKED = "Swarm is encrypted and needs to be unlocked before it can be used"
 NAME = "zebrafishservice"
 
@@ -31,6 +33,11 @@ def locked(make_cluster, rootfs, eventually):
     cluster.docker("m1", *create, "bb:1", "sleep", "1000")
     eventually(lambda: len(cluster.pids("m1")) == 3, what="three tasks run")
     cluster.key = _key_in(cluster.docker("m1", "swarm", "update", "--autolock=true").stdout)
+    # The other managers seal their keys after the command has returned.
+    eventually(
+        lambda: not any("raft/keys.kek" in cluster.files(name) for name in ("m1", "m2", "m3")),
+        what="no manager stores the key of its ring",
+    )
     return cluster
 
 
@@ -60,10 +67,9 @@ def test_nothing_on_a_locked_disk_is_in_the_clear(locked):
     for name in ("m1", "m2", "m3"):
         state = locked.host(name).state
         for top in ("certificates", "raft"):
-            files = [path for path in (state / top).rglob("*") if path.is_file()]
+            files = read_files(state / top)
             assert files, f"{name} keeps nothing in {top}"
-            for path in files:
-                content = path.read_bytes()
+            for path, content in files.items():
                 for secret in secrets:
                     assert secret.encode() not in content, f"{name}: {path}"
                 assert not re.search(rb"BEGIN (EC )?PRIVATE KEY", content), f"{name}: {path}"

@@ -1,6 +1,5 @@
 """The cluster's image store, on three managers and a worker. The last tests take the lab apart."""
 
-import contextlib
 import hashlib
 import json
 import os
@@ -12,6 +11,7 @@ import pytest
 
 from lab.image import make_rootfs_tar
 from tests.integration.cluster.conftest import PORT
+from tests.livefiles import stat_files
 
 MANAGERS = ("m1", "m2", "m3")
 NODES = (*MANAGERS, "w1")
@@ -320,13 +320,8 @@ def test_a_large_built_layer_rests_compressed_and_once(cluster, eventually, tmp_
     layer = json.loads(blob(cluster, "m1", digest).read_bytes())["layers"][-1]
 
     def large_files(host):
-        found = []
-        for directory, _, names in os.walk(cluster.host(host).state):
-            for name in names:
-                with contextlib.suppress(FileNotFoundError):
-                    if os.lstat(f"{directory}/{name}").st_size == layer["size"]:
-                        found.append(name)
-        return found
+        files = stat_files(cluster.host(host).state)
+        return [path.name for path, status in files.items() if status.st_size == layer["size"]]
 
     def compressed(host):
         plain = blob(cluster, host, layer["digest"])

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.livefiles import stat_files
+
 MANAGERS = ("m1", "m2", "m3")
 
 
@@ -160,8 +162,8 @@ def test_a_lost_leader_leaves_no_half_deployed_stack(cluster, tmp_path, eventual
             counts.add(len(names(cluster, "services", "big", watched)))
 
     def log_bytes():
-        files = (cluster.host(leader).state / "raft").rglob("*")
-        return sum(path.stat().st_blocks * 512 for path in files)
+        files = stat_files(cluster.host(leader).state / "raft")
+        return sum(status.st_blocks * 512 for status in files.values())
 
     watcher, before = threading.Thread(target=watch), log_bytes()
     command = [

@@ -27,6 +27,7 @@ from tests.integration.registry.site import (
     small_image,
     tar_of,
 )
+from tests.livefiles import stat_files
 
 pytestmark = pytest.mark.integration
 MANAGERS = ("m1", "m2", "m3")
@@ -130,7 +131,7 @@ def test_chunks_arrive_at_any_manager_and_a_broken_one_is_resumed(site):
     with clients[0].connect() as broken:
         broken.sendall(f"PATCH {url} HTTP/1.1\r\n{head}\r\n".encode() + data[1000:4_000_000])
         files = site.cluster.host("m1").state / "blobs/tmp"
-        eventually(lambda: any(path.stat().st_size > 1000 for path in files.iterdir()))
+        eventually(lambda: any(status.st_size > 1000 for status in stat_files(files).values()))
     status = clients[2]("GET", url)
     offset = int(status.headers["Range"].partition("-")[2]) + 1
     assert (status.status, 1000 < offset <= 4_000_000) == (204, True)
