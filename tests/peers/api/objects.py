@@ -11,6 +11,7 @@ from tests.peers.docker_swarm.engines import IMAGE
 
 API_VERSION = "1.45"
 WAIT_SECONDS_MAX = 180
+HEALTH_LOG_ENTRIES = 5
 IDLE = (IMAGE, "sleep", "100000")
 ONCE = ("--restart-condition", "none")
 QUICK = ("--init", "--update-monitor", "1s")
@@ -128,6 +129,20 @@ class Engine:
             assert time.monotonic() < deadline, (service, found, [t["Status"] for t in tasks])
             time.sleep(0.3)
 
+    def inspect_container(self, reference):
+        """Inspect a container once its health log is full, and between two health checks.
+
+        dockerd lists a running check in `ExecIDs`.
+        """
+        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        while True:
+            found = self.get(f"/containers/{reference}/json")
+            health = found["State"].get("Health")
+            if not health or (len(health["Log"]) == HEALTH_LOG_ENTRIES and not found["ExecIDs"]):
+                return found
+            assert time.monotonic() < deadline, (reference, health, found["ExecIDs"])
+            time.sleep(0.1)
+
 
 def create(engine):
     """Create all objects, wait until each is in its state, and return the responses."""
@@ -197,7 +212,7 @@ def collect(engine):
     for identifier, row in rows.items():
         engine.names[identifier] = "container-" + row["Names"][0][1:].partition(".")[0]
     for name, reference in containers.items():
-        inspected = found[f"container.{name}.inspect"] = engine.get(f"/containers/{reference}/json")
+        inspected = found[f"container.{name}.inspect"] = engine.inspect_container(reference)
         found[f"container.{name}.list"] = rows[inspected["Id"]]
     found["network.back.verbose"] = engine.get("/networks/back?verbose=true")
     (found["image.list"],) = engine.get("/images/json")
