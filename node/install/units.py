@@ -24,6 +24,8 @@ SCRIPTS_DIRECTORY = "/usr/local/lib/swarm"
 CONFIG_FILE = "/etc/swarm/swarmd.toml"
 MARK = "# Written by `swarmd --install-units`, which overwrites changes.\n"
 _PLAIN_PATH = re.compile(r"/[A-Za-z0-9_./+=,-]*")
+# What ProtectHome and PrivateTmp hide from the backup's unit; see systemd.exec(5).
+_HIDDEN_DIRECTORIES = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")  # noqa: S108
 
 
 class PlannedFile(NamedTuple):
@@ -93,4 +95,4 @@ def planned_links(programs: str) -> dict[str, str]:
 
 
 def _is_hidden(path: str) -> bool:
-    return PurePosixPath(path).parts[1:2] in {("root",), ("home",), ("tmp",)}
+    return any(PurePosixPath(path).is_relative_to(hidden) for hidden in _HIDDEN_DIRECTORIES)

@@ -31,11 +31,16 @@ def test_units_run_the_programs_of_the_installation():
     assert [name for name, text in texts.items() if "/usr/lib/swarm" in text] == []
 
 
-def test_backup_unit_sees_an_installation_in_a_home_directory():
-    """It hides home directories otherwise."""
-    assert "BindReadOnlyPaths=/root/v\n" in planned("/root/v")["swarm-backup.service"]
-    assert "BindReadOnlyPaths=/tmp/v\n" in planned("/tmp/v")["swarm-backup.service"]
-    assert "BindReadOnlyPaths" not in planned("/opt/v")["swarm-backup.service"]
+@pytest.mark.parametrize("path", ["/root/v", "/home/a/v", "/run/user/0/v", "/tmp/v", "/var/tmp/v"])
+def test_backup_unit_sees_an_installation_in_a_hidden_directory(path):
+    """It hides home and temporary directories otherwise."""
+    assert f"BindReadOnlyPaths={path}\n" in planned(path)["swarm-backup.service"]
+
+
+@pytest.mark.parametrize("path", ["/opt/v", "/var/lib/v", "/homes/v"])
+def test_backup_unit_has_no_mount_for_a_visible_installation(path):
+    """The unit stays as the package has it."""
+    assert "BindReadOnlyPaths" not in planned(path)["swarm-backup.service"]
 
 
 @pytest.mark.parametrize("path", ["/opt/a b", "/opt/100%", "/opt/$x", "/opt/it's"])
