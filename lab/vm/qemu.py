@@ -76,7 +76,9 @@ def command_line(name: str, address: str, vm: VmState) -> list[str]:
         # The CPU of the Raspberry Pi 4. Newer ones have pointer authentication, which is slow here.
         machine, console = [QEMU_ARM64, "-machine", "virt", "-cpu", "cortex-a72"], "ttyAMA0"
     else:
-        machine, console = [QEMU, "-cpu", "host" if is_kvm else "qemu64"], "ttyS0"
+        # qemu 7.2 emulates cmpxchg16b with corrupt flags. Linux's allocator uses it if the CPU has
+        # it, and an interrupt right after it can then end in a double fault.
+        machine, console = [QEMU, "-cpu", "host" if is_kvm else "qemu64,cx16=off"], "ttyS0"
     kernel_options = (
         f"root=/dev/vda rw console={console} quiet net.ifnames=0 systemd.hostname={name}"
     )

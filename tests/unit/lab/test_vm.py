@@ -42,7 +42,7 @@ def test_kvm_is_usable_only_if_qemu_starts_with_it(tmp_path):
     assert qemu.kvm_problem(device, str(program)) == ""
 
 
-@pytest.mark.parametrize(("accelerator", "cpu"), [("tcg", "qemu64"), ("kvm", "host")])
+@pytest.mark.parametrize(("accelerator", "cpu"), [("tcg", "qemu64,cx16=off"), ("kvm", "host")])
 def test_qemu_gets_one_accelerator_and_only_the_labs_network(accelerator, cpu):
     """Without -nodefaults, qemu would add a network card with a way out."""
     line = qemu.command_line("w1", "10.77.0.2", VmState("trixie", accelerator, 1024))
