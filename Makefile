@@ -1,6 +1,6 @@
 # The newcomer's two commands: `make demo` and `make test`. Both do all their set-up.
 .PHONY: setup demo test check fmt sim bench torture floods traffic engine cycles mutants gen clean unit integration application deb machines
-.PHONY: test-all test-slow migration docs vm-test pythons traefik stalls specs
+.PHONY: test-all test-slow migration docs vm-test vm-arm64 vm-replication pythons traefik stalls specs
 
 PY := .venv/bin/python
 # The docker client that `setup` may have put there, behind one that the machine has.
@@ -203,12 +203,23 @@ dist:
 machines: setup
 	$(PY) -m pytest -rsfEP tests/machines
 
+VM_PACKAGES = qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
+
 # A Debian 12 VM and a Debian 13 VM under software emulation: installation, upgrade, firewalls, reboots.
 # Then an arm64 VM joins an x86-64 one. It tests the package of the last commit.
 # K selects tests as pytest's -k does: K=kernel. COUNT is the number of power cuts.
 vm-test: setup
-	@tools/need qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
+	@tools/need $(VM_PACKAGES)
 	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
+
+# The two longest parts of vm-test, which the release check runs and resumes separately.
+vm-arm64: setup
+	@tools/need $(VM_PACKAGES)
+	$(PY) -m pytest -v -rsfE tests/vm/test_arm64.py
+
+vm-replication: setup
+	@tools/need $(VM_PACKAGES)
+	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE tests/vm/test_replication.py
 
 # Installations by pipx on conda-forge's Python 3.11 to 3.14, and with the lowest dependency versions. Needs micromamba.
 pythons: setup

@@ -58,6 +58,8 @@ SUITES = (
     Suite("soak", "MINUTES=15"),
     Suite("year", "COUNT=100"),
     Suite("specs", "COUNT=300"),
+    Suite("vm-test", ignored=("tests/vm/test_arm64.py", "tests/vm/test_replication.py")),
+    Suite("vm-arm64"),
     # Four cuts cover each pair of a host and a database.
-    Suite("vm-test", "COUNT=4"),
+    Suite("vm-replication", "COUNT=4"),
 )
