@@ -95,8 +95,8 @@ class StreamReader:
                 return future.result(timeout=_POLL_SECONDS)
             except TimeoutError:
                 if future.done():
-                    # The stream itself has raised this time-out.
-                    raise
+                    # The data has arrived since the poll ended, or the stream itself has timed out.
+                    return future.result()
                 if self._stop.is_set():
                     future.cancel()
                     raise StoppedError from None
