@@ -76,9 +76,7 @@ def command_line(name: str, address: str, vm: VmState) -> list[str]:
         # The CPU of the Raspberry Pi 4. Newer ones have pointer authentication, which is slow here.
         machine, console = [QEMU_ARM64, "-machine", "virt", "-cpu", "cortex-a72"], "ttyAMA0"
     else:
-        # qemu 7.2 emulates cmpxchg16b with corrupt flags. Linux's allocator uses it if the CPU has
-        # it, and an interrupt right after it can then end in a double fault.
-        machine, console = [QEMU, "-cpu", "host" if is_kvm else "qemu64,cx16=off"], "ttyS0"
+        machine, console = [QEMU, "-cpu", "host" if is_kvm else "qemu64"], "ttyS0"
     kernel_options = (
         f"root=/dev/vda rw console={console} quiet net.ifnames=0 systemd.hostname={name}"
     )
@@ -87,6 +85,11 @@ def command_line(name: str, address: str, vm: VmState) -> list[str]:
         # With address randomization qemu translates each library again for each process, which
         # makes short commands almost three times slower.
         kernel_options += " no_timer_check norandmaps init_on_alloc=0"
+        if vm.architecture != "arm64":
+            # qemu 7.2 emulates cmpxchg16b with corrupt flags. Linux's allocator uses it, and an
+            # interrupt right after it can end in a double fault. Only the kernel is told that it
+            # is missing, because HAProxy does not run on a CPU without it.
+            kernel_options += " clearcpuid=cx16"
     return [
         *(*machine, "-name", name, "-accel", vm.accelerator),
         *("-smp", "2" if is_kvm else "1", "-m", str(vm.memory_mib)),

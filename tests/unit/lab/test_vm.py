@@ -42,7 +42,7 @@ def test_kvm_is_usable_only_if_qemu_starts_with_it(tmp_path):
     assert qemu.kvm_problem(device, str(program)) == ""
 
 
-@pytest.mark.parametrize(("accelerator", "cpu"), [("tcg", "qemu64,cx16=off"), ("kvm", "host")])
+@pytest.mark.parametrize(("accelerator", "cpu"), [("tcg", "qemu64"), ("kvm", "host")])
 def test_qemu_gets_one_accelerator_and_only_the_labs_network(accelerator, cpu):
     """Without -nodefaults, qemu would add a network card with a way out."""
     line = qemu.command_line("w1", "10.77.0.2", VmState("trixie", accelerator, 1024))
@@ -53,6 +53,17 @@ def test_qemu_gets_one_accelerator_and_only_the_labs_network(accelerator, cpu):
     assert (values("-accel"), values("-cpu"), values("-m")) == ([accelerator], [cpu], ["1024"])
     assert "-nodefaults" in line
     assert values("-netdev") == ["tap,id=lab,ifname=w1,script=no,downscript=no"]
+
+
+@pytest.mark.parametrize(
+    ("accelerator", "architecture", "is_hidden"),
+    [("tcg", "amd64", True), ("kvm", "amd64", False), ("tcg", "arm64", False)],
+)
+def test_emulated_cmpxchg16b_is_hidden_from_the_kernel_only(accelerator, architecture, is_hidden):
+    """It can crash the kernel under qemu 7.2, and HAProxy dies on a CPU without it."""
+    line = qemu.command_line("w1", "10.77.0.2", VmState("trixie", accelerator, 1024, architecture))
+    assert ("clearcpuid=cx16" in line[line.index("-append") + 1].split()) == is_hidden
+    assert "cx16" not in line[line.index("-cpu") + 1]
 
 
 def test_arm64_vm_has_its_own_emulator_and_files():
