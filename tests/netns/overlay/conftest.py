@@ -25,6 +25,7 @@ from overlay import netns
 from overlay.api import Attachment
 from overlay.node import BridgeNetwork
 from proto.ids import ContainerID
+from tests.listeners import stop_accepting
 
 NODE, CLIENT = "192.0.2.1", "192.0.2.100"
 _NEW_NETWORK_AND_MOUNTS = 0x40000000 | 0x00020000
@@ -223,11 +224,7 @@ class Lab:
             yield
         finally:
             has_ended.set()
-            # asyncio needs some turns to hand over a connection that it has accepted, and leaks it
-            # if the server is closed meanwhile.
-            asyncio.get_running_loop().remove_reader(listener)
-            for _ in range(5):
-                await asyncio.sleep(0)
+            await stop_accepting(server)
             server.close()
             for writer in writers:
                 writer.close()

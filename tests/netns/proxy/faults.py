@@ -8,6 +8,7 @@ import socket
 import struct
 
 from proto.proxy import Server
+from tests.listeners import stop_accepting
 
 FAULTS = ("unread", "closed", "reset", "garbage", "partial", "silent")
 HTTP2_FAULTS = ("closed", "refused")
@@ -39,6 +40,7 @@ class FaultyTasks:
                 server = Server(task_id=f"{name}.{i}", address=f"127.3.0.{i + 1}", port=8000)
                 listener = await asyncio.start_server(handle, server.address, server.port)
                 await stack.enter_async_context(listener)
+                stack.push_async_callback(stop_accepting, listener)
                 self.servers.append(server)
             yield self
 
