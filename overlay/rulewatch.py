@@ -25,6 +25,7 @@ class RuleWatch:
         """Begin with rules that count as changed; `home` is the node's namespace."""
         self._tables = {instance.overlay_table, instance.mesh_table, instance.proxy_table}
         self._tables.add(range_rules.mesh_table(instance).name)
+        self._overlay_table = instance.overlay_table
         self._nft = nft
         self._home = home
         self._generation = -1
@@ -36,10 +37,13 @@ class RuleWatch:
         self._digest, self._is_busy = b"", True
 
     def note_repair(self) -> None:
-        """Record that the tables are as they should be."""
+        """Record that the tables are as they should be, unless they were flushed meanwhile."""
         self._generation = segment.generation(self._home)
         self._digest = b"" if self._is_busy else self._digest_tables()
         self._is_busy = False
+        # Every repair writes this table first. It is checked last, so no flush goes unnoticed.
+        if self._overlay_table not in table_names("inet"):
+            self._generation, self._digest = -1, b""
 
     def have_changed(self) -> bool:
         """Tell whether the tables may differ from those of the last repair."""
