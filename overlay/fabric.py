@@ -83,7 +83,6 @@ class Fabric:
         # The smallest MTU of all nodes' links to the others; 0 if not known.
         self._underlay_mtu = 0
         self._rules = RuleWatch(instance, nft, home)
-        self._was_changed = False
         self._underlay = Underlay(instance, nft, home)
         self._removals = Removals()
         self._parents = ParentLinks(instance, home)
@@ -255,13 +254,9 @@ class Fabric:
 
     def check(self) -> None:
         """Compare everything with the kernel, and repair what other programs have changed."""
-        # A change that another program makes during a repair looks like one of ours, so everything
-        # is repaired twice.
-        is_changed = self._rules.have_changed()
-        have_rules_changed = is_changed or self._was_changed
+        have_rules_changed = self._rules.need_repair()
         if have_rules_changed:
             self._restate_rules()
-        self._was_changed = is_changed
         self._mesh.check(self.state)
         self._parents.follow(self.state.networks.values())
         encrypted = self._encrypted_here()

@@ -143,16 +143,16 @@ class NetworkMembers:
             desired: what it is to reach, as `segment.offer` takes it.
             present: what it has of those that change; None: read that from the kernel.
         """
-        chains = frozenset() if present is None else member.chains
+        if present is not None:
+            self.offer_to_all([member], desired, present)
+            return
         member.chains = frozenset()
         try:
-            member.generation = segment.offer(
-                member.attachment.netns_path, desired, present, chains
-            )
+            member.generation = segment.offer(member.attachment.netns_path, desired)
         except FileNotFoundError:
             self._note_gone(member)
         else:
-            member.chains = chains | service_rules.chains_of(desired)
+            member.chains = service_rules.chains_of(desired)
 
     def offer_to_all(
         self,
@@ -170,10 +170,13 @@ class NetworkMembers:
                 changes = service_rules.changes(present, desired, existing)
                 packed[existing] = [change.messages() for change in changes]
             try:
-                member.generation = segment.transact(member.attachment.netns_path, packed[existing])
+                generation = segment.transact(member.attachment.netns_path, packed[existing])
             except FileNotFoundError:
                 self._note_gone(member)
             else:
+                # Any further transaction is another program's, which the next check must notice.
+                if generation == member.generation + len(packed[existing]):
+                    member.generation = generation
                 member.chains = chains | needed
 
     def node_rules(self, member: ConnectedContainer) -> tuple[bool, tuple[shadows.Element, ...]]:

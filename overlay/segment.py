@@ -559,7 +559,7 @@ def offer(
         chains: see `service_rules.changes`.
 
     Returns:
-        The `generation` of the rules then.
+        The `generation` of the rules then, unless another program has changed them meanwhile.
 
     Raises:
         FileNotFoundError: the namespace is gone.
@@ -568,13 +568,14 @@ def offer(
     """
     netns.enter_namespace(Path(netns_path))
     with closing_soon(_Rules()) as rules:
+        generation = rules_generation(rules.netfilter)
         if present is None:
             rules.compare(desired)
             keep_half_closed()
         else:
             for transaction in service_rules.changes(present, desired, chains):
                 rules.run(transaction)
-        return rules_generation(rules.netfilter)
+        return generation + rules.transactions
 
 
 def transact(netns_path: str, transactions: Sequence[Sequence[rt.Message]]) -> int:
@@ -603,6 +604,7 @@ class _Rules:
 
     def __init__(self) -> None:
         self.netfilter = NetlinkSocket(NETLINK_NETFILTER)
+        self.transactions = 0
         self._nft: Nft | None = None
 
     @property
@@ -629,6 +631,7 @@ class _Rules:
 
     def run(self, transaction: service_rules.TableChange) -> None:
         self.netfilter.transact(transaction.messages())
+        self.transactions += 1
 
     def compare(self, desired: service_rules.Services) -> None:
         """Change what the kernel has into the desired services."""
@@ -642,11 +645,13 @@ class _Rules:
             # Until its elements follow, the table lets packets to them pass, as its absence did.
             self.nft.run(service_rules.table_text())
             self.netfilter.transact(service_rules.filling(desired))
+            self.transactions += 2
             return
         # One transaction, so that no packet finds the table without its services.
         removal = service_rules.delete_text() if has_table else ""
         services = "".join(one.text() for one in service_rules.changes({}, desired))
         self.nft.run(removal + service_rules.table_text() + services)
+        self.transactions += 1
 
 
 def _links_in(namespace: Path) -> dict[str, rt.Link]:

@@ -55,7 +55,9 @@ class UserBridges:
         # Whether bridged frames pass the IP hooks, so that ports need other flags.
         self._is_filtered = False
         # The rules that were written last, their listing then, and the generation last compared.
-        self._text = self._listing = ""
+        self._text = ""
+        # None: another program changed rules while ours were written, so they are written again.
+        self._listing: str | None = ""
         self._generation = -1
         self._described: tuple[Sequence[Bridge], Sequence[rules.ExposedPorts]] | None = None
         self._openings = FirewallOpenings(instance)
@@ -334,18 +336,19 @@ class UserBridges:
         """Write the rules if they have to change, or another program has changed them."""
         is_same = self._described == (bridges, exposed)
         text = self._text if is_same else rules.table_text(self._instance, bridges, exposed)
-        with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
-            generation = links.rules_generation(netfilter)
+        generation = _read_generation()
         is_filtered = links.has_bridge_netfilter()
         if (text, generation, is_filtered) == (self._text, self._generation, self._is_filtered):
             return
         with closing_soon(open_nft()) as nft:
             if text != self._text or self._listed(nft) != self._listing:
-                if is_repair and text == self._text:
+                if is_repair and text == self._text and self._listing is not None:
                     log.warning("bridge_rules_repaired")
                 self._described = None
                 nft.run(text)
                 self._text, self._listing = text, self._listed(nft)
+                if _read_generation() > generation + 1:
+                    self._listing = None
             is_needed = is_filtered and not all(bridge.has_icc for bridge in bridges)
             self._is_filtered = self._isolate(nft, is_needed=is_needed) and is_filtered
         self._generation, self._described = generation, (bridges, exposed)
@@ -366,6 +369,11 @@ class UserBridges:
             log.debug("bridge_ports_not_filtered", reason=error.message)
             return False
         return True
+
+
+def _read_generation() -> int:
+    with closing_soon(NetlinkSocket(NETLINK_NETFILTER)) as netfilter:
+        return links.rules_generation(netfilter)
 
 
 def _listing(nft: Nft, family: str, table: str) -> str:

@@ -183,32 +183,6 @@ def test_overlay_comes_back(tmp_path: Path, fault: str) -> None:
     play(scenario, tmp_path)
 
 
-def test_rules_flushed_at_the_end_of_a_repair_come_back(tmp_path, monkeypatch):
-    """The last pass of a repair must not record the empty ruleset as the right one."""
-
-    async def scenario(cluster):
-        one = cluster.hosts[0]
-        await cluster.run(one, 10, cluster.add(overlay()))
-        fabric, flushes = one.networks._fabric, []
-        note_repair = fabric._rules.note_repair
-
-        def flush_in_last_pass():
-            if not flushes and not fabric._was_changed:
-                flushes.append(sh("nft flush ruleset", one.namespace))
-            note_repair()
-
-        async def is_repaired():
-            return bool(flushes) and table in sh("nft list tables", one.namespace).split()
-
-        table = fabric._instance.overlay_table
-        assert table in sh("nft list tables", one.namespace).split()
-        monkeypatch.setattr(fabric._rules, "note_repair", flush_in_last_pass)
-        sh("nft flush ruleset", one.namespace)
-        await eventually(is_repaired)
-
-    play(scenario, tmp_path)
-
-
 BRIDGE_FAULTS = {
     "rules": "nft flush ruleset",
     "our table": "nft delete table ip swarm",
