@@ -196,6 +196,13 @@ def eventually():
     return _eventually
 
 
+@pytest.fixture
+def patience(cluster):
+    """Keep the tasks of a node whose daemon is away; otherwise they are replaced after 3 s."""
+    with cluster.patience():
+        yield
+
+
 @pytest.fixture(scope="session")
 def rootfs(tmp_path_factory):
     """The tar of a small root file system."""
