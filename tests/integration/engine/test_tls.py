@@ -191,7 +191,10 @@ async def test_whoever_is_slow_is_hung_up_on(managers: Managers) -> None:
     writer.transport.abort()
     silent.close()
     half.close()
-    assert listener.connection_count == 0
+    # A connection is counted until a later turn of the loop than the one that closes its socket.
+    async with asyncio.timeout(30):
+        while listener.connection_count:  # noqa: ASYNC110 -- there is no event for it
+            await asyncio.sleep(0.01)
     await listener.close()
 
 
