@@ -35,6 +35,11 @@ test-all: setup
 test-slow: setup
 	@tools/test slow
 
+# The part of `test-slow` that CI leaves to `release-check`, to stay within 45 minutes.
+.PHONY: test-long
+test-long: setup
+	@tools/test long
+
 unit: setup
 	$(PY) -m pytest tests/unit tests/property tests/golden tests/tidy
 

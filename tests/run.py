@@ -1,8 +1,9 @@
 """Runs a test suite as parallel pytest processes, and shows their progress: `tools/test [SUITE]`.
 
-`quick` is `make test`, `slow` is the rest, and `all` is both; `ci` is `all` and what `.ci/run`
-adds to it. A suite has lanes that run at the same time, and a lane that is free takes the next
-part. One lane only computes, at a lower priority than the tests with real daemons.
+`quick` is `make test`, `slow` is the rest, and `all` is both. `long` is the files marked so, and
+`ci` is `quick`, the other files of `slow`, and what `.ci/run` adds. A suite has lanes that run at
+the same time, and a lane that is free takes the next part. One lane only computes, at a lower
+priority than the tests with real daemons.
 """
 
 import argparse
@@ -103,7 +104,7 @@ def list_computing_parts():
     return [*parts, make_part("check", "check", only_computes=True)]
 
 
-SIM = pytest_part("sim", "tests/sim", RAFT_GROUPS, only_computes=True)
+SELECTIONS = {"all": (), "slow": ("-m", "not capability"), "ci": ("-m", "capability or not long")}
 CI_ONLY = (
     make_part("ui", "ui-test", "M=capability"),
     make_part("shop", "application", "SIZE=small"),
@@ -118,20 +119,20 @@ def real_parts(groups, *selection):
     return [pytest_part(name, *selection, *paths) for name, paths in groups.items()]
 
 
-def list_capability_files(*paths):
-    """Return the files under these paths that mark a test; collecting the others takes seconds."""
+def list_marked_files(marker, *paths):
+    """Return the files under these paths that use a marker; collecting the others takes seconds."""
     return [
         str(file.relative_to(ROOT))
         for path in (ROOT / path for path in paths)
         for file in ([path] if path.is_file() else sorted(path.rglob("test_*.py")))
-        if "mark.capability" in file.read_text()
+        if f"mark.{marker}" in file.read_text()
     ]
 
 
 def capability_parts():
     """Return fewer parts, since some groups have no such test and each process takes seconds."""
     heavy, light = list_groups()
-    files = sorted(list_capability_files(*chain(*heavy.values(), *light.values())))
+    files = sorted(list_marked_files("capability", *chain(*heavy.values(), *light.values())))
     docs = [file for file in files if file.startswith("tests/docs/")]
     groups = {"docs": docs} | split_group("real", [f for f in files if f not in docs], 5)
     return real_parts(groups, "-m", "capability")
@@ -142,10 +143,15 @@ def lanes_of(suite):
     if suite == "quick":
         real, computing = iter(capability_parts()), iter(list_computing_parts())
         return [*(chain(real, computing) for _ in range(HEAVY_LANES)), computing]
-    selection = ("-m", "not capability") if suite == "slow" else ()
+    if suite == "long":
+        files = list_marked_files("long", "tests/docs", "tests/integration", "tests/sim")
+        parts = iter(real_parts(split_group("long", files, 3 * HEAVY_LANES), "-m", "long"))
+        return [parts] * HEAVY_LANES
+    selection = SELECTIONS[suite]
     heavy, light = (real_parts(groups, *selection) for groups in list_groups())
     heavy, light = iter([*heavy, *(CI_ONLY if suite == "ci" else ())]), iter(light)
-    computing = iter([SIM, *(() if suite == "slow" else list_computing_parts())])
+    sim = pytest_part("sim", *selection, "tests/sim", RAFT_GROUPS, only_computes=True)
+    computing = iter([sim, *(() if suite == "slow" else list_computing_parts())])
     return [
         *(chain(heavy, light, computing) for _ in range(HEAVY_LANES)),
         # The heavy parts take longest. When all others have started, there is room for one more.
@@ -230,5 +236,5 @@ def run(lanes):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="tools/test", description=__doc__)
-    parser.add_argument("suite", nargs="?", choices=("quick", "slow", "all", "ci"), default="all")
+    parser.add_argument("suite", nargs="?", choices=("quick", "long", *SELECTIONS), default="all")
     sys.exit(run(lanes_of(parser.parse_args().suite)))

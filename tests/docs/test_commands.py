@@ -7,6 +7,8 @@ from tests import needs
 from tests.docs.pages import follow, shell_in, steps_of
 from tests.labnames import own_name, remove_leftovers
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.integration
 @pytest.mark.parametrize("page", ["tutorial.md", "operations.md"])

@@ -9,6 +9,8 @@ from tests import needs
 from tests.docs.pages import Step, follow, shell_in, steps_of, wrap_in_nsenter
 from tests.labnames import own_name, remove_leftovers
 
+pytestmark = pytest.mark.long
+
 PAGES = (
     pytest.param("services", marks=pytest.mark.capability("the user guide")),
     *("stacks", "networking", "secrets", "volumes", "images", "placement"),

@@ -1,4 +1,4 @@
-"""The suites of `make release-check`: all that `make test-all` and CI leave out."""
+"""The suites of `make release-check`: all that CI leaves out."""
 
 from typing import NamedTuple
 
@@ -32,6 +32,7 @@ class Suite(NamedTuple):
 
 
 SUITES = (
+    Suite("test-long"),
     Suite("migration"),
     Suite("ui-test"),
     Suite("pythons", programs=CONDA),

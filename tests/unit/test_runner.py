@@ -51,14 +51,19 @@ def test_every_file_is_in_one_part():
     assert list_files("all") == [(file, "") for file in sorted(files)]
 
 
-def test_ci_runs_all_suites():
+def test_ci_runs_all_but_the_long_tests():
     """`.ci/run` runs it in place of `make test` and `make test-slow`."""
-    commands = {
-        suite: {part.command for lane in lanes_of(suite) for part in lane}
-        for suite in ("all", "ci")
-    }
-    assert commands["ci"] > commands["all"]
-    assert ("make", "--no-print-directory", "check") in commands["ci"]
+    found = list_files("ci")
+    assert {file for file, _ in found} >= {file for file, _ in list_files("all")}
+    assert {marker for _, marker in found} == {"", "capability or not long"}
+    commands = {part.command for lane in lanes_of("ci") for part in lane}
+    assert ("make", "--no-print-directory", "check") in commands
+
+
+def test_long_suite_has_every_file_with_its_marker():
+    """Otherwise neither CI nor the release check would run the file."""
+    marked = [file for file, _ in list_files("all") if re.search(r"mark\.long\b", file.read_text())]
+    assert list_files("long") == [(file, "long") for file in marked]
 
 
 def test_lanes_that_share_parts_run_each_once(capsys):

@@ -7,6 +7,8 @@ import pytest
 
 from proto.errors import SwarmError
 
+pytestmark = pytest.mark.long
+
 AFTERWARDS = 10
 CREATED_MAX = 2_000
 

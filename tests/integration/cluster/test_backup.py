@@ -4,6 +4,8 @@ import threading
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 PASSWORD = "not-in-the-clear-4711"
 PHRASE = ("--passphrase-file", "-")
 

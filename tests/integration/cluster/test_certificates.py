@@ -15,6 +15,8 @@ from proto.clock import SystemClock
 from proto.csr import new_key_and_csr
 from raft.keys import Kek
 
+pytestmark = pytest.mark.long
+
 DAY = 86_400.0
 MANAGERS = ("m1", "m2", "m3")
 WITHIN_SECONDS = 60.0

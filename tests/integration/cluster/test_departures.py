@@ -6,6 +6,8 @@ import time
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 # Logs each stop signal to a volume, with whether the service `peer` could be reached at that time.
 _STOPS = (
     'stop() {{ printf "GET / HTTP/1.0\\r\\n\\r\\n" | nc -w 5 peer 80 | tail -n 1 >> /data/log; '

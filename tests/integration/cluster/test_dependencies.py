@@ -4,6 +4,8 @@ import pytest
 
 from proto.errors import SwarmError
 
+pytestmark = pytest.mark.long
+
 STACK = """
 services:
   early: &any

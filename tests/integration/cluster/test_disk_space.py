@@ -20,6 +20,8 @@ from tests.smalldisks import (
     shrink_disk,
 )
 
+pytestmark = pytest.mark.long
+
 NODES = ("m1", "w1")
 DISK_BYTES = 400 * MIB
 QUICK = ("--quiet", "--init", "--update-monitor", "1ms")

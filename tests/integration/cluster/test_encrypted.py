@@ -10,6 +10,8 @@ import pytest
 from .forging import forge
 from .test_networks import SERVE, Container
 
+pytestmark = pytest.mark.long
+
 FILTER = 'filters={"service":["%s"]}'
 CAPTURE = """
 import socket, sys, time

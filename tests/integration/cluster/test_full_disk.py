@@ -4,6 +4,8 @@ import time
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 QUIET_SECONDS = 8.0
 DISK_BYTES = 64 * 1024 * 1024
 MOUNTS = {

@@ -13,6 +13,8 @@ from lab.image import make_rootfs_tar
 from tests.integration.cluster.conftest import PORT
 from tests.livefiles import stat_files
 
+pytestmark = pytest.mark.long
+
 MANAGERS = ("m1", "m2", "m3")
 NODES = (*MANAGERS, "w1")
 POWER_CUTS = int(os.environ.get("SWARM_POWER_CUTS", "1"))

@@ -15,6 +15,8 @@ import pytest
 
 from lab.engine import HostEngine
 
+pytestmark = pytest.mark.long
+
 HOSTS = ("m1", "m2", "m3", "w1", "w2")
 SEED = int(os.environ.get("SWARM_SEED", "1"))
 COUNT = int(os.environ.get("SWARM_FAULTS", "9"))

@@ -5,6 +5,8 @@ import time
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def trio(make_cluster):

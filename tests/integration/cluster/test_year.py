@@ -8,7 +8,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+import pytest
+
 from tests.smalldisks import MIB, REGISTRY, Releases, list_images, measure_disks, shrink_disk
+
+pytestmark = pytest.mark.long
 
 DEPLOYMENTS = int(os.environ.get("SWARM_DEPLOYMENTS", "22"))
 RELEASE_BYTES = 4 * MIB

@@ -7,6 +7,8 @@ import pytest
 
 from lab.engine import HostEngine
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def cluster(make_module_command):

@@ -18,6 +18,8 @@ from lab.footprint import read_machine_footprint
 from lab.processes import marks
 from lab.state import HostState
 
+pytestmark = pytest.mark.long
+
 ECHO = """
 import socket
 listener = socket.create_server(("0.0.0.0", 9000))

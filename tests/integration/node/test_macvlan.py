@@ -8,6 +8,8 @@ import pytest
 
 from lab.host import CLIENT_ADDRESS
 
+pytestmark = pytest.mark.long
+
 MAC = "02:42:ac:11:65:43"
 SLEEP = ("bb:1", "sleep", "1000")
 PING = ("ping", "-c", "1", "-W", "2")

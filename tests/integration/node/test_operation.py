@@ -4,7 +4,11 @@ import json
 import random
 import time
 
+import pytest
+
 from tests.repetitions import choose_cases
+
+pytestmark = pytest.mark.long
 
 
 def test_drain_stops_the_tasks_and_active_brings_them_back(shared_node, eventually):

@@ -4,6 +4,8 @@ from functools import partial
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 DIES = ("sh", "-c", "sleep 1; exit 3")
 # It ends with the first task that dies, but not before, however long a busy machine takes.
 TAKES_ONE = ("--update-parallelism", "1", "--update-monitor", "1m")

@@ -12,7 +12,7 @@ from tests.ports import free_port
 
 from .harness import Failed
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 
 async def test_a_killed_leader_is_replaced_and_comes_back(cluster_of):

@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.registry.site import digest_of, image_of, registry_site, tar_of
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 PUSHES = int(os.environ.get("SWARM_PUSHES", "40"))
 SEED = int(os.environ.get("SWARM_SEED", "1"))
 MANAGERS = ("m1", "m2", "m3")

@@ -16,7 +16,7 @@ import pytest
 
 from tests.repetitions import choose_cases
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 INSIDE = Path(__file__).parent / "inside"
 PROJECT = Path(__file__).parents[3]

@@ -27,6 +27,8 @@ from proto.updatesteps import UPDATE_STEPS
 from .fleet import Fleet, run_fleet
 from .machine import GOOD_IMAGES
 
+pytestmark = pytest.mark.long
+
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
 SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "4"))
 # Dead after three heartbeats of a second, then a task takes a moment to begin.

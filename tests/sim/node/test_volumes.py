@@ -33,6 +33,8 @@ from scheduler import Needs, Usage, meets_constraints
 from scheduler.filters import may_use_node
 from tests.unit.access.conftest import SHOP, World, node_of, spec_of
 
+pytestmark = pytest.mark.long
+
 replace = msgspec.structs.replace
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
 SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "4"))

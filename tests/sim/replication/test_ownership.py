@@ -10,6 +10,8 @@ from proto.objects.replication import MOVE, PROMOTE
 from proto.replication import leases
 from tests.sim.replication.world import BrokenPromiseError, World, run_faults
 
+pytestmark = pytest.mark.long
+
 SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "30"))
 SEARCHED_SEEDS_MAX = 300
 

@@ -20,6 +20,8 @@ from proto.hosting import Report, Ticket
 from . import checks, scripts
 from .story import LARGE, SMALL, random_faults, run
 
+pytestmark = pytest.mark.long
+
 ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
 FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
 SEEDS_USUAL, SEEDS_SIM = 3, 200

@@ -34,11 +34,12 @@ def test_every_make_target_with_tests_is_in_the_check():
     recipes = re.findall(
         r"^([\w-]+):.*\n((?:\t.*\n)+)", (ROOT / "Makefile").read_text(), re.MULTILINE
     )
-    targets = {name for name, recipe in recipes if re.search(r"-m pytest|\btests[/.]", recipe)}
+    uses_pytest = {name for name, text in recipes if re.search("-m pytest|tools/test long", text)}
+    targets = uses_pytest | {name for name, text in recipes if re.search(r"\btests[/.]", text)}
     assert targets - set().union(*LEFT_OUT.values()) == {suite.name for suite in SUITES}
     for suite in SUITES:
         recipe = dict(recipes)[suite.name]
-        assert ("pytest" in recipe) == suite.uses_pytest, suite.name
+        assert (suite.name in uses_pytest) == suite.uses_pytest, suite.name
         for variable in suite.variables.split():
             assert f"$({variable.partition('=')[0]})" in recipe, suite.name
 
