@@ -19,7 +19,7 @@ from tests.labnames import own_name, remove_leftovers
 from tests.machines.environments import conda_program
 from tests.packages import ROOT
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 TOKEN = "sesame"
 
 

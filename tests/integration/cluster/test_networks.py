@@ -10,6 +10,8 @@ import pytest
 
 from lab.switch import CLIENT_ADDRESS
 
+pytestmark = pytest.mark.long
+
 
 class Container:
     """The one task of a service, for running commands in it."""
