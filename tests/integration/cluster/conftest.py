@@ -197,7 +197,7 @@ def eventually():
 
 
 @pytest.fixture
-def patience(cluster):
+def long_heartbeat_period(cluster):
     """Keep the tasks of a node whose daemon is away; otherwise they are replaced after 3 s."""
     with cluster.patience():
         yield

@@ -182,7 +182,7 @@ def test_a_running_container_joins_and_leaves(clients):
         client("rm", "-f", "one-plain")
 
 
-@pytest.mark.usefixtures("patience")
+@pytest.mark.usefixtures("long_heartbeat_period")
 def test_a_restart_of_the_daemon_is_not_noticed(cluster, clients):
     """Packets go on, and so do names; the container can be started again afterwards."""
     manager, worker = clients

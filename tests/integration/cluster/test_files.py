@@ -97,7 +97,7 @@ def test_a_container_has_the_files_that_its_service_names(cluster, keep, eventua
     )
 
 
-@pytest.mark.usefixtures("patience")
+@pytest.mark.usefixtures("long_heartbeat_period")
 def test_a_running_container_keeps_its_files(cluster, keep, eventually):
     """Its daemon is started anew, and the next task has them too, though nothing was stored."""
     keep("secret", "kept", SECRET)

@@ -540,7 +540,7 @@ def test_addresses_of_both_families_and_of_tasks(cluster, network, create):
     assert sorted(client.resolve("web") + client.resolve("db")) == client.resolve("both")
 
 
-@pytest.mark.usefixtures("patience")
+@pytest.mark.usefixtures("long_heartbeat_period")
 def test_names_go_on_without_the_daemon(cluster, network, create, eventually):
     """Containers resolve names while their node's daemon is dead, and after its restart."""
     network("app")
@@ -562,7 +562,7 @@ def test_names_go_on_without_the_daemon(cluster, network, create, eventually):
 TALK = "while sleep 0.2; do echo $HOSTNAME; done | nc web 90 | while read -r l; do echo $l; done"
 
 
-@pytest.mark.usefixtures("patience")
+@pytest.mark.usefixtures("long_heartbeat_period")
 def test_connections_go_on_while_a_task_is_drained(cluster, network, create, eventually):
     """It has left the service's name by then. A node that does not answer is named."""
     network("app")
