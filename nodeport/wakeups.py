@@ -43,4 +43,14 @@ def _read(source: socket.socket, reader: Callable[..., object], *arguments: obje
             source.recv(others)
     except BlockingIOError:
         return  # The loop of another thread was first, and has passed the events on.
-    reader(*arguments)
+    _handle_events(reader, *arguments)
+
+
+def _handle_events(reader: Callable[..., object], *arguments: object) -> None:
+    """Call gRPC's reader, and call it again if it stops at an event of a closed loop."""
+    try:
+        reader(*arguments)
+    except RuntimeError:
+        # The events behind that one have no bytes left that would wake the loop.
+        asyncio.get_running_loop().call_soon(_handle_events, reader, *arguments)
+        raise
