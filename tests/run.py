@@ -9,6 +9,7 @@ priority than the tests with real daemons.
 import argparse
 import os
 import select
+import signal
 import subprocess
 import sys
 import time
@@ -26,6 +27,8 @@ RAFT_GROUPS = "tests/unit/raft_node"
 """These simulate whole groups of members, and so run with `tests/sim`."""
 SILENCE_SECONDS_MAX = 10.0
 """After this time without a complete line, a part shows the line that it is in."""
+STALL_SECONDS_MAX = 900.0
+"""After this time without new output, a part is interrupted, so that it fails and cleans up."""
 
 
 class Part(NamedTuple):
@@ -192,7 +195,8 @@ class Result(NamedTuple):
 
 def run_part(part, show):
     """Run a part, and pass each line of its output to `show`."""
-    start, lines = time.monotonic(), []
+    start = changed_at = time.monotonic()
+    lines = []
     # At the lowest priority they could starve beside the other lanes, and miss their deadlines.
     nice = ("nice", "-n", "5") if part.only_computes else ()
     with subprocess.Popen(
@@ -202,7 +206,14 @@ def run_part(part, show):
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
     ) as process:
-        for line in lines_of(process.stdout):
+        for line in lines_of(process.stdout, SILENCE_SECONDS_MAX):
+            if [line] != lines[-1:]:
+                changed_at = time.monotonic()
+            elif time.monotonic() - changed_at > STALL_SECONDS_MAX:
+                lines.append(f"no progress for {STALL_SECONDS_MAX:.0f} s; interrupting")
+                show(part.name, lines[-1])
+                process.send_signal(signal.SIGINT)
+                changed_at = time.monotonic()
             lines.append(line)
             show(part.name, line)
     return Result(part.name, process.returncode, time.monotonic() - start, lines)

@@ -85,6 +85,14 @@ def test_a_failure_fails_the_run_and_later_parts_still_run(capsys):
     assert run([[python("third", "")]]) == 0
 
 
+def test_a_part_without_progress_is_interrupted(capsys, monkeypatch):
+    """Otherwise one test that hangs keeps the run from ending, and no failure is reported."""
+    monkeypatch.setattr("tests.run.SILENCE_SECONDS_MAX", 0.05)
+    monkeypatch.setattr("tests.run.STALL_SECONDS_MAX", 1.0)
+    assert run([[python("stuck", "import time; time.sleep(60)")]]) == 1
+    assert "stuck      no progress for 1 s; interrupting\n" in capsys.readouterr().out
+
+
 def test_an_unfinished_line_is_shown_as_progress():
     """Pytest ends a line only after the last test of a file."""
     reading, writing = os.pipe()
