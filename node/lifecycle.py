@@ -58,7 +58,7 @@ class Lifecycle:
         self.desired = DesiredRole()
         self._attempts = RetrySchedule()
         self._is_busy = False
-        self._is_unmarked = False  # The identity on disk may lack the mark `is_leaving`.
+        self._is_unmarked = False  # This attempt to leave could not write `is_leaving`.
         # The member that must not take part any more, because it has lost entries that it had
         # confirmed.
         self._forgotten_id: RaftID = NOBODY
@@ -177,8 +177,8 @@ class Lifecycle:
         if self.state is State.FORCING and isinstance(event, on.InitRequested):
             # The role that the other managers wanted does not matter any more.
             self._forced, self.desired = event.request, DesiredRole()
-        # The identity may have survived the last attempt to leave, which could not mark it.
-        return (on.RemoveIdentity(), *instructions) if self._is_unmarked else instructions
+        self._is_unmarked = False  # Each attempt to leave tries to write the mark again.
+        return instructions
 
     def _heard(self, event: on.SessionHeard, now: float) -> Instructions:
         if self.identity is None or self.state not in TRYING | {State.OPENING}:
@@ -363,11 +363,11 @@ class Lifecycle:
     def _not_left(self, error: BaseException) -> Instructions:
         """Show what could not be removed, unless the mark `is_leaving` could not be written."""
         assert self.identity is not None
-        if self.identity.is_leaving:
+        if self.identity.is_leaving or self._is_unmarked:
             self.error = reason_of(error)
             return ()
         # Without the mark, which a full disk prevents, the next start would not go on with leaving.
-        self.identity, self._is_unmarked = plans.leaving(self.identity), True
+        self._is_unmarked = True
         return on.RemoveIdentity(), *plans.CLEARING
 
     def _work(self, identity: Identity) -> None:

@@ -100,7 +100,7 @@ def _force(event: on.InitRequested, state: State, identity: Identity | None) -> 
         raise UnavailableError(
             "this node is a worker: only a manager has the state that a new cluster needs"
         )
-    if identity.is_leaving:
+    if state is State.LEAVING:
         raise UnavailableError(
             "this node has left its swarm, but the cleanup is incomplete: finish it with `swarm "
             "leave --force`"

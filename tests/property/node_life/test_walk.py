@@ -1,5 +1,6 @@
 """Lives of chance: requests, wishes of the leader, failures and crashes at any instruction."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -160,6 +161,23 @@ def test_a_second_leave_removes_an_identity_that_the_first_could_neither_mark_no
 
     assert world.life.state is State.INACTIVE
     assert (world.identity, world.log) == (None, None)
+
+
+@pytest.mark.parametrize("place", range(7))
+def test_a_second_leave_is_completed_after_a_crash(place):
+    """The first could not write the mark, so the second writes it before it removes anything."""
+    world = World()
+    world.start()
+    world.drive(INIT)
+    leave = on.LeaveRequested(is_forced=True)
+    world.drive(leave, fails=lambda step: isinstance(step, on.WriteIdentity | on.RemoveIdentity))
+
+    assert not world.drive(leave, crashes=lambda done: len(done) > place)
+    world.start()
+
+    assert world.life.state is State.INACTIVE
+    assert (world.containers, world.rules) == (False, False)
+    assert (world.identity, world.log, world.certificate) == (None, None, None)
 
 
 def test_what_the_leader_wants_while_something_is_done_counts_afterwards():
