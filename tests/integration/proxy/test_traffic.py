@@ -4,6 +4,8 @@ import subprocess
 
 import pytest
 
+from manager.orchestrator.errorrates import ERRORS_MIN
+
 URL = "https://canary.test/"
 # BusyBox's httpd sends what a CGI program prints.
 PROGRAM = "mkdir -p /tmp/www/cgi-bin; printf '#!/bin/sh\\necho HTTP/1.0 %s X; echo; echo hi' $STATUS > /tmp/www/cgi-bin/index.cgi; chmod +x /tmp/www/cgi-bin/*; exec httpd -f -p 80 -h /tmp/www"  # noqa: E501
@@ -47,6 +49,6 @@ def test_failed_requests_roll_an_update_back(proxy_lab, eventually):
             ["curl", "-sS", "--unix-socket", socket, "http://swarm/metrics"], text=True
         )
         errors = metrics.partition('swarm_route_errors_total{route="canary.test"} ')[2]
-        assert int(errors.split()[0]) >= 5
+        assert int(errors.split()[0]) >= ERRORS_MIN
     finally:
         lab.swarm("m1", "service", "rm", "canary")
