@@ -527,17 +527,17 @@ class Manager:
         """
         from manager.doctor.checkup import check_cluster  # noqa: PLC0415 -- late
 
+        view = await self.store.newest()
+        voters = [row for row in self.raft.status() if row.is_voter]
+        reachable = {NodeID(row.node_id) for row in voters if row.is_reachable}
         return await check_cluster(
-            await self.store.newest(),
+            view,
             self.doctor,
             examine=self.dispatcher.examine,
             has_session=self.dispatcher.has_session,
-            quorum=self.quorum()[:2],
-            reachable_voters={
-                NodeID(row.node_id)
-                for row in self.raft.status()
-                if row.is_voter and row.is_reachable
-            },
+            quorum=(len(reachable), len(voters)),
+            reachable_voters=reachable,
+            unreachable_voters={NodeID(row.node_id) for row in voters} - reachable,
             clock=self._clock,
         )
 

@@ -43,6 +43,7 @@ async def check_cluster(
     quorum: tuple[int, int],
     clock: Clock,
     reachable_voters: Collection[NodeID] = (),
+    unreachable_voters: Collection[NodeID] = (),
 ) -> list[Check]:
     """Check a cluster and its nodes; what several nodes have in common is returned once.
 
@@ -54,6 +55,7 @@ async def check_cluster(
         quorum: how many managers with a vote are reachable, and how many there are.
         clock: the leader's, to which the nodes' clocks are compared.
         reachable_voters: the managers that `quorum` counts as reachable.
+        unreachable_voters: the other managers with a vote.
 
     Raises:
         NotLeaderError: another manager leads.
@@ -85,12 +87,20 @@ async def check_cluster(
         if one.kind != "clock" and not (one.kind == "node" and away.issuperset(one.nodes))
     )
     # A node has a check of the quorum only if it cannot write its log.
-    unwritable = sum(
-        node.id in reachable_voters and any(check.topic == "quorum" for check in checks)
+    unwritable = {
+        node.id
         for node, checks in zip(nodes, answers, strict=True)
-    )
+        if any(check.topic == "quorum" for check in checks)
+    }
+    # After each failed write it ignores Raft for a moment, but its report proves it reachable.
+    recovering = len(unwritable.intersection(unreachable_voters))
+    reachable, total = quorum
     return [
-        *cluster.quorum_checks(*quorum, unwritable),
+        *cluster.quorum_checks(
+            reachable + recovering,
+            total,
+            len(unwritable.intersection(reachable_voters)) + recovering,
+        ),
         *cluster.version_checks(view, has_session),
         *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),

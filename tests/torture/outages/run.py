@@ -148,7 +148,8 @@ def run_full_follower(site):
         for i in range(20):  # More than the log's last block takes.
             site.swarm(f"node update --label-add padding={i}{'x' * 500} w2")
         eventually(lambda: len(site.receiver.events()) >= seen + 2, within=120)
-        assert "1 cannot store changes" in cluster.swarm(leader, "doctor", check=False).stdout
+        report = cluster.swarm(leader, "doctor", check=False).stdout
+        assert "1 cannot store changes" in report, report
         assert "disk is full or failing" in cluster.swarm(FULL, "service", "ls").stderr
         assert "no quorum" not in cluster.swarm(FULL, "image", "prune", "--force").stderr
         killed = leader if kills_leader else next(n for n in MANAGERS if n not in {leader, FULL})
