@@ -30,10 +30,11 @@ def test_pysyncobj_loses_acknowledged_writes():
 
 
 def test_ours_loses_nothing():
-    """Twenty seconds of kills, pauses, cut links, full disks and changes of the membership."""
+    """Kills, pauses, cut links, full disks and changes of the membership, for at least 20 s."""
     needs.root()
     arguments = ("--system", "ours", "--minutes", "0.33", "--seed", "5", "--members", "3")
-    code, line = run("run.py", *arguments, seconds=240)
+    minimums = ("--acked-min", "501", "--faults-min", "4")
+    code, line = run("run.py", *arguments, *minimums, seconds=400)
     assert code == 0, line
     assert line["lost"] == 0, line
     assert line["crash_examples"] == []

@@ -31,6 +31,7 @@ from nemesis import WEIGHTS, Nemesis
 
 SETTLE_SECONDS_MAX = {"ours": 90.0, "pysyncobj": 20.0}
 CHUNK_BYTES = 1 << 20
+EXTENSION_SECONDS = 5.0
 
 
 class Round(msgspec.Struct, kw_only=True):
@@ -58,6 +59,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--members", type=int, default=3)
     parser.add_argument("--round-seconds", type=float, default=0.0, help="0: by the system")
+    parser.add_argument("--acked-min", type=int, default=0, help="extend a round to so many writes")
+    parser.add_argument("--faults-min", type=int, default=0, help="and to so many faults")
     parser.add_argument("--writers", type=int, default=96)
     parser.add_argument(
         "--rate", type=float, default=0.0, help="appends a second; 0: by the system"
@@ -140,6 +143,19 @@ async def torture(cluster: Cluster, args: argparse.Namespace, seconds: float, se
         cluster.end()
 
 
+async def _inject_faults(
+    nemesis: Nemesis, load: Load, args: argparse.Namespace, seconds: float
+) -> None:
+    """Inject faults for `seconds`, and up to a round's full length while a minimum is not met."""
+    deadline = time.monotonic() + args.round_seconds
+    await nemesis.run(seconds)
+    while time.monotonic() < deadline:
+        acked = sum(append.outcome == ACKED for append in load.appends)
+        if acked >= args.acked_min and nemesis.done.total() >= args.faults_min:
+            return
+        await nemesis.run(EXTENSION_SECONDS)
+
+
 async def _torture(cluster: Cluster, args: argparse.Namespace, seconds: float, seed: str) -> Round:
     await cluster.found()
     load = Load(cluster, random.Random(f"load {seed}"), rate=args.rate, writers=args.writers)
@@ -152,7 +168,7 @@ async def _torture(cluster: Cluster, args: argparse.Namespace, seconds: float, s
     async with asyncio.TaskGroup() as group:
         endless = [group.create_task(work()) for work in (cluster.supervise, cluster.watch)]
         clients = group.create_task(load.run(readers=8))
-        await nemesis.run(seconds)
+        await _inject_faults(nemesis, load, args, seconds)
         await asyncio.sleep(1.0)
         load.is_stopping = True
         await clients
