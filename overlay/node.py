@@ -576,7 +576,8 @@ class BridgeNetwork(NodeNetwork):
             await asyncio.sleep(pause)
             try:
                 async with self._publish_lock:
-                    repair = functools.partial(timed, frozenset(self._attached))
+                    checked = dict(self._attached)
+                    repair = functools.partial(timed, frozenset(checked))
                     lost, switched = await self._kernel("repair the node's network", repair)
                     await self._relay(self._in_force())
                     await self._localhost.check()
@@ -585,9 +586,10 @@ class BridgeNetwork(NodeNetwork):
                     log.warning("isolation_of_collections_repaired")
                     self._repairs += 1
                 for container_id in switched:
-                    await self._rewire(container_id, "isolate", links.change_isolation)
+                    if container_id in checked:
+                        await self._rewire(checked[container_id], "isolate", links.change_isolation)
                 for container_id in lost:
-                    await self._reconnect(container_id)
+                    await self._reconnect(checked[container_id])
             except SwarmError as error:
                 log.warning("node_network_not_repaired", reason=reason_of(error))
 
@@ -630,19 +632,22 @@ class BridgeNetwork(NodeNetwork):
         switched = diff.wrongly_isolated(observed, is_filtered=self._is_filtered)
         return sorted(live - plan.adopted.keys()), switched
 
-    async def _reconnect(self, container_id: ContainerID) -> None:
+    async def _reconnect(self, known: Attachment) -> None:
         """Make the deleted link of a container again, unless the container goes meanwhile."""
-        if await self._rewire(container_id, "reconnect", links.reconnect):
-            log.warning("container_reconnected", container_id=container_id)
+        if await self._rewire(known, "reconnect", links.reconnect):
+            log.warning("container_reconnected", container_id=known.container_id)
             self._repairs += 1
 
     async def _rewire(
-        self, container_id: ContainerID, verb: str, change: Callable[[links.Wiring], None]
+        self, known: Attachment, verb: str, change: Callable[[links.Wiring], None]
     ) -> bool:
-        """Change the link of a container; return False if it is not attached any more."""
+        """Change the link of an attachment; return False if it has been detached.
+
+        A container that was attached again has a new link, even if its address is the same.
+        """
+        container_id = known.container_id
         async with self._locks.hold(container_id):
-            known = self._attached.get(container_id)
-            if known is None or self._pool is None:
+            if self._attached.get(container_id) is not known or self._pool is None:
                 return False
             interface = ipaddress.IPv4Interface((known.address, known.prefix_length))
             mac = names.uncommon_mac(interface.ip, known.mac)

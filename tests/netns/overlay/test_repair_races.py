@@ -1,4 +1,4 @@
-"""A change that another program makes while rules are written must not count as the right state."""
+"""Repairs that run at the same time as other changes, by other programs or by the daemon."""
 
 import asyncio
 import ipaddress
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from overlay import segment
+from overlay import names, node, segment
 from overlay.bridges import driver
 from overlay.bridges.options import Bridge, BridgeSubnet
 from overlay.instance import Instance
@@ -167,5 +167,40 @@ def test_bridge_rules_changed_while_they_are_written_come_back(on_node, monkeypa
             await eventually(is_repaired)
         finally:
             await bridges.close()
+
+    on_node(scenario)
+
+
+def test_container_that_restarts_during_a_check_keeps_its_new_link(on_node, monkeypatch):
+    """The check misses the old link. Replacing the new one would break a join to other networks."""
+    monkeypatch.setattr(node, "CHECK_SECONDS", 0.05)
+
+    async def scenario(lab):
+        network, container = lab.network(), lab.container(1)
+        loop, repair, findings, indexes = asyncio.get_running_loop(), network._repair, [], []
+
+        def read_index():
+            return lab.ip(f"-o link show {names.link_name(container)}").partition(":")[0]
+
+        def repair_during_restart(live):
+            if findings:
+                findings.append(repair(live))
+                return findings[-1]
+            asyncio.run_coroutine_threadsafe(network.detach(container), loop).result()
+            findings.append(repair(live))
+            asyncio.run_coroutine_threadsafe(network.attach(container), loop).result()
+            indexes.append(read_index())
+            return findings[-1]
+
+        async def is_checked_again():
+            return len(findings) > 1
+
+        await network.start(frozenset())
+        await network.attach(container)
+        monkeypatch.setattr(network, "_repair", repair_during_restart)
+        await eventually(is_checked_again)
+        assert findings[0][0] == [container]
+        assert [read_index()] == indexes
+        assert network.repairs == 0
 
     on_node(scenario)
