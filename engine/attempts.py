@@ -120,8 +120,8 @@ def no_leader(quorum: Quorum) -> str:
         return f"{state}; none was elected in time, try again"
     return (
         f"{state}, but {quorum.majority} are needed. Make sure more than half of the managers are "
-        "online; if the others are permanently lost, run this on one remaining manager: swarm init "
-        "--force-new-cluster"
+        "online and can reach this one. Only if the others are permanently lost, run this on one "
+        "remaining manager: swarm init --force-new-cluster"
     )
 
 

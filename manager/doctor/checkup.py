@@ -64,9 +64,7 @@ async def check_cluster(
 
     async def ask(node: Node) -> list[Check]:
         if not has_session(node.id):
-            remedy = (
-                "Run swarm doctor on it; if it is permanently lost, remove it with swarm node rm."
-            )
+            remedy = f"Run swarm doctor on it. {cluster.describe_node_removal(node)}"
             return [Check("node", "failure", "The node is not connected to the leader.", remedy)]
         async with turns:
             return await _of_node(node, examine, clock)

@@ -13,7 +13,7 @@ from proto.checks import Check, or_else_ok, some_of
 from proto.delays import MEMORY_SECONDS
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
-from proto.objects import OVERLAY, Cluster, ClusterSpec, Node
+from proto.objects import OVERLAY, Cluster, ClusterSpec, Node, NodeRole
 
 MANAGERS_MAX = 7
 """More managers make each write slower, and hardly anything safer."""
@@ -28,6 +28,15 @@ _DAY_SECONDS = 86_400
 def names_of(nodes: Iterable[Node]) -> tuple[str, ...]:
     """Return what checks call some nodes, in order."""
     return tuple(sorted(node.name or node.id for node in nodes))
+
+
+def describe_node_removal(node: Node, name: str = "NODE") -> str:
+    """Say how to remove a lost node. Its services start without data if it is removed first."""
+    demotion = f"swarm node demote {name} and " * (node.spec.role is NodeRole.MANAGER)
+    return (
+        "If it is permanently lost, first restore its volumes on other nodes (swarm volume "
+        f"restore, or promote for replicated ones), and then run {demotion}swarm node rm {name}."
+    )
 
 
 def quorum_checks(reachable: int, total: int, unwritable: int = 0) -> Iterator[Check]:

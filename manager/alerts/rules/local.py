@@ -92,13 +92,22 @@ def _describe_lost_quorum(view: View, facts: Facts, standing: Standing, name: st
     others = list(filter(None, map(view.nodes.get, facts.unreachable)))
     heard = facts.voters - facts.unreachable
     reasons = [f"it cannot reach {some_of(names_of(others))}"] if others else []
-    advice = (
-        "Restore the managers or their network. If they are lost, run swarm init "
-        f"--force-new-cluster on {name}."
-    )
-    if len(heard) > len(facts.voters) // 2:
+    # A manager that is cut off from the leader cannot tell that from the leader's death.
+    if_cut_off = f"If swarm node ls on another manager shows a leader, repair its link to {name}."
+    if len(heard) <= len(facts.voters) // 2:
+        advice = (
+            f"{if_cut_off} Otherwise restore the managers or their network. Only if they are lost, "
+            f"run swarm init --force-new-cluster on {name}."
+        )
+    elif standing.is_leader or standing.disk_error or not others:
         reasons.append("too few of the managers that respond can store changes")
         advice = "Run swarm doctor on each manager, and free its disk. Restore those that are down."
+    else:
+        reasons.append("the managers that respond elect no new leader")
+        advice = (
+            f"{if_cut_off} Otherwise restore the managers that are down, and run swarm doctor on "
+            "the others: one with a full disk cannot vote."
+        )
     if locked := names_of(other for other in others if other.id in facts.locked):
         advice = f"Run swarm unlock on {some_of(locked)}."
     return Condition(

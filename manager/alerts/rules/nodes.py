@@ -9,7 +9,7 @@ from gotext.units import binary_size
 from manager.alerts.conditions import HOLD_SECONDS, Condition, Cover, choose_hold
 from manager.alerts.health import is_away, is_in_maintenance
 from manager.alerts.situation import Facts, Situation
-from manager.doctor.cluster import names_of, quorum_checks
+from manager.doctor.cluster import describe_node_removal, names_of, quorum_checks
 from proto.checks import Check, some_of
 from proto.objects import Alert, DiskState, DiskStatus, Node, NodeState
 from proto.objects.alerts import CRITICAL, WARNING
@@ -53,7 +53,7 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
             summary=f"Node {name} is down"
             + (f": {node.status.message}" * bool(node.status.message)),
             affects=affects,
-            advice=f"Check the machine and its swarmd. If it is lost, run swarm node rm {name}.",
+            advice=f"Check the machine and its swarmd. {describe_node_removal(node, name)}",
             since=node.down_since,
             due_at=due_at,
             # An unlocked manager has yet to register, and a new leader to find that it is locked.

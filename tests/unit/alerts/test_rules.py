@@ -74,6 +74,19 @@ def test_dead_node_gives_one_message_that_names_its_effects(story):
     assert story.got["team"] == [f"{s} task-pending service/cart" for s in ("firing", "resolved")]
 
 
+@pytest.mark.parametrize(
+    ("name", "commands"),
+    [("w1", "swarm node rm w1"), ("m2", "swarm node demote m2 and swarm node rm m2")],
+)
+def test_advice_for_a_dead_node_restores_its_volumes_before_it_is_removed(story, name, commands):
+    """After the removal, its services would start on empty volumes."""
+    story.set_node(name, NodeState.DOWN)
+    story.wait(60)
+    (alert,) = story.alerts
+    assert "first restore its volumes" in alert.advice
+    assert alert.advice.endswith(f"and then run {commands}.")
+
+
 def test_service_that_stays_pending_after_its_node_is_back_is_told_to_all(story):
     """The team is not told twice."""
     story.deploy("cart", collection=SHOP)

@@ -150,6 +150,28 @@ def test_one_of_the_remaining_managers_reports_a_lost_quorum(story):
     assert judge("m1") == (False, 600)
 
 
+@pytest.mark.parametrize(
+    ("unreachable", "standing", "blames_disk", "offers_new_cluster"),
+    [
+        ({"m3"}, {}, False, False),
+        ({"m3"}, {"is_leader": True}, True, False),
+        ({"m3"}, {"disk_error": "no space"}, True, False),
+        (set(), {}, True, False),
+        ({"m2", "m3"}, {}, False, True),
+    ],
+)
+def test_lost_quorum_blames_a_disk_only_if_no_cut_link_explains_it(
+    story, unreachable, standing, blames_disk, offers_new_cluster
+):
+    """In the first and the last case, m2 and m3 may have a quorum without m1."""
+    facts = story.facts._replace(unreachable=frozenset(unreachable))
+    standing = Standing("m1", has_lost_quorum=True, **standing)
+    found = next(find_local_problems(story.view, facts, standing))
+    assert ("can store changes" in found.summary) == blames_disk
+    assert found.advice.startswith("If swarm node ls on another manager") != blames_disk
+    assert ("--force-new-cluster" in found.advice) == offers_new_cluster
+
+
 def test_managers_that_hear_each_other_at_times_agree_on_the_sender(story):
     """The other one sends it only once the first has been silent for long."""
 
