@@ -9,7 +9,7 @@ from tests.integration.cluster.test_build_clients import Clients, write
 from tests.mockregistry import MockRegistry, busybox_layer, error, listener_in
 from worker.images.registriesconf import REGISTRIES_VARIABLE
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 LABEL = "com.docker.ucp.access.label"
 CLIENTS = ("swarm", "buildx", "classic")
 

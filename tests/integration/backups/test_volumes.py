@@ -21,7 +21,7 @@ from tests.integration.backups.conftest import (
     wait_for,
 )
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 # The two files differ by at most one at any moment. Between them lies one that takes time to read.
 COUNTER = (

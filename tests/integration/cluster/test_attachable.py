@@ -9,6 +9,8 @@ import pytest
 
 from .forging import forge
 
+pytestmark = pytest.mark.long
+
 SERVE = ("sh", "-c", "mkdir -p /w; hostname > /w/index.html; exec httpd -f -p 80 -h /w")
 
 

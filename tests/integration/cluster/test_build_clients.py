@@ -20,6 +20,8 @@ from tests import needs
 from tests.machines.environments import conda_program
 from tests.registries import PASSWORD, USER, serving
 
+pytestmark = pytest.mark.long
+
 SWARM = str(Path(sys.executable).with_name("swarm"))
 PLUGINS = {"buildx": "0.34", "compose": "2.40"}
 ALL = pytest.mark.parametrize("client", ["swarm", "buildx", "classic"])

@@ -15,6 +15,8 @@ from engine.gate.targets import Scope
 from engine.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
 from tests.scansamples import load_advisories
 
+pytestmark = pytest.mark.long
+
 RESTRICTED = Path(__file__).with_name("restricted")
 AUTHORIZED = [route for route in ROUTES if route.audience is Audience.AUTHORIZED]
 STATE = ("/services", "/networks", "/secrets", "/configs", "/clients/v1", "/swarm")

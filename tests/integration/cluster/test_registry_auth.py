@@ -7,6 +7,8 @@ import pytest
 
 from tests.registries import PASSWORD, USER, serving
 
+pytestmark = pytest.mark.long
+
 PORT = 5000
 PAIR = base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
 

@@ -14,6 +14,8 @@ from lab.host import CLIENT_ADDRESS, HOST_ADDRESS
 from tests import needs
 from tests.integration.node.conftest import NodeUnderTest, eventually
 
+pytestmark = pytest.mark.long
+
 OPTION = "com.docker.network.bridge."
 IFNAME = "com.docker.network.endpoint.ifname"
 SERVER = ("httpd", "-f", "-p", "80", "-h", "/www")

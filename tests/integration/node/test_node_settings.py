@@ -13,6 +13,8 @@ from lab.processes import ProcessRef, first_child
 from tests.integration.node.conftest import eventually
 from tests.registries import serving
 
+pytestmark = pytest.mark.long
+
 PROJECT = Path(__file__).parents[3]
 
 

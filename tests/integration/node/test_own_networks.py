@@ -12,6 +12,8 @@ import pytest
 from lab.host import HOST_ADDRESS
 from tests import needs
 
+pytestmark = pytest.mark.long
+
 PROJECT = """
 services:
   web:

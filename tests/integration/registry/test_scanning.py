@@ -34,7 +34,7 @@ from tests.scansamples import (
     wheel,
 )
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 CURL = advisory("DEBIAN-CVE-2024-0001", affected("Debian:12", "curl", "8-2"), vector=CRITICAL)
 FLASK = advisory(
