@@ -218,9 +218,9 @@ def torture(swarm: Swarm, options: argparse.Namespace) -> bool:
     tasks = swarm.running("web")
     share = sum(nodes[task["NodeID"]] == "w3" for task in tasks) / len(tasks)
     known = lose_power(swarm, lost, options.seconds)
-    for failure in (*changing.failures, *lost.failures)[:20]:
-        say(f"failed: {failure}")
     late = [one for one in lost.failures if one.begun > known + STALE_SECONDS_MAX]
+    for failure in (*changing.failures, *late)[:20]:
+        say(f"failed: {failure}")
     print(
         json.dumps(
             {
