@@ -35,6 +35,10 @@ _PROTO_NUM, _PROTO_DST_PORT = 1, 3
 _FILTER_ORIG_FLAGS, _FILTER_REPLY_FLAGS = 1, 2
 _FILTER_PROTO_NUM = 1 << 3
 _STATUS, _STATUS_MASK, _STATUS_DNAT, _STATUS_ANSWERED = 3, 26, 1 << 5, 1 << 1
+_IPPROTO_TCP = 6
+_PROTOINFO, _PROTOINFO_TCP, _PROTOINFO_TCP_STATE = 4, 1, 1
+# ESTABLISHED, FIN_WAIT, CLOSE_WAIT and LAST_ACK. Source: linux/netfilter/nf_conntrack_tcp.h.
+_TCP_OPEN_STATES = range(3, 7)
 _NFGENMSG = struct.pack("=BBH", socket.AF_INET, 0, 0)
 _ANY_FAMILY = struct.pack("=BBH", socket.AF_UNSPEC, 0, 0)
 
@@ -43,6 +47,7 @@ class TrackedConnection(msgspec.Struct, frozen=True, kw_only=True):
     """A tracked connection: its backend, the requested port, and what identifies it.
 
     `is_answered`: whether the backend has ever sent anything.
+    `tcp_state`: the kernel's number for it; None if the listing has none.
     """
 
     protocol: int
@@ -51,6 +56,16 @@ class TrackedConnection(msgspec.Struct, frozen=True, kw_only=True):
     answer_address: IPAddress
     is_answered: bool
     key: bytes
+    tcp_state: int | None = None
+
+    @property
+    def is_open_tcp(self) -> bool:
+        """Whether it is a TCP connection that was established, and may still deliver data."""
+        return (
+            self.protocol == _IPPROTO_TCP
+            and self.is_answered
+            and (self.tcp_state is None or self.tcp_state in _TCP_OPEN_STATES)
+        )
 
 
 def list_translated() -> Message:
@@ -104,7 +119,13 @@ def parse(body: bytes) -> TrackedConnection | None:
         answer_address=source,
         is_answered=bool(int.from_bytes(found.get(_STATUS, b""), "big") & _STATUS_ANSWERED),
         key=key,
+        tcp_state=_parse_tcp_state(found.get(_PROTOINFO, b"")),
     )
+
+
+def _parse_tcp_state(protoinfo: bytes) -> int | None:
+    tcp = dict(attributes(protoinfo)).get(_PROTOINFO_TCP, b"")
+    return next((value[0] for kind, value in attributes(tcp) if kind == _PROTOINFO_TCP_STATE), None)
 
 
 def _address(found: dict[int, bytes], *kinds: int) -> IPAddress | None:

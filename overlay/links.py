@@ -534,8 +534,9 @@ def forget_backends(backends: Collection[tuple[rt.IPAddress, int]]) -> None:
 def forget_connections(addresses: Collection[rt.IPAddress], *, are_gone: bool = True) -> None:
     """Delete the tracked connections that were translated to one of the addresses.
 
-    If the addresses are not gone, but only out of reach, TCP connections that were established stay
-    as they are: they go on if the address comes back.
+    If the addresses are not gone, but only out of reach, open TCP connections stay as they are:
+    they go on if the address comes back. Closed ones are deleted, because after a reset by the
+    server the kernel applies the old translation to the client's next connection from that port.
 
     Listing costs the kernel a walk over its whole table (11 ms with 262,144 buckets, even empty),
     so it is done once for all addresses, and not at all when nothing is tracked.
@@ -547,8 +548,7 @@ def forget_connections(addresses: Collection[rt.IPAddress], *, are_gone: bool = 
         return
 
     def is_meant(entry: conntrack.TrackedConnection) -> bool:
-        is_established = entry.is_answered and entry.protocol == socket.IPPROTO_TCP
-        return entry.answer_address in addresses and (are_gone or not is_established)
+        return entry.answer_address in addresses and (are_gone or not entry.is_open_tcp)
 
     _forget(conntrack.list_translated(), is_meant)
 
