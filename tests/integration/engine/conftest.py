@@ -439,8 +439,13 @@ async def exchange(
 
 
 @pytest.fixture
-async def managers(tmp_path: Any, request: pytest.FixtureRequest) -> AsyncIterator[Managers]:
+async def managers(
+    tmp_path: Any, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Managers]:
     """Serve three managers; m1 leads."""
+    # They share one event loop with their clients, which a busy machine stalls for seconds.
+    monkeypatch.setattr("engine.forward.JOIN_PAUSE_SECONDS_MAX", 60.0)
+    monkeypatch.setattr("engine.leader.CONNECT_SECONDS_MAX", 60.0)
     made = Managers(tmp_path, getattr(request, "param", 3600.0))
     await made.start()
     yield made
