@@ -154,7 +154,7 @@ class _YamlLoader(yaml.CSafeLoader):
         """Do nothing, as there is nothing that `descend_resolver` has to undo."""
 
     @override
-    def resolve(self, kind: type[yaml.Node], value: str, implicit: tuple[bool, bool]) -> str:
+    def resolve(self, kind: type[yaml.Node], value: object, implicit: Any) -> str:
         """Return the tag of a node that has no tag in the file."""
         if kind is yaml.ScalarNode:
             return _PLAIN if implicit[0] else f"{_TAG}str"
