@@ -303,8 +303,14 @@ def test_rules_in_a_container_that_somebody_deletes(cluster, failures, inside, e
     (namespace,) = cluster.host("w1").run.glob("netns/" + "[0-9a-f]" * 64)
     table = "table inet swarm_services"
     delete = f"nsenter --net={namespace} nft 'add {table}; delete {table}'"
+    last_hop = ("w1", "connection")
+
+    def find_causes():
+        # A trace reads the rules and then connects. A deletion in between fails only the last hop.
+        return [hop for hop in failures("web:80") if (hop["Node"], hop["Hop"]) != last_hop]
+
     with again_and_again(lambda: inside("w1", delete)):
-        found = eventually(lambda: failures("web:80"), what="they are found missing")
+        found = eventually(find_causes, what="they are found missing")
     eventually(lambda: not failures("web:80"), what="swarmd restores them")
     assert {hop["Node"] for hop in found} == {"w1"}
     assert found[0]["Hop"] == "service"
