@@ -107,6 +107,9 @@ GIT_LEVEL = 13
 REPLICATION_LEVEL = 13
 """From this level on a cluster has replicated volumes, and a node sends and receives volumes."""
 
+VOLUMES_LEVEL = 14
+"""From this level on nodes report their volumes, and a cluster binds each mount to one of them."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -202,6 +205,14 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Replicated volumes.
             *("ReplicatedVolume", "VolumeOperation", "VolumeOrigin", "VolumeProblem"),
             *("VolumeSettings", "VolumeSnapshot", "VolumeStandby", "Quota.volume_bytes"),
+        ),
+        worker_level_min=1,
+    ),
+    14: FeatureLevel(
+        additions=(
+            # The volumes of nodes.
+            # Replicated volumes.
+            # Backups.
         ),
         worker_level_min=1,
     ),
