@@ -12,6 +12,7 @@ from gotext.units import human_size
 from manager.backups.coverage import list_excluded
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services
+from manager.backups.users import match_users
 from manager.control.nodes import with_removed
 from manager.control.references import find_node
 from manager.control.replicated import forget_copies, is_lost
@@ -144,9 +145,9 @@ def _merge_records(tx: Transaction, records: Sequence[BackupSet]) -> None:
     for record in records:
         known = tx.table(BackupSet).get(record.id)
         if known is None:
-            tx.create(record)
+            tx.create(match_users(tx, record))
         else:
-            base = known if known.version > record.version else record
+            base = known if known.version > record.version else match_users(tx, record)
             tx.update(replace(base, version=known.version, entries=record.entries))
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.backups.sets import list_services
+from manager.backups.users import find_mount_paths
 from manager.control import service_changes
 from manager.control.services import write_creation
 from manager.store import Transaction, View
@@ -62,8 +63,11 @@ def find_replay(view: View, job: BackupJob, source: BackupSet) -> tuple[str, Ser
         *(r for r in same_name if r.is_present and r.collection == source.collection),
         source,
     ):
-        paths = {user.service_id: user.target for user in row.users}
-        for service in list_services(view, row) if row.restore_command else ():
+        # A service that waits for this restore has never used the volume.
+        by_name = find_mount_paths(view, row)
+        paths = {user.service_id: user.target for user in row.users} | by_name
+        services = (*list_services(view, row), *filter(None, map(view.services.get, by_name)))
+        for service in services if row.restore_command else ():
             mounts = service.spec.task.container.mounts
             is_writer = any(m.target == paths[service.id] and not m.read_only for m in mounts)
             if is_writer and is_within(ownership_of(service.spec.task).collection, row.collection):
