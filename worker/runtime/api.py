@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Literal, Protocol
 
 import msgspec
@@ -646,6 +646,11 @@ class ConsoleRuntime(Runtime, Protocol):
 
     async def freeze(self, container_id: ContainerID, *, is_frozen: bool) -> None:
         """Stop all processes of a container, or let them go on."""
+
+    def reserve_for_pause(
+        self, containers: Sequence[ContainerID]
+    ) -> AbstractAsyncContextManager[None]:
+        """Let new commands and other pauses of some containers wait during a block."""
 
     def find_thaw_setting(self, container_id: ContainerID) -> tuple[str, str]:
         """Return a file, and the text by which any process can thaw a container there."""

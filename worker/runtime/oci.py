@@ -92,6 +92,7 @@ from worker.runtime.logs import LogReader
 from worker.runtime.logservers.connections import refuse_missing
 from worker.runtime.logservers.sending import LogServers, has_rest
 from worker.runtime.monitor import Monitor
+from worker.runtime.pauses import Pauses
 from worker.runtime.prepare import Preparation, rewrite_network_files
 from worker.runtime.rotation import Rotator
 from worker.runtime.sealed import SealedProgram
@@ -194,6 +195,7 @@ class OciRuntime:
         self._root = root
         self._state = run / binaries.name
         self._scratch = run / "exec"
+        self._pauses = Pauses()
         self._program = SealedProgram(binaries.runtime, run)
         self._binaries = msgspec.structs.replace(binaries, runtime=self._program.path)
         self._cgroup_parent = cgroup_parent.rstrip("/")
@@ -754,15 +756,16 @@ class OciRuntime:
         """
         command = ExecCommand(tuple(argv), tuple(env), user, working_dir)
         directory, config, document = await self._for_command(container_id, command)
-        return await execution.run(
-            self._binaries,
-            directory,
-            config,
-            document,
-            scratch=self._scratch,
-            timeout=timeout,
-            members=partial(self._members, container_id),
-        )
+        async with self._pauses.admit_command(container_id):
+            return await execution.run(
+                self._binaries,
+                directory,
+                config,
+                document,
+                scratch=self._scratch,
+                timeout=timeout,
+                members=partial(self._members, container_id),
+            )
 
     async def begin(self, container_id: ContainerID, command: ExecCommand) -> Execution:
         """Begin a user's command in a running container.
@@ -774,9 +777,10 @@ class OciRuntime:
 
         self.expect_process()
         directory, config, document = await self._for_command(container_id, command)
-        return await interactive.begin(
-            self._binaries, directory, config, document, command, scratch=self._scratch
-        )
+        async with self._pauses.admit_command(container_id):
+            return await interactive.begin(
+                self._binaries, directory, config, document, command, scratch=self._scratch
+            )
 
     async def attach(self, container_id: ContainerID) -> ContainerConsole:
         """Connect with a container that was created; nothing is lost of what it writes later."""
@@ -991,6 +995,12 @@ class OciRuntime:
             cgroups.freeze, self._layout, self._cgroup(container_id), is_frozen=is_frozen
         )
         await self._threads.run(container_id, change)
+
+    def reserve_for_pause(
+        self, containers: Sequence[ContainerID]
+    ) -> contextlib.AbstractAsyncContextManager[None]:
+        """Let new commands and other pauses of some containers wait during a block."""
+        return self._pauses.reserve(containers)
 
     def find_thaw_setting(self, container_id: ContainerID) -> tuple[str, str]:
         """Return a file, and the text by which any process can thaw a container there."""
