@@ -11,10 +11,9 @@ from manager.store import View
 from manager.store.left_data import homes_of
 from manager.store.replicated import (
     list_local_names,
-    list_mounted,
-    list_users,
     supports_replication,
 )
+from manager.store.volume_groups import find_linked
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, Service, TaskSpec
 from proto.objects.replication import NO_NODE
@@ -23,7 +22,7 @@ from scheduler.place import suits
 
 
 class Group(NamedTuple):
-    """Volumes, the oldest first, with the services that mount any of them."""
+    """Volumes, the oldest first, with the services that mount them, except finished jobs."""
 
     ids: tuple[str, ...]
     services: tuple[Service, ...]
@@ -58,18 +57,8 @@ class Group(NamedTuple):
 
 def find_group(view: View, first: ReplicatedVolume) -> Group:
     """Return the group of a volume."""
-    rows, services = {first.id: first}, dict[str, Service]()
-    rest = [] if first.is_removed else [first]
-    while rest:
-        row = rest.pop()
-        for service in list_users(view, row.name):
-            mounted = {other.id: other for other in list_mounted(view, service.spec.task)}
-            if row.id in mounted:
-                services[service.id] = service
-                rest += (other for key, other in mounted.items() if key not in rows)
-                rows |= mounted
-    ordered = sorted(rows.values(), key=lambda row: (row.created_at, row.id))
-    return Group(tuple(row.id for row in ordered), tuple(services[key] for key in sorted(services)))
+    rows, services = find_linked(view, first)
+    return Group(tuple(row.id for row in rows), tuple(services))
 
 
 def list_groups(view: View) -> Iterator[Group]:

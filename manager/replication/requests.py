@@ -19,7 +19,14 @@ from manager.replication import filling, moves, operations, promotions
 from manager.replication.groups import find_group, name_node
 from manager.replication.observations import Observations
 from manager.store import Transaction, View
-from manager.store.replicated import find_volume, is_up, store_volume, supports_replication
+from manager.store.replicated import (
+    find_volume,
+    is_up,
+    list_mounted,
+    list_users,
+    store_volume,
+    supports_replication,
+)
 from proto.errors import ConflictError, InUseError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID
 from proto.levels import REPLICATION_LEVEL
@@ -129,7 +136,7 @@ def change_collection(tx: Transaction, rights: Rights, name: str, collection: st
 def remove_volume(tx: Transaction, rights: Rights, name: str) -> ReplicatedVolume:
     """Have all copies of a volume deleted, which no service mounts, and return it."""
     row = require_volume(tx, rights, name, "volume.remove")
-    if find_group(tx, row).services:
+    if any(row in list_mounted(tx, user.spec.task) for user in list_users(tx, name)):
         raise InUseError(f"remove {name}: volume is in use - a service mounts it")
     if any(other.origin and other.origin.volume_id == row.id for other in _list_present(tx)):
         raise InUseError(f"remove {name}: volume is in use - it is being cloned")
