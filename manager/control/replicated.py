@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.access.allowlist import require_host_access
 from manager.access.caller import rights_in
 from manager.access.quotas import check_volumes
+from manager.control.stacks import rollback_points
 from manager.store import Transaction, View
 from manager.store.replicated import (
     find_mounted,
@@ -40,7 +41,7 @@ from proto.objects import (
     is_global,
     ownership_of,
 )
-from proto.objects.replication import NO_NODE, REMOVED, REPLICATED_DRIVER, RESTORE, TAKEN
+from proto.objects.replication import NO_NODE, REMOVED, REPLICATED_DRIVER, RESTORE
 from proto.replication import snapshots
 from proto.replication.options import parse_settings
 from proto.volumeaccess import VolumeAccess
@@ -193,8 +194,15 @@ def admit_mounts(tx: Transaction, service: Service, former: Service | None) -> N
         if mount.type == "volume":
             _admit_mount(tx, service, mount, known)
     if former is not None:
-        stack = service.spec.labels.get(NAMESPACE_LABEL, "")
-        request_update_snapshots(tx, list_mounted(tx, former.spec.task), stack)
+        request_update_snapshots(tx, list_mounted(tx, former.spec.task), "")
+
+
+def snapshot_ended_revision(tx: Transaction, service: Service, former: Service | None) -> None:
+    """Have a stack's volumes snapshotted if a change outside a deployment ends its revision."""
+    stack = service.spec.labels.get(NAMESPACE_LABEL, "")
+    rows = list_stack_volumes(tx, stack)
+    if rows and (revision := rollback_points.find_ended_revision(tx, stack, service, former)):
+        request_update_snapshots(tx, rows, stack, revision)
 
 
 def _admit_mount(tx: Transaction, service: Service, mount: Mount, known: Sequence[Mount]) -> None:
@@ -266,22 +274,35 @@ def snapshot_stack(tx: Transaction, before: View, stack: str) -> None:
     rows = map(
         tx.table(ReplicatedVolume).get, (row.id for row in list_stack_volumes(before, stack))
     )
-    request_update_snapshots(tx, list(filter(None, rows)), stack)
+    if present := list(filter(None, rows)):
+        revision = rollback_points.find_serving_revision(before, stack)
+        request_update_snapshots(tx, present, stack, revision)
 
 
-def request_update_snapshots(tx: Transaction, rows: Iterable[ReplicatedVolume], stack: str) -> None:
-    """Have volumes snapshotted before the updates of this transaction begin."""
-    revision = max((row.number for row in tx.stack_revisions.find("stack", stack)), default=0)
+def request_update_snapshots(
+    tx: Transaction, rows: Iterable[ReplicatedVolume], stack: str, revision: int = 0
+) -> None:
+    """Have volumes snapshotted before the updates of this transaction begin.
+
+    With a `stack`, they end its `revision`, by default the newest. Earlier snapshots lose that
+    mark even if no new one can be taken, since a rollback would otherwise go back too far.
+    """
+    numbers = (row.number for row in tx.stack_revisions.find("stack", stack))
+    revision = revision or max(numbers, default=0)
     snapshot_id = snapshots.format_snapshot_id(snapshots.UPDATE, tx.now, f"{tx.version:x}")
     for row in rows:
-        if row.origin is not None or row.restoring or not is_up(tx, row.owner):
+        if not stack and any(snapshot.id == snapshot_id for snapshot in row.snapshots):
             continue
-        others = [snapshot for snapshot in row.snapshots if snapshot.id != snapshot_id]
+        others = [
+            replace(s, stack="", revision=0) if (s.stack, s.revision) == (stack, revision) else s
+            for s in row.snapshots
+            if s.id != snapshot_id
+        ]
+        if row.origin is not None or row.restoring or not is_up(tx, row.owner):
+            store_volume(tx, replace(row, snapshots=tuple(others)))
+            continue
         name = snapshots.name_snapshot(snapshot_id, frozenset(other.name for other in others))
-        # A rollback to a revision returns to the data with which that revision has ended.
-        is_first = all((other.stack, other.revision) != (stack, revision) for other in others)
-        tag = {"stack": stack, "revision": revision} if is_first else {}
-        new = replace(VolumeSnapshot(snapshot_id, name), **tag)
+        new = VolumeSnapshot(snapshot_id, name, stack=stack, revision=revision)
         automatic = [
             other
             for other in others
@@ -334,10 +355,7 @@ def restore_stack_volumes(tx: Transaction, stack: str, revision: int) -> list[st
     """
     pairs, names = [], []
     for row in list_stack_volumes(tx, stack):
-        tagged = (
-            s for s in row.snapshots if (s.stack, s.revision, s.state) == (stack, revision, TAKEN)
-        )
-        if (snapshot := next(tagged, None)) is None:
+        if (snapshot := rollback_points.find_rollback_point(tx, row, stack, revision)) is None:
             raise PreconditionError(
                 f"volume {row.name} has no snapshot from the end of revision {revision}: roll back "
                 f"without --volumes, and see swarm volume snapshot ls {row.name}"
@@ -346,5 +364,10 @@ def restore_stack_volumes(tx: Transaction, stack: str, revision: int) -> list[st
         names.append(f"volume {row.name} returns to its snapshot {snapshot.name}")
     if not pairs:
         raise PreconditionError(f"stack {stack} has no replicated volume, so none has snapshots")
+    if len({snapshot_id for _, snapshot_id in pairs}) > 1:
+        raise PreconditionError(
+            f"the volumes of stack {stack} have no common snapshot from the end of revision "
+            f"{revision}: roll back without --volumes, and see swarm volume snapshot ls"
+        )
     begin_restore(tx, pairs, derive_id(tx, stack))
     return names

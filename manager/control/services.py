@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 _BEGUN_MAX = 100
 
 
-def write_update(tx: Transaction, service: Service) -> list[str]:
+def write_update(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:
     """Store a service that `service_changes` has changed, and its spec version if that is new.
 
     The warnings and errors are those of `check_disruption`.
@@ -61,28 +61,32 @@ def write_update(tx: Transaction, service: Service) -> list[str]:
     former = tx.services.get(service.id)
     assert former is not None
     warnings = check_disruption(tx, service, former)
-    _admit_volumes(tx, service, former)
+    _admit_volumes(tx, service, former, is_deployment=is_deployment)
     tx.update(service, is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
     return warnings
 
 
-def write_creation(tx: Transaction, service: Service) -> list[str]:
+def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:
     """Store a new service with its first spec version; the rest is as in `write_update`."""
     warnings = check_disruption(tx, service, None)
-    _admit_volumes(tx, service, None)
+    _admit_volumes(tx, service, None, is_deployment=is_deployment)
     tx.create(service)
     tx.create(changes.spec_version_of(service))
     return warnings
 
 
-def _admit_volumes(tx: Transaction, service: Service, former: Service | None) -> None:
+def _admit_volumes(
+    tx: Transaction, service: Service, former: Service | None, *, is_deployment: bool
+) -> None:
     drivers = (mount.volume_driver.name for mount in service.spec.task.container.mounts)
     if len(tx.table(ReplicatedVolume)) or REPLICATED_DRIVER in drivers:
-        from manager.control.replicated import admit_mounts  # noqa: PLC0415 -- only then
+        from manager.control import replicated  # noqa: PLC0415 -- only then
 
-        admit_mounts(tx, service, former)
+        replicated.admit_mounts(tx, service, former)
+        if not is_deployment:  # A deployment does this once, for all its services.
+            replicated.snapshot_ended_revision(tx, service, former)
 
 
 def delete_service(tx: Transaction, service: Service) -> None:

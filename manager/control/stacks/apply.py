@@ -302,7 +302,7 @@ class _Application:
         service = service_changes.created(
             tx, service_id, spec, version=tx.version, registry_auth=auth
         )
-        self._warnings += write_creation(tx, service)
+        self._warnings += write_creation(tx, service, is_deployment=True)
 
     def _update_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:
         tx, auth = self._tx, wanted.registry_auth
@@ -315,7 +315,9 @@ class _Application:
             return
         refuse_disallowed(tx, spec, service.spec)
         changed = service_changes.updated(tx, service, spec, version=tx.version, registry_auth=auth)
-        self._warnings += write_update(tx, service_changes.deployed(service, changed))
+        self._warnings += write_update(
+            tx, service_changes.deployed(service, changed), is_deployment=True
+        )
 
     def _update_other_users(self, deployed_names: set[str]) -> list[ServiceID]:
         """Give new contents to services outside the deployment; return those of other stacks."""

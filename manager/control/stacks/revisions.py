@@ -66,7 +66,7 @@ def record_found(tx: Transaction, stack: str, found: StackState, before: View) -
     known = StackState() if newest is None else decode_state(newest.data)
     if newest is not None and not newest.has_failed and _is_failing(before, stack, known):
         tx.update(replace(newest, has_failed=True))
-    if _was_changed(before, stack, known):
+    if was_changed(before, stack, known):
         _add(tx, stack, found, known, FOUND if newest else FOUND_FIRST, origin=Origin())
 
 
@@ -75,20 +75,21 @@ def _compared(view: View, stack: str, known: StackState) -> Iterator[tuple[Servi
     for service in view.services.find("stack", stack):
         old = known.services.get(service.spec.name)
         new = with_network_names(view, service.spec)
-        yield service, old is not None and _has_same_tasks(old, new)
+        yield service, old is not None and has_same_tasks(old, new)
 
 
-def _is_rolled_back(service: Service) -> bool:
+def is_rolled_back(service: Service) -> bool:
+    """Tell whether a service's last update was rolled back."""
     return service.update_status is not None and service.update_status.state.is_rollback
 
 
-def _was_changed(view: View, stack: str, known: StackState) -> bool:
+def was_changed(view: View, stack: str, known: StackState) -> bool:
     """Tell whether Docker's client or `service update` has changed tasks since a revision.
 
     Scaling and the rollback of a failed update do not count.
     """
     return any(
-        service.spec.name not in known.services or not (is_same or _is_rolled_back(service))
+        service.spec.name not in known.services or not (is_same or is_rolled_back(service))
         for service, is_same in _compared(view, stack, known)
     )
 
@@ -96,7 +97,7 @@ def _was_changed(view: View, stack: str, known: StackState) -> bool:
 def _is_failing(view: View, stack: str, known: StackState) -> bool:
     """Tell whether the update of a service to a revision was rolled back, or paused by failures."""
     return any(
-        is_paused_by_failure(service) if is_same else _is_rolled_back(service)
+        is_paused_by_failure(service) if is_same else is_rolled_back(service)
         for service, is_same in _compared(view, stack, known)
         if service.spec.name in known.services
     )
@@ -110,7 +111,8 @@ def history_of(view: View, stack: str) -> list[StackRevision]:
     return rows
 
 
-def _has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
+def has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Tell whether the templates of two specs differ by a restart at most."""
     return replace(old.task, force_update=new.task.force_update) == new.task
 
 
@@ -207,7 +209,7 @@ def revision_numbered(view: View, stack: str, number: int) -> StackRevision:
     if number:
         candidates = [row for row in revisions if row.number == number]
     else:
-        first = 0 if _was_changed(view, stack, decode_state(revisions[0].data)) else 1
+        first = 0 if was_changed(view, stack, decode_state(revisions[0].data)) else 1
         candidates = [row for row in revisions[first:] if not row.has_failed]
     if not candidates:
         which = f"revision {number}" if number else "previous revision that has not failed"
