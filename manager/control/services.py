@@ -25,7 +25,7 @@ from manager.control.references import find_service
 from manager.control.support import refuse_unsupported
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.control.validation import check_service_spec, check_version
-from manager.store import Store, Transaction
+from manager.store import Store, Transaction, View
 from manager.store.left_data import leave_data
 from manager.store.privileges import refuse_disallowed
 from manager.store.revisions import forget_removed_stack
@@ -65,7 +65,7 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     tx.update(service, is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
-    return warnings
+    return warnings if is_deployment else warnings + warn_of_no_failover(tx, service)
 
 
 def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:
@@ -87,6 +87,15 @@ def _admit_volumes(
         replicated.admit_mounts(tx, service, former)
         if not is_deployment:  # A deployment does this once, for all its services.
             replicated.snapshot_ended_revision(tx, service, former)
+
+
+def warn_of_no_failover(view: View, service: Service) -> list[str]:
+    """Say so if a stored service has replicated volumes, but cannot fail over."""
+    if not len(view.table(ReplicatedVolume)):
+        return []
+    from manager.control.failover import warn_of_obstacles  # noqa: PLC0415 -- only then
+
+    return warn_of_obstacles(view, service)
 
 
 def delete_service(tx: Transaction, service: Service) -> None:
@@ -198,10 +207,12 @@ class ServiceControl:
         return new
 
     def warn_of_creation(self, service_id: ServiceID) -> list[str]:
-        """Warn if a new service starts without the data of the removed one before it."""
+        """Warn if a new service lacks the data of the removed one before it, or a fail-over."""
         view = self._store.view()
         service = view.services.get(service_id)
-        return [] if service is None else warn_of_left_data(view, service, None)
+        if service is None:
+            return []
+        return warn_of_left_data(view, service, None) + warn_of_no_failover(view, service)
 
     async def update(
         self,

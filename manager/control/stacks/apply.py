@@ -31,7 +31,12 @@ from manager.control.images.pinning import pinned, source_notes
 from manager.control.networks import check_network_spec, note_on
 from manager.control.registry_auth import AuthSource
 from manager.control.routes import refuse_conflicts, refuse_new_errors
-from manager.control.services import delete_service, write_creation, write_update
+from manager.control.services import (
+    delete_service,
+    warn_of_no_failover,
+    write_creation,
+    write_update,
+)
 from manager.control.stacks import obstacles
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
@@ -143,6 +148,8 @@ class _Application:
             self._attempt("service", spec.name, self._check_routes, spec, former)
         followers = self._update_other_users(names)
         refuse(self._stack, self._problems, is_denied=self._is_denied)
+        for service in sorted(tx.services.find("stack", self._stack), key=lambda s: s.spec.name):
+            self._warnings += warn_of_no_failover(tx, service) if tx.shows(service) else []
         return Applied(followers, self._warnings)
 
     def _attempt(self, noun: str, name: str, step: Callable[..., str], *arguments: object) -> None:
