@@ -212,6 +212,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
         additions=(
             # The volumes of nodes.
             # Replicated volumes.
+            *("VolumeStandby.keeps_head", "VolumeOperation.accepts_risks"),
             # Backups.
         ),
         worker_level_min=1,

@@ -40,6 +40,7 @@ def _describe_change(_request: web.Request, change: VolumeChange) -> Mapping[str
         "from": change.from_,
         "snapshot": change.snapshot,
         "to": change.to,
+        "ignoreObstacles": "1" if change.ignore_obstacles else "",
         "dryRun": "1" if change.dry_run else "",
     }
     return {key: text for key, text in given.items() if text}
@@ -104,7 +105,8 @@ ROUTES = (
     ),
     _change(
         *("promote", engine.replication.changes.promote, "volume.promote"),
-        "Promote the newest copy of Name if at most MaxLossSeconds are lost. Reads DryRun.",
+        "Promote the newest copy of Name if at most MaxLossSeconds are lost. Reads DryRun and "
+        "IgnoreObstacles.",
     ),
     _change(
         *("clone", engine.replication.changes.clone, "volume.create"),

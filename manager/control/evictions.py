@@ -137,7 +137,7 @@ def _services_on(view: View, node: Node) -> Iterator[Service]:
 
 def _warn_of_owned(view: View, node: Node) -> Iterator[str]:
     for row in view.table(ReplicatedVolume):
-        complete = (standby.node_id for standby in row.standbys if standby.is_complete)
+        complete = (s.node_id for s in row.standbys if s.is_complete or s.succeeded_at)
         copies = {node_id for node_id in (row.owner, *complete) if node_id in view.nodes}
         if rights_in(view).knows("volume", row.collection):
             if copies == {node.id}:

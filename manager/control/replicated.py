@@ -115,7 +115,7 @@ def name_converted(name: str, now: float) -> str:
 
 def is_lost(view: View, row: ReplicatedVolume) -> bool:
     """Tell whether all nodes that had a volume's data were removed from the cluster."""
-    complete = (standby.node_id for standby in row.standbys if standby.is_complete)
+    complete = (s.node_id for s in row.standbys if s.is_complete or s.succeeded_at)
     return not any(node_id in view.nodes for node_id in (row.owner, *complete))
 
 

@@ -7,7 +7,7 @@ from manager.replication.filling import SWITCHING
 from manager.replication.groups import name_node
 from manager.replication.observations import Observations
 from manager.replication.problems import UNAVAILABLE, limit_age
-from manager.replication.promotions import find_copy
+from manager.replication.promotions import find_copy, find_whole_copy
 from manager.replication.requests import list_holders
 from manager.store import View
 from manager.store.replicated import is_up, list_users
@@ -77,9 +77,13 @@ def _describe_copy(
     link = None if owner is None else owner.links.get(node_id)
     error = (report.error if report else "") or (link.error if link else "")
     age = None
-    if confirmed is not None:
-        age = round(confirmed.age_seconds + seen.now - seen.heard[node_id].received_at, 1)
+    usable = confirmed or (
+        None if is_up(view, row.owner) else find_whole_copy(view, row, node_id, seen)
+    )
+    if usable is not None:
+        age = round(usable.age_seconds + seen.now - seen.heard[node_id].received_at, 1)
     states = {
+        "outdated": usable is not None and confirmed is None,
         "lost": standby is not None and standby.is_lost,
         "unreachable": report is None or not is_up(view, node_id),
         "failed": report is not None and bool(report.error),

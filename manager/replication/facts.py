@@ -50,7 +50,9 @@ def record_reports(view: View, row: ReplicatedVolume, seen: Observations) -> Rep
         if is_converted or not is_converting:
             row = replace(row, is_ready=True, origin=None)
     standbys = (
-        replace(standby, is_complete=True) if find_copy(row, standby.node_id, seen) else standby
+        replace(standby, is_complete=True, keeps_head=False)
+        if find_copy(row, standby.node_id, seen)
+        else standby
         for standby in row.standbys
         if standby.node_id in view.nodes
     )

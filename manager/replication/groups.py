@@ -54,6 +54,14 @@ class Group(NamedTuple):
         homes = (home for service in bound for home in homes_of(view, service).values())
         return min((home for home in homes if home in view.nodes), default=NO_NODE)
 
+    def find_obstacle(self, view: View, owner: NodeID) -> str:
+        """Return why its tasks would wait for a failed owner even after a promotion; or ""."""
+        if self.find_anchor(view) == owner:
+            return "its services also need local volumes on that node"
+        if [node.id for node in view.nodes if self.is_suited(view, node)] == [owner]:
+            return "no other node meets the constraints of its services"
+        return ""
+
 
 def find_group(view: View, first: ReplicatedVolume) -> Group:
     """Return the group of a volume."""

@@ -77,7 +77,10 @@ def list_expired(view: View, now: float) -> list[str]:
 def add_standby(row: ReplicatedVolume, node_id: NodeID, succeeded_at: str = "") -> ReplicatedVolume:
     """Return a row with a standby whose copy, if it has one, needs a new confirmation."""
     others = (standby for standby in row.standbys if standby.node_id != node_id)
-    new = VolumeStandby(node_id, since=row.serial + 1, succeeded_at=succeeded_at)
+    keeps_head = any(s.keeps_head for s in row.standbys if s.node_id == node_id)
+    new = VolumeStandby(
+        node_id, since=row.serial + 1, succeeded_at=succeeded_at, keeps_head=keeps_head
+    )
     return replace(row, standbys=(*others, new))
 
 

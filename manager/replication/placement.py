@@ -107,7 +107,7 @@ def _follow_standby(
         return row
     if standby.is_lost:
         return add_standby(row, node_id, standby.succeeded_at)
-    if report.error and not standby.is_complete and not standby.succeeded_at:
+    if report.error and not (standby.is_complete or standby.succeeded_at or standby.keeps_head):
         seen.note_refusal(row, node_id, report.error)
         return drop_standby(row, node_id)
     return row

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from manager.control.failover import list_obstacles
 from manager.replication import promotions
-from manager.replication.groups import Group, name_node
+from manager.replication.groups import Group, list_groups, name_node
 from manager.replication.observations import Observations
 from manager.replication.placement import is_awaited
+from manager.replication.takeover import plan_takeover
 from manager.store import View
 from manager.store.replicated import is_up
 from proto.checks import Check
@@ -47,7 +49,11 @@ def find_problems(
         advice = f"Keep that one's data with swarm volume convert {row.name}, or remove it there."
         yield VolumeProblem(UNAVAILABLE, f"node {name_node(view, row.owner)}: {NAME_TAKEN}", advice)
     elif owner is not None and owner.error and not owner.is_active:
-        advice = f"Fix this, or run swarm volume promote {row.name}."
+        takeover = plan_takeover(view, row, group, seen)
+        can_promote = takeover is not None and not takeover.obstacles
+        advice = (
+            f"Fix this, or run swarm volume promote {row.name}." if can_promote else "Fix this."
+        )
         yield VolumeProblem(
             UNAVAILABLE, f"node {name_node(view, row.owner)}: {owner.error}", advice
         )
@@ -65,26 +71,32 @@ def _describe_outage(
     view: View, row: ReplicatedVolume, group: Group, seen: Observations
 ) -> VolumeProblem:
     rows = [other for other in group.read_rows(view) if other.owner == row.owner]
-    candidates = promotions.list_candidates(view, rows, seen, {})
+    takeover = plan_takeover(view, row, group, seen)
     advice = f"Start that node again, or run swarm volume promote {row.name}."
-    if not candidates:
+    if takeover is None:
         reason = "no other node has a complete copy"
-        reason += f" of each of {', '.join(r.name for r in rows)}" if len(rows) > 1 else ""
         advice = "Start that node again, or remove it and restore a backup."
     elif row.is_revoked:
         reason = "a copy is being promoted"
+    elif takeover.obstacles:
+        reason = takeover.obstacles[0]
+        advice = (
+            "Start that node again. If it is gone for good, run swarm node rm, and look here again."
+        )
+    elif takeover.candidate.is_outdated:
+        node = name_node(view, takeover.candidate.node_id)
+        reason = f"no other node has a complete copy that is current; {node} has an outdated one"
     elif unset := [other.name for other in rows if other.settings.max_loss_seconds is None]:
         reason = f"volume {unset[0]} has no max-loss, so a person has to promote a copy"
-    elif group.find_anchor(view):
-        reason = "its services also need local volumes on that node"
-    elif not any(candidate.is_exact for candidate in candidates):
+    elif not takeover.candidate.is_exact:
         reason = "the age of its copy is not certain, since that node has rebooted"
     else:
         reason = "a promotion could lose more than max-loss allows"
     summary = f"its owner {name_node(view, row.owner)} is down, and {reason}"
     if row.owner not in view.nodes:
         summary = f"its owner was removed, and {reason}"
-        advice = f"Run swarm volume {'promote' if candidates else 'restore'} {row.name}."
+        flag = " --ignore-obstacles" if takeover and takeover.obstacles else ""
+        advice = f"Run swarm volume {'promote' if takeover else 'restore'}{flag} {row.name}."
     return VolumeProblem(UNAVAILABLE, summary, advice)
 
 
@@ -112,7 +124,11 @@ def _find_copy_problems(
         and len(group.ids) > 1
     ):
         summary = "no node has copies of all volumes that its services mount with it"
-        yield VolumeProblem(DEGRADED, summary, "Give each of them at least 2 copies.")
+        advice = "Give each of them at least 2 copies."
+        if promotions.list_whole_copies(view, group.read_rows(view), seen, {}):
+            summary = f"its copies share no moment with the other volumes of its services yet{why}"
+            advice = "If this lasts, see swarm volume inspect for each of them."
+        yield VolumeProblem(DEGRADED, summary, advice)
     reports = {key: report for key in row.members if (report := seen.find_report(row, key))}
     limit = limit_age(row.settings)
     late = [key for key in present if key not in reports or reports[key].age_seconds > limit]
@@ -143,6 +159,22 @@ def check_volumes(view: View) -> Iterator[Check]:
     for row in rows:
         for problem in row.problems:
             yield Check("volumes", "warning", f"{describe_problem(row, problem)}.", problem.advice)
-    if rows and not any(row.problems for row in rows):
+    failovers = [check for group in list_groups(view) for check in _check_failover(view, group)]
+    yield from failovers
+    if rows and not failovers and not any(row.problems for row in rows):
         what = f"All replicated volumes have their copies (TCP port {REPLICATION_PORT})."
         yield Check("volumes", "ok", what)
+
+
+def _check_failover(view: View, group: Group) -> Iterator[Check]:
+    for service in group.services:
+        for reason, advice in list_obstacles(view, service):
+            what = f"Service {service.spec.name} cannot fail over, because {reason}."
+            yield Check("volumes", "warning", what, f"{advice.capitalize()}.")
+    rows = group.read_rows(view)
+    old = {key for row in rows for key in row.members if not promotions.supports_cuts(view, key)}
+    if old and len(rows) > 1:
+        names = ", ".join(row.name for row in rows)
+        what = f"Volumes {names} are copied at different moments, which can break a database."
+        nodes = ", ".join(sorted(name_node(view, key) for key in old))
+        yield Check("volumes", "warning", what, f"Upgrade swarmd on {nodes}.")

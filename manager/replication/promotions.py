@@ -21,8 +21,10 @@ from manager.replication.observations import Observations
 from manager.store import Transaction, View
 from manager.store.replicated import is_up
 from proto.ids import NodeID
+from proto.levels import VOLUMES_LEVEL
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import PROMOTE
+from proto.replication.cuts import find_whole_cut
 from proto.replication.reports import CopyReport
 
 FENCING, FENCING_BROKEN = "fencing", "fencing a broken owner"
@@ -40,6 +42,8 @@ class Candidate(NamedTuple):
         is_exact: whether no reboot has made the copy's age a guess.
         fenced_at: when the owner cannot answer any more.
         heads: for each volume, the snapshot from which it would begin.
+        is_outdated: whether the present owner has not confirmed it, as with a former owner's.
+        risks: why its promotion could do harm beyond the loss.
     """
 
     node_id: NodeID
@@ -47,6 +51,18 @@ class Candidate(NamedTuple):
     is_exact: bool
     fenced_at: float
     heads: tuple[str, ...]
+    is_outdated: bool = False
+    risks: tuple[str, ...] = ()
+
+    @property
+    def rank(self) -> tuple[int, bool]:
+        """Orders candidates before their age does; the lowest is the best."""
+        return len(self.risks), self.is_outdated
+
+    @property
+    def needs_person(self) -> bool:
+        """Whether only a person may choose it."""
+        return self.is_outdated or bool(self.risks)
 
     @property
     def loss_seconds(self) -> float:
@@ -57,24 +73,103 @@ class Candidate(NamedTuple):
 def list_candidates(
     view: View, rows: Sequence[ReplicatedVolume], seen: Observations, serials: Mapping[str, int]
 ) -> list[Candidate]:
-    """Return the standbys that have stored the rows with `serials`, the newest copy first."""
+    """Return those of `list_whole_copies` that need no person."""
+    return [
+        found for found in list_whole_copies(view, rows, seen, serials) if not found.needs_person
+    ]
+
+
+def list_whole_copies(
+    view: View, rows: Sequence[ReplicatedVolume], seen: Observations, serials: Mapping[str, int]
+) -> list[Candidate]:
+    """Return the standbys that have stored the rows with `serials`, the best copy first."""
     found = []
     for node_id in (standby.node_id for standby in rows[0].standbys):
-        copies = [find_copy(row, node_id, seen, serials.get(row.id, 0)) for row in rows]
-        reports = [report for report in copies if report is not None]
-        if len(reports) == len(rows) and is_up(view, node_id):
-            found.append(_assess(node_id, rows, reports, seen))
-    return sorted(found, key=lambda candidate: (candidate.loss_seconds, candidate.node_id))
+        copies = [find_whole_copy(view, row, node_id, seen, serials.get(row.id, 0)) for row in rows]
+        newest = [report for report in copies if report is not None]
+        if len(newest) < len(rows):
+            continue
+        cut = _select_cut(newest) if len(rows) > 1 else newest
+        reports = cut or newest
+        candidate = _assess(node_id, rows, reports, seen)
+        if not cut and supports_cuts(view, rows[0].owner) and newest[0].cuts is not None:
+            risk = f"the copies on {name_node(view, node_id)} are from different moments"
+            candidate = candidate._replace(risks=(risk,))
+        if not all(_is_confirmed(row, node_id, r) for row, r in zip(rows, reports, strict=True)):
+            candidate = _assess_outdated(view, candidate, rows, seen, serials)
+        found.append(candidate)
+    return sorted(found, key=lambda c: (c.rank, c.loss_seconds, c.node_id))
+
+
+def supports_cuts(view: View, node_id: NodeID) -> bool:
+    """Tell whether a node's version copies the volumes of a group at one moment."""
+    node = view.nodes.get(node_id)
+    return node is None or node.description.engine.feature_level >= VOLUMES_LEVEL
+
+
+def _select_cut(reports: Sequence[CopyReport]) -> list[CopyReport]:
+    """Return the reports as of their newest whole cut; none if they share no cut."""
+    held = [{part.id: part for part in report.cuts or ()} for report in reports]
+    if not (cut := find_whole_cut([list(parts) for parts in held])):
+        return []
+    parts = [own[cut] for own in held]
+    # The confirmation of one part holds for the whole cut.
+    last = min(parts, key=lambda part: (not part.is_age_exact, part.age_seconds))
+    return [
+        replace(
+            report,
+            head=part.head,
+            since=part.since,
+            age_seconds=last.age_seconds,
+            is_age_exact=last.is_age_exact,
+        )
+        for report, part in zip(reports, parts, strict=True)
+    ]
+
+
+def _assess_outdated(
+    view: View,
+    candidate: Candidate,
+    rows: Sequence[ReplicatedVolume],
+    seen: Observations,
+    serials: Mapping[str, int],
+) -> Candidate:
+    """Count the promises of all standbys, since the owner may not know of this one."""
+    end, silent = candidate.fenced_at, set()
+    for row in rows:
+        for node_id in (*(standby.node_id for standby in row.standbys), *row.former):
+            report = seen.find_report(row, node_id, serials.get(row.id, 0))
+            if report is None or not is_up(view, node_id):
+                silent.add(name_node(view, node_id))
+            else:
+                end = max(end, seen.heard[node_id].received_at + report.lease_seconds)
+    risks = candidate.risks
+    if silent and rows[0].owner in view.nodes:
+        risks += (f"the owner may still be serving with leases from {', '.join(sorted(silent))}",)
+    losses = tuple(loss + end - candidate.fenced_at for loss in candidate.losses)
+    return candidate._replace(losses=losses, fenced_at=end, is_outdated=True, risks=risks)
+
+
+def find_whole_copy(
+    view: View, row: ReplicatedVolume, node_id: NodeID, seen: Observations, serial: int = 0
+) -> CopyReport | None:
+    """Return the report of a standby that is up and has a whole copy, however old."""
+    report = seen.find_report(row, node_id, serial)
+    is_present = row.find_standby(node_id) is not None and is_up(view, node_id)
+    return report if is_present and report is not None and report.head else None
+
+
+def _is_confirmed(row: ReplicatedVolume, node_id: NodeID, report: CopyReport) -> bool:
+    standby = row.find_standby(node_id)
+    return standby is not None and not standby.is_lost and report.since == standby.since
 
 
 def find_copy(
     row: ReplicatedVolume, node_id: NodeID, seen: Observations, serial: int = 0
 ) -> CopyReport | None:
     """Return a standby's report if the owner has confirmed its copy."""
-    standby, report = row.find_standby(node_id), seen.find_report(row, node_id, serial)
-    if standby is None or standby.is_lost or report is None:
-        return None
-    return report if report.head and report.since == standby.since else None
+    report = seen.find_report(row, node_id, serial)
+    return report if report and report.head and _is_confirmed(row, node_id, report) else None
 
 
 def _assess(
@@ -109,9 +204,16 @@ def choose_candidate(view: View, group: Group, candidates: Sequence[Candidate]) 
 
 
 def begin_promotion(
-    tx: Transaction, rows: Sequence[ReplicatedVolume], operation_id: str, loss_seconds_max: float
+    tx: Transaction,
+    rows: Sequence[ReplicatedVolume],
+    operation_id: str,
+    loss_seconds_max: float,
+    chosen: Candidate | None = None,
 ) -> VolumeOperation:
-    """Revoke volumes. Without `loss_seconds_max`, their options say what may be lost."""
+    """Revoke volumes. Without `loss_seconds_max`, their options say what may be lost.
+
+    `chosen` is the copy that a person was shown.
+    """
     operation = VolumeOperation(
         id=operation_id,
         kind=PROMOTE,
@@ -120,6 +222,8 @@ def begin_promotion(
         loss_seconds_max=loss_seconds_max,
         message=f"waiting for the end of the lease of {name_node(tx, rows[0].owner)}",
     )
+    if chosen is not None and chosen.needs_person:
+        operation = replace(operation, destination=chosen.node_id, accepts_risks=bool(chosen.risks))
     revoked = [replace(row, is_revoked=True, epoch=row.epoch + 1) for row in rows]
     return operations.begin_operation(tx, operation, revoked)
 
@@ -142,7 +246,12 @@ def advance_promotion(
     waited = seen.measure_condition(operation.id, "fencing", holds=True)
     if waited < REPORTS_SECONDS_MAX and not _have_all_reported(tx, operation, rows, seen):
         return
-    candidates = list_candidates(tx, rows, seen, operation.serials)
+    candidates = [
+        found
+        for found in list_whole_copies(tx, rows, seen, operation.serials)
+        if not found.needs_person or found.node_id == operation.destination
+        if not found.risks or operation.accepts_risks
+    ]
     allowed = [found for found in candidates if _is_allowed(operation, rows, found)]
     if seen.measure_condition(operation.id, "none", holds=not allowed) > CANDIDATE_SECONDS_MAX:
         reason = "more than was allowed could be lost" if candidates else "no copy responds"
@@ -174,9 +283,15 @@ def _promote(
     tx: Transaction, operation: VolumeOperation, rows: Sequence[ReplicatedVolume], chosen: Candidate
 ) -> None:
     promoted = []
+    keeps_head = chosen.is_outdated and tx.feature_level >= VOLUMES_LEVEL
     for row, head in zip(rows, chosen.heads, strict=True):
         # The other copies may have writes that are lost now.
-        unconfirmed = (replace(s, since=row.serial + 1, is_complete=False) for s in row.standbys)
+        unconfirmed = (
+            replace(
+                s, since=row.serial + 1, is_complete=False, keeps_head=s.keeps_head or keeps_head
+            )
+            for s in row.standbys
+        )
         changed = replace(row, standbys=tuple(unconfirmed))
         promoted.append(operations.hand_over(tx, changed, chosen.node_id, head))
     operations.begin_phase(

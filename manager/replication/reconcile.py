@@ -87,7 +87,7 @@ def _begin_needed(
         orphans = [row for row in orphans if row.owner == orphans[0].owner]
         candidates = promotions.list_candidates(tx, orphans, seen, {})
         is_allowed = any(promotions.is_within_max_loss(orphans, found) for found in candidates)
-        if is_allowed and anchor != orphans[0].owner:
+        if is_allowed and not group.find_obstacle(tx, orphans[0].owner):
             promotions.begin_promotion(tx, orphans, derive_id(tx, orphans[0].id), 0.0)
         return
     destination = anchor or rows[0].owner

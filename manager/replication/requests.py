@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from gotext.durations import human_duration
 from manager.access.actions import SCHEDULE
 from manager.access.backupcommands import require_backup_commands
 from manager.access.quotas import check_volumes
@@ -18,6 +19,7 @@ from manager.control import replicated
 from manager.replication import filling, moves, operations, promotions
 from manager.replication.groups import find_group, name_node
 from manager.replication.observations import Observations
+from manager.replication.takeover import Takeover, plan_takeover
 from manager.store import Transaction, View
 from manager.store.replicated import (
     find_volume,
@@ -163,7 +165,7 @@ def request_move(
         message = f"it is on {node.name} already"
         return VolumeOperation(id="", names=(name,), state=DONE, message=message)
     if not is_up(tx, first.owner):
-        raise PreconditionError(f"the owner of volume {name} is down: see swarm volume promote")
+        raise PreconditionError(f"the owner of volume {name} is down: see swarm volume inspect")
     require_destination(tx, rights, node)
     if group.find_anchor(tx):
         raise PreconditionError(
@@ -193,15 +195,19 @@ def request_promotion(
     for row in rows:
         rights.require("volume.promote", row.collection, "a volume of the same service")
         replicated.require_idle(row)
-    if not (candidates := promotions.list_candidates(tx, rows, seen, {})):
-        names = " and ".join(row.name for row in rows)
-        raise PreconditionError(f"no node that responds has a complete copy of {names}")
-    chosen = promotions.choose_candidate(tx, group, candidates)
+    if (takeover := plan_takeover(tx, first, group, seen)) is None:
+        raise PreconditionError(f"no node that responds has a complete copy of {first.name}")
+    if takeover.obstacles and not change.ignore_obstacles:
+        raise PreconditionError(
+            f"volume {first.name} cannot fail over from {name_node(tx, first.owner)}: "
+            f"{'; '.join(takeover.obstacles)}. Start that node again to keep its last writes; "
+            "if it is gone for good, add --ignore-obstacles"
+        )
+    rows, chosen = list(takeover.rows), takeover.candidate
     # An owner that is only cut off from the managers goes on until it is revoked.
     growth = max(row.settings.interval_seconds for row in rows) * (chosen.fenced_at > seen.now)
     loss = math.ceil(chosen.loss_seconds + growth + LOSS_JITTER_SECONDS)
-    guess = "" if chosen.is_exact else " (by its clock, since it has rebooted)"
-    message = f"the copy on {name_node(tx, chosen.node_id)} may lack the last {loss} s{guess}"
+    message = _describe_takeover(tx, takeover, loss)
     if change.dry_run:
         return VolumeOperation(
             id="",
@@ -216,7 +222,19 @@ def request_promotion(
         raise InvalidError(f"say with MaxLossSeconds how much may be lost: {message}")
     if chosen.loss_seconds > change.max_loss_seconds:
         raise PreconditionError(f"more than {change.max_loss_seconds:g} s could be lost: {message}")
-    return promotions.begin_promotion(tx, rows, operation_id, change.max_loss_seconds)
+    return promotions.begin_promotion(tx, rows, operation_id, change.max_loss_seconds, chosen)
+
+
+def _describe_takeover(view: View, takeover: Takeover, loss_seconds: int) -> str:
+    chosen = takeover.candidate
+    age = (
+        f" is outdated by {human_duration(loss_seconds).lower()} at most, and" * chosen.is_outdated
+    )
+    guess = "" if chosen.is_exact or age else " (by its clock, since it has rebooted)"
+    copy = f"the copy on {name_node(view, chosen.node_id)}"
+    return "; ".join(
+        (*takeover.obstacles, f"{copy}{age} may lack the last {loss_seconds} s{guess}")
+    )
 
 
 def _find_snapshot(row: ReplicatedVolume, name: str) -> VolumeSnapshot | None:

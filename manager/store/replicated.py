@@ -187,7 +187,7 @@ def _describe_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> str:
     if row.is_revoked:
         return f"waiting for a copy of volume {row.name} to be promoted"
     if row.owner and not is_up(view, row.owner):
-        return f"the owner of volume {row.name} is down: see swarm volume promote {row.name}"
+        return f"the owner of volume {row.name} is down: see swarm volume inspect {row.name}"
     if row.is_closed or row.owner != owner:
         return f"waiting for volume {row.name} to move"
     if not row.is_ready:

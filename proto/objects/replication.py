@@ -39,6 +39,7 @@ class VolumeStandby(Stored, frozen=True):
         is_complete: whether it has had such a copy.
         is_lost: whether another has replaced it. It grants no leases, and cannot be promoted.
         succeeded_at: for a former owner, the snapshot from which the next one began.
+        keeps_head: whether an outdated copy was promoted, so that it keeps its own as a snapshot.
     """
 
     node_id: NodeID
@@ -46,6 +47,7 @@ class VolumeStandby(Stored, frozen=True):
     is_complete: bool = False
     is_lost: bool = False
     succeeded_at: str = ""
+    keeps_head: bool = False
 
 
 class VolumeSnapshot(Stored, frozen=True):
@@ -157,6 +159,7 @@ class VolumeOperation(Stored, frozen=True):
         is_tidy: whether the nodes have nothing left to do for a migration that has ended.
         message: the present step in words, or the result.
         collections: that of each local volume.
+        accepts_risks: whether a person has chosen the destination's copies despite their risks.
     """
 
     id: str
@@ -177,3 +180,4 @@ class VolumeOperation(Stored, frozen=True):
     is_tidy: bool = True
     message: str = ""
     collections: Mapping[str, str] = {}
+    accepts_risks: bool = False

@@ -28,6 +28,16 @@ class LinkReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     sent_bytes: int = 0
 
 
+class CutReport(msgspec.Struct, frozen=True, kw_only=True):
+    """A standby's snapshot `head` of the cut `id`; the other fields are as in `CopyReport`."""
+
+    id: str
+    head: str
+    since: int
+    age_seconds: float
+    is_age_exact: bool
+
+
 class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One copy.
 
@@ -44,6 +54,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         head: a standby's newest complete snapshot, confirmed under the number `since`.
         age_seconds: the time since then. It is a guess unless `is_age_exact`.
         lease_seconds: until the end of the standby's promise; negative afterwards.
+        cuts: a standby's parts of cuts, newest first; None from a version that has no cuts.
     """
 
     serial: int = 0
@@ -65,6 +76,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     age_seconds: float = 0.0
     is_age_exact: bool = False
     lease_seconds: float = 0.0
+    cuts: tuple[CutReport, ...] | None = None
 
 
 class Heard(msgspec.Struct, frozen=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from datetime import UTC, datetime
 
 SYNC, MANUAL, UPDATE, REPLACED, UNSENT = "sync", "manual", "update", "replaced", "unsent"
@@ -31,6 +32,15 @@ def get_kind(snapshot_id: str) -> str:
 def get_time(snapshot_id: str) -> int:
     """Return when a snapshot was taken, in seconds since the epoch."""
     return int(snapshot_id.split(".")[1])
+
+
+def find_last_state(snapshot_ids: Iterable[str]) -> str:
+    """Return the snapshot with the last state of a copy whose record names none; or ""."""
+    return max(
+        snapshot_ids,
+        key=lambda key: (get_kind(key) != REPLACED, get_time(key), get_kind(key) == UNSENT, key),
+        default="",
+    )
 
 
 def format_stamp(seconds: float) -> str:

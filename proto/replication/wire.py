@@ -20,8 +20,9 @@ class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 class WireCopy(_Wire, frozen=True, kw_only=True):
     """A node's copy. `Role` is `owner` or `standby`.
 
-    `State` is `ready`, `copying`, `behind`, `unreachable`, `lost` or `failed`. `AgeSeconds` is
-    null while it is not known. `SentBytes` counts from the start of the owner's daemon.
+    `State` is `ready`, `copying`, `behind`, `outdated`, `unreachable`, `lost` or `failed`.
+    `AgeSeconds` is null while it is not known. `SentBytes` counts from the start of the owner's
+    daemon.
     """
 
     node_id: str = msgspec.field(name="NodeID")
@@ -94,3 +95,4 @@ class VolumeChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     options: Mapping[str, str] = {}
     max_loss_seconds: float | None = None
     dry_run: bool = False
+    ignore_obstacles: bool = False

@@ -7,7 +7,7 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -15,10 +15,15 @@ from disk import jobthread
 from overlay.netns import uncancelled
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import SYNC, format_snapshot_id, get_kind
-from worker.replication.host import ReplicationHost
+from worker.replication import btrfs
+from worker.replication.cutparts import CutPart, write_parts
 from worker.replication.image import CopyRecord, Image
 
+if TYPE_CHECKING:
+    from worker.replication.host import ReplicationHost
+
 T = TypeVar("T")
+_DUPLICATE = "duplicate"
 
 
 async def run_blocking(work: Callable[..., T], *arguments: object) -> T:
@@ -32,6 +37,8 @@ class Copy:
     Attributes:
         record: as it is on the disk.
         snapshots: the complete ones, once the file system is mounted (`is_open`).
+        newest: the owner's last snapshot for replication.
+        parts: a standby's parts of cuts, newest first.
         pins: how many transfers use each snapshot.
         lock: is held while subvolumes are created or deleted.
     """
@@ -43,6 +50,8 @@ class Copy:
         self.record = record
         self.snapshots: set[str] = set()
         self.is_open = False
+        self.newest = ""
+        self.parts: tuple[CutPart, ...] = ()
         self.pins: Counter[str] = Counter()
         self.lock = asyncio.Lock()
         self._saving = asyncio.Lock()
@@ -61,6 +70,24 @@ class Copy:
     def shown(self) -> list[str]:
         """The snapshots that users see, sorted."""
         return sorted(name for name in self.snapshots if get_kind(name) != SYNC)
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether the row asks for a restore that has not happened yet."""
+        return bool(self.row.restoring) and self.record.replaced != self.row.replaced
+
+    async def save_parts(self, parts: tuple[CutPart, ...]) -> None:
+        """Change the parts of cuts. A new confirmation of the same ones is not worth a write."""
+
+        async def write() -> None:
+            if [(p.cut, p.snapshot, p.since) for p in parts] != [
+                (p.cut, p.snapshot, p.since) for p in self.parts
+            ]:
+                await jobthread.begin(partial(write_parts, self.image, parts))
+            self.parts = parts
+
+        async with self._saving:
+            await uncancelled(write())
 
     async def save(self, **changes: Any) -> None:
         """Change the record, on the disk first."""
@@ -86,6 +113,37 @@ class Copy:
             self.snapshots.add(name)
 
         await uncancelled(take())
+
+    async def capture(self, *, may_create: bool = True) -> str:
+        """Return a snapshot with all writes until now, pinned once; "" if it may not create it."""
+        async with self.lock:
+            known = [self.newest] if self.newest in self.snapshots else self.bases
+            name = await run_blocking(self.image.find_unchanged, known)
+            if not name and may_create:
+                await self.take_snapshot(name := self.name_snapshot(SYNC))
+            if name:
+                self.newest = name
+                self.pins[name] += 1
+        return name
+
+    async def duplicate_snapshot(self, source: str, name: str) -> None:
+        """Keep a snapshot's content under a second name; the caller holds the lock."""
+
+        def duplicate() -> None:
+            # A direct snapshot of a received one would count as received, too.
+            try:
+                btrfs.create_snapshot(
+                    self.image.begin_state(_DUPLICATE, source), self.image.root / name
+                )
+            finally:
+                self.image.delete(_DUPLICATE)
+
+        async def take() -> None:
+            await jobthread.begin(duplicate)
+            self.snapshots.add(name)
+
+        if name not in self.snapshots:
+            await uncancelled(take())
 
     async def delete_snapshots(self, names: Iterable[str]) -> None:
         """Delete snapshots, except those that a transfer uses; the caller holds the lock."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 from proto.clock import Clock, counting_suspension
-from proto.ids import NodeID, TaskID
+from proto.ids import ContainerID, NodeID, TaskID, container_id_of
 from worker.agent import Agent
 from worker.replication.fences import Fences
+from worker.replication.groups import Groups
 from worker.replication.image import Moment
 from worker.replication.peers import Security
 from worker.standalone.containers import StandaloneContainers
@@ -44,11 +45,12 @@ class ReplicationHost:
         self.node_id = node_id
         self.standalone = standalone
         self.security = security
-        self.state_dir, run_dir = directories
+        self.state_dir, self.run_dir = directories
         self.volumes = volumes
         self.clock = counting_suspension(clock)
-        self.fences = Fences(run_dir, self.clock, self._is_running)
+        self.fences = Fences(self.run_dir, self.clock, self._is_running)
         self.addresses: dict[NodeID, str] = {}
+        self.groups = Groups()
         self.waiting: set[TaskID] = set()
         self.leaving_seconds = 0.0
         self.is_shutting_down = False
@@ -76,6 +78,15 @@ class ReplicationHost:
             and machine.task_id not in self.waiting
             for machine, mount in agent.list_volume_mounts()
         )
+
+    def list_running(self, names: Collection[str]) -> list[ContainerID]:
+        """Return the containers of the running tasks that mount any of some volumes."""
+        agent = self.find_agent()
+        mounts = () if agent is None else agent.list_volume_mounts()
+        tasks = {
+            task.task_id for task, mount in mounts if mount.source in names and task.has_process
+        }
+        return sorted(map(container_id_of, tasks))
 
     def find_container(self, name: str) -> str:
         """Return the name of a standalone container with a volume, even a stopped one; or ""."""

@@ -25,6 +25,7 @@ class Directions(Message, frozen=True, kw_only=True, omit_defaults=True):
         rows: all volumes of which the node has or had a copy; None if none has changed.
         addresses: those of their nodes.
         grants: the leases that the `Status` with the number `answers` has asked for, by volume.
+        groups: with `rows`, the IDs of the volumes that have to share a moment.
     """
 
     clock: float
@@ -32,6 +33,7 @@ class Directions(Message, frozen=True, kw_only=True, omit_defaults=True):
     addresses: Mapping[NodeID, str] = {}
     answers: int = 0
     grants: Mapping[str, Grant] = {}
+    groups: tuple[tuple[str, ...], ...] = ()
 
 
 class Status(Message, frozen=True, kw_only=True, omit_defaults=True):
@@ -104,10 +106,11 @@ class Ask(Message, frozen=True):
 
 
 class Have(Message, frozen=True):
-    """A standby's complete snapshots, and the one that it would be promoted from."""
+    """A standby's complete snapshots, the last confirmed one, and its cuts, newest first."""
 
     snapshots: tuple[str, ...]
     head: str
+    cuts: tuple[str, ...] = ()
 
 
 class Send(Message, frozen=True):
@@ -120,11 +123,14 @@ class Send(Message, frozen=True):
 class Confirm(Message, frozen=True):
     """Ends a round: `head` has all writes until its `Have`. The answer is `Text`.
 
-    `bases` are the snapshots for increments that the owner still has.
+    `bases` are the snapshots for increments that the owner still has. In a group, `head` is a part
+    of `cut`, and the standby keeps its part of `whole_cut`.
     """
 
     head: str
     bases: tuple[str, ...]
+    cut: str = ""
+    whole_cut: str = ""
 
 
 class Transfer(Message, frozen=True):

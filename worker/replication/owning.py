@@ -52,7 +52,8 @@ class Owner:
         self._links: dict[tuple[NodeID, int, int], tuple[Link, list[asyncio.Task[None]]]] = {}
         # A standby that has not been heard from may need any of these for an increment.
         self._inherited: set[str] | None = None
-        self._newest = ""
+        self._awaits_others = False
+        copy.newest = ""
         self._relieved_at = -math.inf
         self._is_granted = asyncio.Event()
         self._fencing = asyncio.Lock()
@@ -136,28 +137,26 @@ class Owner:
         if self._inherited is None:
             self._inherited = set(copy.bases)
         await self._update_links()
-        async with copy.lock:
-            wanted = [
-                s.id for s in row.snapshots if s.state == WANTED and s.id not in copy.snapshots
-            ]
-            for name in wanted:
-                await copy.take_snapshot(name)
-        if not row.is_closed or (row.restoring and copy.record.replaced != row.replaced):
+        wanted = [s.id for s in row.snapshots if s.state == WANTED]
+        self._awaits_others = False
+        for name in (name for name in wanted if name not in copy.snapshots):
+            self._awaits_others |= not await self._host.groups.take_wanted(copy, name)
+        if not row.is_closed or copy.is_restoring:
             self.final = ""
         if row.is_closed and not self.final and not self._host.is_used(row.name):
             await self._finish_writing()
         for link, _ in self._links.values():
-            if wanted or link.node_id == row.successor:
+            if (wanted and not self._awaits_others) or link.node_id == row.successor:
                 link.wake()
 
     @property
     def is_waiting(self) -> bool:
-        """Whether it waits for the end of tasks."""
-        return self._copy.row.is_closed and not self.final
+        """Whether it waits for the end of tasks, or for volumes that it is snapshotted with."""
+        return self._awaits_others or (self._copy.row.is_closed and not self.final)
 
     async def _finish_writing(self) -> None:
         copy, row = self._copy, self._copy.row
-        if row.restoring and copy.record.replaced != row.replaced:
+        if copy.is_restoring:
             if row.restoring not in copy.snapshots:
                 raise RuntimeFailedError("the owner does not have the snapshot")
             async with copy.lock:
@@ -193,15 +192,7 @@ class Owner:
 
     async def capture(self) -> str:
         """Return a snapshot with all writes until now, pinned once."""
-        copy = self._copy
-        async with copy.lock:
-            known = [self._newest] if self._newest in copy.snapshots else copy.bases
-            name = await run_blocking(copy.image.find_unchanged, known)
-            if not name:
-                await copy.take_snapshot(name := copy.name_snapshot(SYNC))
-            self._newest = name
-            copy.pins[name] += 1
-        return name
+        return await self._copy.capture()
 
     async def prune(self) -> None:
         """Delete the snapshots for replication that no standby has."""
@@ -209,7 +200,7 @@ class Owner:
         if len(links) == len(copy.row.standbys) and all(link.bases is not None for link in links):
             self._inherited = set()
         async with copy.lock:
-            kept = {self._newest, *(self._inherited or ())}.union(
+            kept = {copy.newest if copy.row.standbys else "", *(self._inherited or ())}.union(
                 *(link.bases or () for link in links)
             )
             await copy.delete_snapshots(name for name in copy.bases if name not in kept)

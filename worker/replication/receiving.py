@@ -8,13 +8,23 @@ import secrets
 
 from proto.errors import ConflictError, RuntimeFailedError, UnavailableError
 from proto.replication import leases, roles
+from proto.replication.cuts import name_last_cut
 from proto.replication.leases import LEASE_SECONDS, LeaseRequest, Promise
-from proto.replication.snapshots import SYNC, get_kind, is_snapshot_id
+from proto.replication.reports import CutReport
+from proto.replication.snapshots import (
+    SYNC,
+    UNSENT,
+    find_last_state,
+    get_kind,
+    get_time,
+    is_snapshot_id,
+)
 from proto.waiting import cancel_tasks
 from worker.backups.messages import Message, Text
 from worker.replication import btrfs
 from worker.replication import messages as m
 from worker.replication.copy import Copy, run_blocking
+from worker.replication.cutparts import CutPart
 from worker.replication.image import ALIAS, LIVE, Moment
 from worker.replication.peers import Peer
 from worker.replication.trees import feed_input
@@ -54,12 +64,61 @@ class Standby:
         """Whether the owner asks it for leases."""
         return True in self._serving
 
+    @property
+    def is_receiving(self) -> bool:
+        """Whether the owner sends it snapshots."""
+        return self.is_ready and False in self._serving
+
     def measure_age(self) -> tuple[float, bool]:
         """Return the time since the last confirmation, and whether that is exact."""
+        return self._measure_since(self._confirmed)
+
+    def _measure_since(self, moment: Moment) -> tuple[float, bool]:
         now = self._host.now()
-        if self._confirmed.boot_id == now.boot_id:
-            return now.uptime - self._confirmed.uptime, True
-        return max(now.wall - self._confirmed.wall, now.uptime), False
+        if moment.boot_id == now.boot_id:
+            return now.uptime - moment.uptime, True
+        return max(now.wall - moment.wall, now.uptime if moment.boot_id else 0.0), False
+
+    def report_cuts(self) -> tuple[CutReport, ...]:
+        """Describe its parts of cuts, newest first."""
+        return tuple(
+            CutReport(
+                id=part.cut,
+                head=part.snapshot,
+                since=part.since,
+                age_seconds=age,
+                is_age_exact=is_exact,
+            )
+            for part in self._copy.parts
+            if part.snapshot in self._copy.snapshots
+            for age, is_exact in [self._measure_since(part.confirmed)]
+        )
+
+    async def offer_last_state(self, own_state: str = "") -> None:
+        """Make a former owner's state, or else the newest one, a head that a person can promote."""
+        copy = self._copy
+        if not (head := own_state or find_last_state(copy.snapshots)):
+            return
+        # The snapshot of unsent writes has the time of the node's return, not that of the writes.
+        times = (get_time(name) for name in copy.snapshots if get_kind(name) != UNSENT)
+        self._confirmed = Moment(wall=max(times, default=copy.row.created_at))
+        group = self._host.groups.find_members(copy.row.id)
+        part = CutPart(name_last_cut(group), head, 0, self._confirmed)
+        await copy.save_parts((part,) if own_state and group else ())
+        await copy.save(head=head, since=0, confirmed=self._confirmed)
+
+    async def keep_replaced_head(self) -> None:
+        """Keep its copy as a snapshot, if an outdated one was promoted in its place."""
+        copy = self._copy
+        async with copy.lock:
+            entry, head = copy.row.find_standby(self._host.node_id()), copy.record.head
+            if (
+                entry
+                and entry.keeps_head
+                and entry.since != copy.record.since
+                and head in copy.bases
+            ):
+                await copy.duplicate_snapshot(head, UNSENT + head.removeprefix(SYNC))
 
     def _accepts(self, hello: m.Hello, sender: str) -> bool:
         row, own = self._copy.row, self._host.node_id()
@@ -125,7 +184,9 @@ class Standby:
             message = await peer.receive(Message)
             if isinstance(message, m.Ask):
                 asked = self._host.now()
-                await peer.send(m.Have(tuple(sorted(copy.snapshots)), copy.record.head))
+                await self.keep_replaced_head()
+                cuts = tuple(part.id for part in self.report_cuts())
+                await peer.send(m.Have(tuple(sorted(copy.snapshots)), copy.record.head, cuts))
                 continue
             if isinstance(message, m.Send):
                 await peer.keep_alive(self._take_snapshot(peer, message))
@@ -182,7 +243,11 @@ class Standby:
             received = tuple(sorted(copy.snapshots))
             await copy.save(head=message.head, since=since, confirmed=asked, received=received)
         self._confirmed = asked
+        whole = (part for part in copy.parts if part.cut == message.whole_cut != message.cut)
+        new = CutPart(message.cut, message.head, since, asked)
+        await copy.save_parts((new, *whole) if message.cut else ())
         if since != former.since or not former.head or copy.row.successor:
             self._host.changed()
         async with copy.lock:
-            await copy.delete_snapshots(set(copy.bases) - {message.head, *message.bases})
+            kept = {message.head, *message.bases, *(part.snapshot for part in copy.parts)}
+            await copy.delete_snapshots(set(copy.bases) - kept)

@@ -20,6 +20,7 @@ from proto.waiting import cancel_tasks
 from worker.backups.swapping import UNSCHEDULED, find_volume
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
+from worker.replication.cutparts import read_parts
 from worker.replication.image import BUILDING, LIVE, READING
 from worker.replication.owning import Owner
 from worker.replication.receiving import Standby
@@ -134,6 +135,7 @@ class Replica:
             age_seconds=age,
             is_age_exact=is_exact,
             lease_seconds=standby.lease_seconds if standby else 0.0,
+            cuts=standby.report_cuts() if standby else (),
         )
 
     async def _work(self) -> None:
@@ -182,6 +184,7 @@ class Replica:
         if not copy.is_open:
             size, received = row.settings.size_bytes, copy.record.received
             copy.snapshots = await run_blocking(copy.image.open, size, received)
+            copy.parts = await run_blocking(read_parts, copy.image)
             copy.is_open = True
         if self.owner is not None and not await self._own(self.owner, row):
             return False
@@ -265,9 +268,13 @@ class Replica:
             assert entry is not None
             async with copy.lock:
                 kept = {entry.succeeded_at, *copy.shown} & copy.snapshots
-                if not await run_blocking(copy.image.find_unchanged, kept):
-                    await copy.take_snapshot(copy.name_snapshot(UNSENT))
+                if not (state := await run_blocking(copy.image.find_unchanged, kept)):
+                    await copy.take_snapshot(state := copy.name_snapshot(UNSENT))
+                await standby.offer_last_state(state)
                 await run_blocking(copy.image.delete, LIVE)
+        elif copy.record.head not in copy.snapshots and not standby.is_receiving:
+            await standby.offer_last_state()
+        await standby.keep_replaced_head()
         await copy.save(has_live=False)
         standby.is_ready = True
         return True

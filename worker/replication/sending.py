@@ -21,6 +21,7 @@ from proto.waiting import run_together
 from worker.backups.messages import Text
 from worker.replication import messages as m
 from worker.replication.copy import Copy
+from worker.replication.groups import Round
 from worker.replication.peers import CONNECT_SECONDS_MAX, Peer, connect
 from worker.replication.trees import read_output
 
@@ -134,17 +135,18 @@ class Link:
 
     async def send_snapshots(self) -> None:
         """Bring the standby up to date in each interval, until cancelled."""
-        pause = RETRY_SECONDS_MIN
+        pause, groups = RETRY_SECONDS_MIN, self._copy.host.groups
         while True:
             is_connected = is_rejected = False
             try:
                 async with self._connect(is_for_leases=False) as peer:
                     is_connected = True
-                    while True:
-                        began = self._clock.monotonic()
-                        await peer.keep_alive(self._send_round(peer))
-                        pause = RETRY_SECONDS_MIN
-                        await peer.keep_alive(self._end_round(self._clock.monotonic() - began))
+                    with groups.register_link(self._copy, self.node_id, self._is_due):
+                        while True:
+                            began = self._clock.monotonic()
+                            await peer.keep_alive(self._send_round(peer))
+                            pause = RETRY_SECONDS_MIN
+                            await peer.keep_alive(self._end_round(self._clock.monotonic() - began))
             except (SwarmError, OSError) as error:
                 self._note_failure(reason_of(error))
                 is_rejected = is_connected and not isinstance(error, UnavailableError)
@@ -179,12 +181,13 @@ class Link:
         await peer.send(m.Ask())
         have = await peer.receive(m.Have)
         theirs = set(have.snapshots)
-        self.bases = {have.head} if have.head in copy.snapshots else theirs & set(copy.bases)
-        head = await self._source.capture()
+        self.bases = {have.head} if have.head in copy.bases else theirs & set(copy.bases)
+        shared = await copy.host.groups.begin_round(copy, self.node_id, have.cuts)
+        head, cut, whole_cut = shared or Round(await self._source.capture())
         try:
             self.bases.add(head)
             await self._send(peer, head, theirs, have.head)
-            await peer.send(m.Confirm(head, tuple(copy.bases)))
+            await peer.send(m.Confirm(head, tuple(copy.bases), cut, whole_cut))
             await peer.receive(Text)
             self.bases = {head}
         finally:

@@ -35,6 +35,7 @@ from proto.waiting import cancel_tasks, until_first
 from worker.backups.channel import Channel
 from worker.backups.messages import Failed, Message, Progress, Text
 from worker.replication import messages as m
+from worker.replication.capturing import end_leftover_pauses
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.host import ReplicationHost
 from worker.replication.image import INCOMING, CopyRecord, Image
@@ -52,7 +53,7 @@ LEAVING_SECONDS_MAX = 3.0
 HANDOVER_SECONDS_MAX = 20.0
 """How long a host that shuts down waits until its volumes have moved."""
 PROGRESS_SECONDS = 0.2
-_ADDRESSES = "addresses.json"
+_ADDRESSES, _GROUPS = "addresses.json", "groups.json"
 _DECODER: msgspec.json.Decoder[m.FromLeader] = msgspec.json.Decoder(m.FromLeader)
 
 
@@ -72,8 +73,9 @@ class Replication:
         self._port, self._port_error = Port(host.security, self._serve_peer), ""
         self._is_noted: bool | None = None
         self._following: asyncio.Task[object] | None = None
-        self._directing, self._opening = asyncio.Lock(), asyncio.Lock()
+        self._directing, self._opening = host.groups.directing, asyncio.Lock()
         self._has_news = asyncio.Event()
+        end_leftover_pauses(host.run_dir)
         host.changed = self._has_news.set
         self._starting = asyncio.create_task(self._start())
 
@@ -84,6 +86,9 @@ class Replication:
         with contextlib.suppress(FileNotFoundError):
             data = (self._directory / _ADDRESSES).read_bytes()
             self._host.addresses = msgspec.json.decode(data, type=dict[NodeID, str])
+        with contextlib.suppress(FileNotFoundError):
+            data = (self._directory / _GROUPS).read_bytes()
+            self._host.groups.members = msgspec.json.decode(data, type=tuple[tuple[str, ...], ...])
         for directory in sorted(self._directory.glob("*/")):
             try:
                 if directory.is_dir() and (record := Image(directory).read_record()):
@@ -95,6 +100,12 @@ class Replication:
     def _add_replica(self, record: CopyRecord) -> None:
         copy = Copy(self._host, Image(self._directory / record.row.id), record)
         self._replicas[record.row.id] = Replica(copy, self._replicas.get)
+        self._host.groups.copies[record.row.id] = copy
+
+    async def _close_replica(self, volume_id: str) -> None:
+        if volume_id in self._replicas:
+            del self._host.groups.copies[volume_id]
+            await self._replicas.pop(volume_id).close()
 
     async def close(self) -> None:
         """Stop working. Mounts and fences stay for the next daemon."""
@@ -217,6 +228,7 @@ class Replication:
             for row in directions.rows:
                 try:
                     self._store_addresses(dict(directions.addresses))
+                    self._store_groups(directions.groups)
                     await self._take_row(row)
                 except (SwarmError, OSError) as error:
                     log.warning("copy_not_stored", volume=row.name, reason=reason_of(error))
@@ -230,12 +242,18 @@ class Replication:
             replace_file(self._directory / _ADDRESSES, msgspec.json.encode(addresses))
             self._host.addresses = addresses
 
+    def _store_groups(self, groups: tuple[tuple[str, ...], ...]) -> None:
+        if groups != self._host.groups.members:
+            self._directory.mkdir(mode=0o701, exist_ok=True)
+            replace_file(self._directory / _GROUPS, msgspec.json.encode(groups))
+            self._host.groups.members = groups
+
     async def _take_row(self, row: ReplicatedVolume) -> None:
         if not row.id.isalnum():
             raise InvalidError("the volume's ID is invalid")
         replica = self._replicas.get(row.id)
         if replica is not None and replica.is_deleted:
-            await self._replicas.pop(row.id).close()
+            await self._close_replica(row.id)
         elif replica is not None:
             await replica.take_row(row)
             return
@@ -380,8 +398,7 @@ class Replication:
         )
         if is_member and (self._listed is None or volume_id in self._listed):
             raise ConflictError("the volume belongs to the cluster: remove it on a manager")
-        if replica is not None:
-            await self._replicas.pop(volume_id).close()
+        await self._close_replica(volume_id)
         await jobthread.begin(Image(self._directory / volume_id).destroy)
         await self._update_port()
 

@@ -41,6 +41,8 @@ def _convert(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _promote(console: Console, flags: Flags, arguments: list[str]) -> None:
     body: dict[str, object] = {"Name": arguments[0]}
+    if flags.is_on("ignore-obstacles"):
+        body["IgnoreObstacles"] = True
     limit = duration_seconds(flags["max-loss"]) if "max-loss" in flags else None
     if "max-loss" in flags and not limit:
         raise CommandError(f"invalid --max-loss {quoted(flags['max-loss'])}: use 30s or 5m")
@@ -64,6 +66,7 @@ PROMOTE = Spec(
     (
         Flag("dry-run", "", "Only show how much could be lost"),
         Flag("force", "", "Do not prompt for confirmation", "f"),
+        Flag("ignore-obstacles", "", "Promote although the services cannot fail over safely"),
         Flag("max-loss", "duration", "Do not prompt, and fail if more could be lost"),
     ),
     "[OPTIONS] VOLUME",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
 
 import structlog
@@ -12,7 +12,7 @@ import structlog
 from manager.controllers.context import Context
 from manager.controllers.replication.migrations import run_migration
 from manager.controllers.replication.nodes import NodeSession
-from manager.replication.groups import find_group, list_groups
+from manager.replication.groups import Group, find_group, list_groups
 from manager.replication.observations import Observations
 from manager.replication.operations import list_expired
 from manager.replication.reconcile import reconcile_group
@@ -53,6 +53,7 @@ class _Loop:
         self._group = group
         self._is_due = asyncio.Event()
         self._sessions: dict[NodeID, NodeSession] = {}
+        self._linked: list[tuple[str, ...]] = []
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     async def watch(self) -> None:
@@ -70,6 +71,7 @@ class _Loop:
             for node_id in (*row.members, *row.former):
                 if node_id in view.nodes:
                     rows.setdefault(node_id, []).append(row)
+        self._linked = _list_linked(list_groups(view))
         # A node whose last copy is gone still has to hear of that.
         for node_id in rows.keys() | self._sessions.keys():
             session = self._sessions.get(node_id)
@@ -80,7 +82,7 @@ class _Loop:
             if session is None:
                 session = NodeSession(self._context, node_id, self._seen, self._is_due.set)
                 self._sessions[node_id] = session
-            session.direct(view, rows.get(node_id, []))
+            session.direct(view, rows.get(node_id, []), self._linked)
         migrations = {
             operation.id: partial(run_migration, self._context, operation.id)
             for operation in view.table(VolumeOperation)
@@ -108,8 +110,10 @@ class _Loop:
             await asyncio.sleep(PAUSE_SECONDS)
 
     async def _reconcile(self) -> None:
-        due = []
-        for group in list(list_groups(self._store.head())):
+        due, groups = [], list(list_groups(self._store.head()))
+        if _list_linked(groups) != self._linked:
+            self._follow_rows()  # A job has finished; tasks are not watched.
+        for group in groups:
             trial = Transaction(self._store.head(), self._context.clock.wall())
             self._reconcile_group(trial, group.ids[0])
             if trial.change_count:
@@ -127,6 +131,10 @@ class _Loop:
         if (row := tx.table(ReplicatedVolume).get(volume_id)) is not None:
             self._seen.now = self._context.clock.monotonic()
             reconcile_group(tx, find_group(tx, row), self._seen)
+
+
+def _list_linked(groups: Iterable[Group]) -> list[tuple[str, ...]]:
+    return sorted(group.ids for group in groups if len(group.ids) > 1)
 
 
 def _delete_operation(tx: Transaction, operation_id: str) -> None:

@@ -54,14 +54,20 @@ class NodeSession:
         self._wake = wake
         self._rows: tuple[ReplicatedVolume, ...] = ()
         self._addresses: dict[NodeID, str] = {}
+        self._groups: tuple[tuple[str, ...], ...] = ()
         self._is_changed = asyncio.Event()
         self._pause = RETRY_SECONDS_MIN
 
-    def direct(self, view: View, rows: Sequence[ReplicatedVolume]) -> None:
-        """Have the node follow committed rows."""
+    def direct(
+        self, view: View, rows: Sequence[ReplicatedVolume], groups: Sequence[tuple[str, ...]] = ()
+    ) -> None:
+        """Have the node follow committed rows; `groups` has the IDs of linked volumes."""
+        ids = {row.id for row in rows}
+        own = tuple(group for group in groups if not ids.isdisjoint(group))
         addresses = {key: find_address(view, key) for row in rows for key in row.members}
         addresses = {key: address for key, address in addresses.items() if address}
-        if (tuple(rows), addresses) != (self._rows, self._addresses):
+        if (tuple(rows), addresses, own) != (self._rows, self._addresses, self._groups):
+            self._groups = own
             self._rows, self._addresses, self.is_idle = tuple(rows), addresses, False
             self._is_changed.set()
 
@@ -82,7 +88,9 @@ class NodeSession:
     async def _send_rows(self, channel: Channel[m.FromNode]) -> None:
         self._is_changed.clear()
         now = self._context.clock.monotonic()
-        await channel.send(m.Directions(clock=now, rows=self._rows, addresses=self._addresses))
+        await channel.send(
+            m.Directions(clock=now, rows=self._rows, addresses=self._addresses, groups=self._groups)
+        )
 
     async def _send_changes(self, channel: Channel[m.FromNode]) -> None:
         while True:
