@@ -17,6 +17,9 @@ _LIST = declare_command(cli.commands.replication.snapshots.LIST, "List the snaps
 _REMOVE = declare_command(cli.commands.replication.snapshots.REMOVE, "Delete snapshots")
 TABLES: dict[str, dict[str, Entry]] = {
     "volume": {
+        "adopt": declare_command(
+            cli.commands.replication.moving.ADOPT, "Use a copy that a former cluster has left"
+        ),
         "clone": declare_command(
             cli.commands.replication.snapshots.CLONE, "Copy a replicated volume, or a snapshot"
         ),

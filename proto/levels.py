@@ -213,6 +213,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # The volumes of nodes.
             # Replicated volumes.
             *("VolumeStandby.keeps_head", "VolumeOperation.accepts_risks"),
+            "VolumeOrigin.left_copy",
             # Backups.
         ),
         worker_level_min=1,

@@ -44,6 +44,9 @@ class VolumeGate(Protocol):
     ) -> contextlib.AbstractAsyncContextManager[Callable[[], Awaitable[None]]]:
         """Copy a directory into a volume, and provide the function that makes it the state."""
 
+    async def release_name(self, name: str) -> None:
+        """Rename a copy from a former cluster that has a name, if there is one."""
+
     async def remove_orphan(self, volume_id: str) -> None:
         """Delete a copy of a volume that the node's cluster does not have."""
 

@@ -8,11 +8,13 @@ import structlog
 from aiohttp import web
 
 from engine.gate.rights import rights_of
+from engine.replication.adoption import begin_adoption, fetch_copies
 from engine.replication.changes import begin_operation, get_store, read_change
 from engine.requests import backend_of, replication_backend_of
 from manager.controllers.backups.inventory import NODE_SECONDS_MAX, NODES_AT_ONCE_MAX
 from manager.controllers.backups.orders import send_order
 from manager.replication import local, requests
+from manager.replication.adoption import list_leftovers
 from manager.store import Transaction
 from manager.store.replicated import find_volume, is_up
 from proto.errors import InvalidError, PreconditionError, SwarmError, reason_of
@@ -93,9 +95,13 @@ async def evacuate(request: web.Request) -> web.StreamResponse:
 
 
 async def convert(request: web.Request) -> web.StreamResponse:
-    """Begin to turn a local volume into a replicated one."""
+    """Begin to turn a local volume into a replicated one, or else to adopt a copy of its name."""
     change, rights = await read_change(request), rights_of(request)
     source, found = _find_node(request, change.from_), await _ask_nodes(request)
+    if rights.is_admin and not any(v.name == change.name for own in found.values() for v in own):
+        copies = await fetch_copies(request, change)
+        if list_leftovers(get_store(request).view(), change.name, copies):
+            return await begin_adoption(request, change, copies)
 
     def decide(tx: Transaction, key: str) -> VolumeOperation:
         row = requests.find_known(tx, rights, change.name)

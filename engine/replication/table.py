@@ -23,6 +23,7 @@ from proto.replication.wire import (
 )
 
 if TYPE_CHECKING:
+    import engine.replication.adoption
     import engine.replication.changes
     import engine.replication.links
     import engine.replication.local
@@ -40,6 +41,7 @@ def _describe_change(_request: web.Request, change: VolumeChange) -> Mapping[str
         "from": change.from_,
         "snapshot": change.snapshot,
         "to": change.to,
+        "collection": change.collection,
         "ignoreObstacles": "1" if change.ignore_obstacles else "",
         "dryRun": "1" if change.dry_run else "",
     }
@@ -98,6 +100,11 @@ ROUTES = (
     _change(
         *("convert", engine.replication.local.convert, "volume.update"),
         "Turn the local volume Name into a replicated one with Options. Reads From.",
+    ),
+    _change(
+        *("adopt", engine.replication.adoption.adopt, "volume.create"),
+        "Make the copy Name from a former cluster a volume in Collection; only for administrators. "
+        "Reads From, To, Options and DryRun.",
     ),
     _change(
         *("update", engine.replication.changes.update, "volume.update"),

@@ -17,7 +17,7 @@ from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
 from proto.replication.reports import NO_SPACE
 
-COPYING, SWITCHING = "copying", "switching"
+COPYING, SWITCHING, ADOPTING = "copying", "switching", "adopting"
 
 
 def begin_fill(tx: Transaction, row: ReplicatedVolume, operation_id: str) -> VolumeOperation:
@@ -35,11 +35,12 @@ def begin_fill(tx: Transaction, row: ReplicatedVolume, operation_id: str) -> Vol
 
 
 def advance_fill(tx: Transaction, operation: VolumeOperation, seen: Observations) -> None:
-    """Take the next step of a conversion or a clone, if it is due."""
+    """Take the next step of a conversion, a clone or an adoption, if it is due."""
     (row,), name = operations.list_rows(tx, operation), name_node(tx, operation.destination)
     report = seen.find_owner_report(row, operation.serials[row.id])
     if row.origin is None:
-        result = operation.message if operation.phase == SWITCHING else f"created on {name}"
+        results = {SWITCHING: operation.message, ADOPTING: f"adopted on {name}"}
+        result = results.get(operation.phase, f"created on {name}")
         operations.end_operation(tx, operation, result)
     elif operation.phase == SWITCHING:
         if row.owner not in tx.nodes:
@@ -48,7 +49,8 @@ def advance_fill(tx: Transaction, operation: VolumeOperation, seen: Observations
         reason = report.error if report is not None and report.error else "it is down"
         reason = f"the data needs a larger size ({reason})" if NO_SPACE in reason else reason
         operations.end_operation(tx, operation, f"node {name}: {reason}", is_failed=True)
-        operations.mark_removed(tx, row)
+        if not row.origin.left_copy:  # That has the only data, so its node goes on trying.
+            operations.mark_removed(tx, row)
     elif row.is_closed and report is not None and report.is_active:
         former = row.origin.former_name
         message = f"replicated; the local data is kept in volume {former} on {name}"

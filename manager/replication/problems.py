@@ -45,6 +45,13 @@ def find_problems(
         )
     elif not is_up(view, row.owner):
         yield _describe_outage(view, row, group, seen)
+    elif owner is not None and owner.has_leftover:
+        summary = f"node {name_node(view, row.owner)} has a copy of this name from a former cluster"
+        advice = (
+            f"An administrator can use it with swarm volume adopt --collection {row.collection} "
+            f"{row.name}, or add another name to that command to let this volume start empty."
+        )
+        yield VolumeProblem(UNAVAILABLE, summary, advice)
     elif owner is not None and owner.error == NAME_TAKEN:
         advice = f"Keep that one's data with swarm volume convert {row.name}, or remove it there."
         yield VolumeProblem(UNAVAILABLE, f"node {name_node(view, row.owner)}: {NAME_TAKEN}", advice)
@@ -97,6 +104,8 @@ def _describe_outage(
         summary = f"its owner was removed, and {reason}"
         flag = " --ignore-obstacles" if takeover and takeover.obstacles else ""
         advice = f"Run swarm volume {'promote' if takeover else 'restore'}{flag} {row.name}."
+        if takeover is None:
+            advice += " If a removed node still has a copy, join it and see swarm volume adopt."
     return VolumeProblem(UNAVAILABLE, summary, advice)
 
 

@@ -70,11 +70,14 @@ class VolumeOrigin(Stored, frozen=True):
     Attributes:
         former_name: the name that the local volume gets after it was copied.
         volume_id, snapshot: what a clone copies; without a snapshot, the present state.
+        left_copy: the owner's copy from a former cluster that is adopted. If that has no writable
+            state, it begins from `snapshot`.
     """
 
     former_name: str = ""
     volume_id: str = ""
     snapshot: str = ""
+    left_copy: str = ""
 
 
 class VolumeProblem(Stored, frozen=True):

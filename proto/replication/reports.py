@@ -55,6 +55,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         age_seconds: the time since then. It is a guess unless `is_age_exact`.
         lease_seconds: until the end of the standby's promise; negative afterwards.
         cuts: a standby's parts of cuts, newest first; None from a version that has no cuts.
+        has_leftover: whether a copy from a former cluster is the cause of `NAME_TAKEN`.
     """
 
     serial: int = 0
@@ -77,6 +78,28 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_age_exact: bool = False
     lease_seconds: float = 0.0
     cuts: tuple[CutReport, ...] | None = None
+    has_leftover: bool = False
+
+
+class LeftCopy(msgspec.Struct, frozen=True, kw_only=True):
+    """A whole copy on a node's disk, as its last cluster has described it.
+
+    Attributes:
+        id: the name of its directory.
+        written_at: the time of its data, by the node's clock.
+        head: the snapshot with that data, unless it has a writable state.
+        is_blocked: whether a local volume of the node has the name that it would get.
+    """
+
+    id: str
+    name: str
+    collection: str
+    labels: Mapping[str, str]
+    options: Mapping[str, str]
+    created_at: float
+    written_at: float
+    head: str
+    is_blocked: bool = False
 
 
 class Heard(msgspec.Struct, frozen=True):

@@ -11,6 +11,20 @@ def is_newer(row: ReplicatedVolume, stored: ReplicatedVolume) -> bool:
     return row.serial > stored.serial and row.epoch >= stored.epoch
 
 
+def is_listed(row: ReplicatedVolume, node_id: NodeID) -> bool:
+    """Tell whether a row concerns a node. One that has left its cluster has another ID since."""
+    return node_id in (*row.members, *row.former)
+
+
+def may_resume(row: ReplicatedVolume, stored: ReplicatedVolume, node_id: NodeID) -> bool:
+    """Tell whether a node that has joined again can become a standby with its former copy.
+
+    A restored cluster has the IDs of the original one, but other data.
+    """
+    is_same = (row.id, row.volume_created_at) == (stored.id, stored.volume_created_at)
+    return is_same and is_newer(row, stored) and row.find_standby(node_id) is not None
+
+
 def is_owner(row: ReplicatedVolume, node_id: NodeID) -> bool:
     """Tell whether a node sends snapshots, and may get leases."""
     return row.owner == node_id and not row.is_revoked

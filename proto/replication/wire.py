@@ -96,3 +96,4 @@ class VolumeChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     max_loss_seconds: float | None = None
     dry_run: bool = False
     ignore_obstacles: bool = False
+    collection: str = ""

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
 from proto.replication.leases import Grant, LeaseRequest
-from proto.replication.reports import CopyReport
+from proto.replication.reports import CopyReport, LeftCopy
 from worker.backups.messages import Failed, Message, Progress, Text
 from worker.volumerecord import Volume
 
@@ -43,6 +43,19 @@ class Status(Message, frozen=True, kw_only=True, omit_defaults=True):
     clock: float
     copies: Mapping[str, CopyReport] = {}
     requests: Mapping[str, LeaseRequest] = {}
+
+
+class FindCopies(Message, frozen=True):
+    """Asks a node for `Copies`, on a connection of its own."""
+
+    name: str
+    new_name: str = ""
+
+
+class Copies(Message, frozen=True):
+    """A node's whole copies with a name, from whichever cluster."""
+
+    copies: tuple[LeftCopy, ...]
 
 
 class ReceiveVolumes(Message, frozen=True, kw_only=True):
@@ -146,8 +159,8 @@ class Content(Message, frozen=True):
 
 
 Step = ReceiveVolumes | SendVolumes | DiscardVolumes | RetireVolumes
-FromLeader = Directions | Step
-FromNode = Status | Progress | Text | Failed
+FromLeader = Directions | FindCopies | Step
+FromNode = Status | Copies | Progress | Text | Failed
 FromPeer = (
     Hello | Renew | Renewed | Ask | Have | Send | Confirm | Transfer | Content | Progress | Text
 ) | Failed

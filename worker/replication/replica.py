@@ -232,10 +232,12 @@ class Replica:
         copy, origin = self.copy, row.origin
         if copy.image.has(LIVE):
             return True
-        if copy.record.has_live or (origin is None and row.start_from not in copy.snapshots):
+        start = row.start_from if origin is None else origin.snapshot
+        is_from_snapshot = origin is None or bool(origin.left_copy)
+        if copy.record.has_live or (is_from_snapshot and start not in copy.snapshots):
             raise RuntimeFailedError("it has lost the volume's data")
-        if origin is None:
-            await run_blocking(copy.image.begin_state, BUILDING, row.start_from)
+        if origin is None or origin.left_copy:
+            await run_blocking(copy.image.begin_state, BUILDING, start)
         elif origin.former_name:
             if container := self._host.find_container(row.name):
                 raise ConflictError(f"container {container} uses the volume: remove it first")

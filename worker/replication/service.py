@@ -18,7 +18,7 @@ from disk.replace import replace_file
 from overlay.hostfirewall.notes import note_replication_port
 from proto.errors import ConflictError, InvalidError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID, TaskID
-from proto.objects import ReplicatedVolume
+from proto.objects import ReplicatedVolume, VolumeOrigin
 from proto.replication import roles
 from proto.replication.leases import (
     EXTENSION_SECONDS_MAX,
@@ -29,7 +29,7 @@ from proto.replication.leases import (
     LeaseRequest,
     is_extension,
 )
-from proto.replication.reports import CopyReport
+from proto.replication.reports import NAME_TAKEN, CopyReport
 from proto.replication.snapshots import REPLACED, format_snapshot_id
 from proto.waiting import cancel_tasks, until_first
 from worker.backups.channel import Channel
@@ -39,6 +39,7 @@ from worker.replication.capturing import end_leftover_pauses
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.host import ReplicationHost
 from worker.replication.image import INCOMING, CopyRecord, Image
+from worker.replication.leftovers import Leftovers
 from worker.replication.migrating import Migrations
 from worker.replication.peers import Peer, Port
 from worker.replication.replica import LOOK_SECONDS, Replica
@@ -68,6 +69,8 @@ class Replication:
         self._replicas: dict[str, Replica] = {}
         self._refusals: dict[str, CopyReport] = {}
         self._listed: frozenset[str] | None = None
+        self._loaded_as = NodeID("")
+        self._leftovers = Leftovers(self._directory, host.volumes)
         self._migrations = Migrations(host)
         self._steps: dict[str, asyncio.Task[object]] = {}
         self._port, self._port_error = Port(host.security, self._serve_peer), ""
@@ -78,6 +81,7 @@ class Replication:
         end_leftover_pauses(host.run_dir)
         host.changed = self._has_news.set
         self._starting = asyncio.create_task(self._start())
+        self._watching = asyncio.create_task(self._watch_membership())
 
     async def _start(self) -> None:
         # A node that is in no cluster has nothing to do with the copies that it once kept.
@@ -89,13 +93,33 @@ class Replication:
         with contextlib.suppress(FileNotFoundError):
             data = (self._directory / _GROUPS).read_bytes()
             self._host.groups.members = msgspec.json.decode(data, type=tuple[tuple[str, ...], ...])
-        for directory in sorted(self._directory.glob("*/")):
-            try:
-                if directory.is_dir() and (record := Image(directory).read_record()):
-                    self._add_replica(record)
-            except (SwarmError, OSError) as error:
-                log.error("copy_not_read", path=str(directory), reason=reason_of(error))  # noqa: TRY400 -- one line
-        await self._update_port()
+        await self._load_copies()
+
+    async def _watch_membership(self) -> None:
+        await asyncio.shield(self._starting)
+        while True:
+            await asyncio.sleep(RENEW_SECONDS)
+            await self._load_copies()
+
+    async def _load_copies(self) -> None:
+        """Work on the copies of the node's present cluster, and leave all others as they are."""
+        if self._loaded_as == self._host.node_id():
+            return
+        async with self._directing:
+            if self._loaded_as == (own := self._host.node_id()):
+                return
+            for volume_id in list(self._replicas):
+                await self._close_replica(volume_id)
+            for copy_id, record in self._leftovers.read_records().items():
+                try:
+                    if copy_id != record.row.id:
+                        self._leftovers.name_moved(copy_id, record.row)
+                    elif roles.is_listed(record.row, own):
+                        self._add_replica(record)
+                except (SwarmError, OSError) as error:
+                    log.warning("copy_not_named", volume=record.row.name, reason=reason_of(error))
+            self._loaded_as, self._listed = own, None
+            await self._update_port()
 
     def _add_replica(self, record: CopyRecord) -> None:
         copy = Copy(self._host, Image(self._directory / record.row.id), record)
@@ -109,7 +133,9 @@ class Replication:
 
     async def close(self) -> None:
         """Stop working. Mounts and fences stay for the next daemon."""
-        await cancel_tasks(filter(None, (self._starting, self._following, *self._steps.values())))
+        await cancel_tasks(
+            filter(None, (self._starting, self._watching, self._following, *self._steps.values()))
+        )
         await self._port.close()
         for replica in self._replicas.values():
             await replica.close()
@@ -140,8 +166,12 @@ class Replication:
         try:
             first = await channel.receive()
             await asyncio.shield(self._starting)
+            await self._load_copies()
             if isinstance(first, m.Directions):
                 await self._follow(channel, first)
+            elif isinstance(first, m.FindCopies):
+                found = self._leftovers.find_copies(first.name, first.new_name or first.name)
+                await channel.send(m.Copies(await run_blocking(tuple, found)))
             else:
                 await channel.send(await self._run_step(channel, first))
         except UnavailableError as error:
@@ -214,6 +244,8 @@ class Replication:
             report = replica.report()
             if replica.standby is not None and self._port_error:
                 report = msgspec.structs.replace(report, error=self._port_error)
+            if report.error == NAME_TAKEN and self._find_leftover(replica.copy.row.name):
+                report = msgspec.structs.replace(report, has_leftover=True)
             copies[volume_id] = report
         return copies | self._refusals
 
@@ -251,20 +283,51 @@ class Replication:
     async def _take_row(self, row: ReplicatedVolume) -> None:
         if not row.id.isalnum():
             raise InvalidError("the volume's ID is invalid")
-        replica = self._replicas.get(row.id)
-        if replica is not None and replica.is_deleted:
+        if row.id in self._replicas and self._replicas[row.id].is_deleted:
             await self._close_replica(row.id)
-        elif replica is not None:
-            await replica.take_row(row)
-            return
-        image = Image(self._directory / row.id)
-        if self._host.node_id() in row.members:
+        own, image = self._host.node_id(), Image(self._directory / row.id)
+        if row.id not in self._replicas:
+            await self._prepare_directory(row, image)
+            if own not in row.members:
+                await run_blocking(image.destroy)
+                self._refusals[row.id] = CopyReport(serial=row.serial, is_deleted=True)
+                return
             record = await run_blocking(image.read_record) or CopyRecord(row=row)
             await run_blocking(image.write_record, record)
+            # An empty volume must not take the place of data without a person's decision.
+            if row.origin != VolumeOrigin():
+                await self._set_leftover_aside(row.name)
             self._add_replica(record)
+        await self._replicas[row.id].take_row(row)
+
+    async def _prepare_directory(self, row: ReplicatedVolume, image: Image) -> None:
+        """Put the copy that a row adopts into its directory, or move a foreign one out of it."""
+        own = self._host.node_id()
+        if row.owner == own and row.origin is not None and row.origin.left_copy:
+            if not row.origin.left_copy.isalnum():
+                raise InvalidError("the copy's ID is invalid")
+            await self._close_replica(row.origin.left_copy)
+            await run_blocking(self._leftovers.adopt, row.origin.left_copy, row)
+        stored = await run_blocking(image.read_record)
+        if stored is None or (stored.row.id == row.id and roles.is_listed(stored.row, own)):
+            return
+        if roles.may_resume(row, stored.row, own):
+            await run_blocking(
+                image.write_record, msgspec.structs.replace(stored, row=row, since=0)
+            )
         else:
-            await run_blocking(image.destroy)
-            self._refusals[row.id] = CopyReport(serial=row.serial, is_deleted=True)
+            await run_blocking(self._leftovers.set_aside, row.id)
+
+    def _find_leftover(self, name: str) -> str:
+        """Return the copy that has a name although the leader does not list it; "" if none."""
+        copy_ids = self._host.volumes.list_replica_ids([name])
+        known = self._replicas if self._listed is None else self._listed
+        return next((key for key in copy_ids if key not in known), "")
+
+    async def _set_leftover_aside(self, name: str) -> None:
+        # One that names this node may be unlisted only because the leader is outdated.
+        if (copy_id := self._find_leftover(name)) and copy_id not in self._replicas:
+            await run_blocking(self._leftovers.set_aside, copy_id)
 
     async def _run_step(self, channel: Channel[m.FromLeader], step: m.Step) -> Message:
         """Carry out a step of a migration; it ends with the connection, or with the next step."""
@@ -339,6 +402,8 @@ class Replication:
 
         self._host.waiting.add(task_id)
         try:
+            for key in (key for key in volume_ids if key not in self._replicas):
+                self._leftovers.refuse_mount(key, self._host.node_id())
             await _wait_until(is_admitted, math.inf)
         finally:
             self._host.waiting.discard(task_id)
@@ -389,13 +454,17 @@ class Replication:
             raise ConflictError("this node does not own the volume")
         return self._replicas[volume_id]
 
+    async def release_name(self, name: str) -> None:
+        """Rename a copy from a former cluster that has a name, if there is one."""
+        await asyncio.shield(self._starting)
+        await self._load_copies()
+        async with self._directing:
+            await self._set_leftover_aside(name)
+
     async def remove_orphan(self, volume_id: str) -> None:
         """Delete a copy of a volume that the node's cluster does not have."""
         replica, own = self._replicas.get(volume_id), self._host.node_id()
-        is_member = replica is not None and own in (
-            *replica.copy.row.members,
-            *replica.copy.row.former,
-        )
+        is_member = replica is not None and roles.is_listed(replica.copy.row, own)
         if is_member and (self._listed is None or volume_id in self._listed):
             raise ConflictError("the volume belongs to the cluster: remove it on a manager")
         await self._close_replica(volume_id)

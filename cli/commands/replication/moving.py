@@ -1,10 +1,11 @@
-"""`swarm volume migrate`, `convert` and `promote`, and the volumes' part of `swarm node drain`."""
+"""`swarm volume migrate`, `convert`, `adopt` and `promote`, and their part of `node drain`."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
 
+from cli.collectionflag import COLLECTION
 from cli.commands.replication.operations import follow_operation, send_change
 from cli.errors import CommandError
 from cli.flags import Flag, Flags
@@ -39,6 +40,19 @@ def _convert(console: Console, flags: Flags, arguments: list[str]) -> None:
     follow_operation(console, send_change(console, "convert", body))
 
 
+def _adopt(console: Console, flags: Flags, arguments: list[str]) -> None:
+    copy, *name = arguments
+    body = {
+        "Name": copy,
+        "To": "".join(name),
+        "From": flags.text("from"),
+        "Collection": flags.text(COLLECTION.name),
+        "Options": as_mapping(flags.many("opt")),
+        "DryRun": flags.is_on("dry-run"),
+    }
+    follow_operation(console, send_change(console, "adopt", body))
+
+
 def _promote(console: Console, flags: Flags, arguments: list[str]) -> None:
     body: dict[str, object] = {"Name": arguments[0]}
     if flags.is_on("ignore-obstacles"):
@@ -61,6 +75,18 @@ def _promote(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 MIGRATE = Spec(_migrate, (_FROM,), "[OPTIONS] VOLUME NODE", least=2, most=2)
 CONVERT = Spec(_convert, (_FROM, OPTION), "[OPTIONS] VOLUME", least=1, most=1)
+ADOPT = Spec(
+    _adopt,
+    (
+        COLLECTION,
+        Flag("dry-run", "", "Only show the copy and its age"),
+        _FROM._replace(help="The node of the copy, if several have one"),
+        OPTION,
+    ),
+    "[OPTIONS] COPY [NAME]",
+    least=1,
+    most=2,
+)
 PROMOTE = Spec(
     _promote,
     (
