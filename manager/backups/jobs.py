@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from manager.backups.moments import has_same_schedule, list_together
 from manager.backups.sets import find_schedule
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover, get_target
@@ -103,12 +104,72 @@ def choose_runnable(view: View, running: Collection[BackupJob]) -> list[BackupJo
     """Return the jobs that may start: one for each set and volume, and one backup on each node."""
     started, taken = list(running), {key for job in running for key in _list_claims(view, job)}
     for job in sorted(list_open(view), key=lambda job: (job.kind != RESTORE, not job.is_manual)):
-        claims = _list_claims(view, job)
-        alike = sum((other.kind == RESTORE) == (job.kind == RESTORE) for other in started)
-        if alike < RUNNING_MAX and taken.isdisjoint(claims):
+        if _count_alike(view, started, job) >= RUNNING_MAX or taken & _list_claims(view, job):
+            continue
+        claims = {
+            key
+            for set_id in _list_gathered(view, job)
+            for key in _list_claims(view, replace(job, set_id=set_id))
+        }
+        if taken.isdisjoint(claims):
             started.append(job)
             taken |= claims
     return started[len(running) :]
+
+
+def _count_alike(view: View, started: Collection[BackupJob], job: BackupJob) -> int:
+    """Count the restores, or the other jobs. The backups that a node makes together are one."""
+    found = set[str]()
+    for other in started:
+        if (other.kind == RESTORE) == (job.kind == RESTORE):
+            row = view.table(BackupSet).get(other.set_id) if other.kind == BACKUP else None
+            found.add(other.id if row is None else row.node_id)
+    return len(found)
+
+
+def _find_open_backup(view: View, set_id: str) -> BackupJob | None:
+    jobs = (j for j in view.table(BackupJob).find("set_id", set_id) if j.kind == BACKUP)
+    return min((j for j in jobs if j.is_open), key=lambda j: (j.created_at, j.id), default=None)
+
+
+def _list_gathered(view: View, job: BackupJob) -> list[str]:
+    """Return a job's set; for a backup also the linked ones that wait, and the partners of all."""
+    row = view.table(BackupSet).get(job.set_id)
+    if job.kind != BACKUP or row is None:
+        return [job.set_id]
+    linked = list_together(view, row)
+    waiting = [other for other in linked if _find_open_backup(view, other.id)]
+    return [r.id for r in linked if r is row or any(has_same_schedule(view, r, w) for w in waiting)]
+
+
+def gather_jobs(view: View, job: BackupJob, rng: random.Random) -> list[BackupJob]:
+    """Return a job that may start, and then those that run with it. Some may not be stored yet.
+
+    This is decided at each start, so that a retry and a new leader also take all partners.
+    """
+    rows = filter(None, map(view.table(BackupSet).get, _list_gathered(view, job)))
+    others = (
+        _find_open_backup(view, row.id)
+        or BackupJob(id=new_id(rng), set_id=row.id, title=row.title, collection=row.collection)
+        for row in rows
+        if row.id != job.set_id
+    )
+    return [job, *others]
+
+
+def select_members(view: View, gathered: Sequence[BackupJob]) -> dict[str, BackupJob]:
+    """Return the gathered jobs that can still run with the first, by the names of their volumes."""
+    row, by_set = view.table(BackupSet).get(gathered[0].set_id), {j.set_id: j for j in gathered}
+    rows = [] if row is None else list_together(view, row)
+    return {other.name: by_set[other.id] for other in rows if other.id in by_set}
+
+
+def is_wanted(view: View, job: BackupJob, now: float) -> bool:
+    """Tell whether a backup is requested or due, and not only made for the sake of a partner."""
+    row = view.table(BackupSet).get(job.set_id)
+    if job.is_manual or row is None or (schedule := find_schedule(view, row)) is None:
+        return True
+    return _choose_kind(row, schedule.latest(now) or 0.0, now) == BACKUP
 
 
 def _list_claims(view: View, job: BackupJob) -> set[tuple[str, ...]]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from manager.backups.jobs import AWAITED_RETRY_SECONDS, list_open, queue_job
-from manager.backups.retention import find_last_good
+from manager.backups.moments import choose_recovery_backup
 from manager.backups.sets import describe_volume, find_set, list_services
 from manager.control.replicated import convert_restored
 from manager.store import Transaction, View
@@ -81,7 +81,7 @@ def queue_awaited(tx: Transaction, group: Sequence[BackupSet], rng: random.Rando
         if isinstance(node, str):
             tx.update(replace(row, error=node, failures=0))
         elif not row.failures or tx.now >= row.attempted_at + AWAITED_RETRY_SECONDS:
-            entry = find_last_good(row.entries) or row.entries[-1]
+            entry = choose_recovery_backup(tx, row)
             job = BackupJob(
                 id=new_id(rng), kind=RESTORE, entry_id=entry.id, node_id=node.id, name=row.name
             )

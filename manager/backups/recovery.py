@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from gotext.timestamps import rfc3339
 from gotext.units import human_size
 from manager.backups.coverage import list_excluded
+from manager.backups.moments import choose_recovery_backup, list_recovery_warnings
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services
 from manager.backups.users import match_users
@@ -179,7 +180,7 @@ def _describe_volumes(
             if services and find_schedule(view, row) is not None:  # `list_excluded` has the others.
                 warnings.append(f"{row.title} has no backup, and starts empty")
             continue
-        entry = find_last_good(row.entries) or row.entries[-1]
+        entry = choose_recovery_backup(view, row)
         where = "on this node"
         if unfit := [s.spec.name for s in services if is_excluded(s.spec.task, own)]:
             where = f"when a node meets the constraints of service {unfit[0]}"
@@ -192,4 +193,4 @@ def _describe_volumes(
         steps.append(f"restore volume {row.name} of {row.node_name} ({taken}) {where}")
         if entry.flaw:
             warnings.append(f"{row.title} has only inconsistent backups")
-    return steps, warnings
+    return steps, [*warnings, *list_recovery_warnings(view)]

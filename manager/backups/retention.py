@@ -18,18 +18,22 @@ _PERIOD_FORMATS = {
 
 
 def apply_retention(
-    entries: Sequence[BackupEntry], retention: Retention, now: float
+    entries: Sequence[BackupEntry],
+    retention: Retention,
+    now: float,
+    shared: BackupEntry | None = None,
 ) -> tuple[BackupEntry, ...]:
     """Return the entries to keep, oldest first as they are given.
 
     Only periods that have a backup count, so the last good one always stays. Flawed ones are
-    counted apart, and of those before the last good one only the recent ones stay.
+    counted apart, and of those before the last good one only the recent ones stay. `shared`, the
+    last backup of a moment that the volume's partners have too, also stays.
     """
     good = [entry for entry in entries if not entry.flaw]
     last_good = entries.index(good[-1]) if good else -1
     flawed = [entry for entry in entries[last_good + 1 :] if entry.flaw]
     kept, wanted = _choose_by_period(good, retention), _choose_by_period(flawed, retention)
-    kept.update(entry.id for entry in entries[-1:])
+    kept.update(entry.id for entry in (*entries[-1:], shared) if entry is not None)
     for entry in (*reversed(good), *reversed(entries)):
         is_recent = now - entry.taken_at < retention.within_seconds
         if len(kept) < KEPT_MAX and (is_recent or entry.id in wanted):

@@ -12,8 +12,10 @@ from collections.abc import Mapping
 import msgspec
 from typing_extensions import override
 
+from proto.errors import SwarmError
 from proto.ids import TaskID
 from proto.objects import VolumeUser
+from proto.text import system_reason
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
@@ -49,6 +51,17 @@ class TakeBackup(Message, frozen=True, kw_only=True):
     parent: str
     limit_seconds: float
     command: str
+
+
+class TakeBackups(Message, frozen=True):
+    """Backs up volumes at one moment, by `pause` or `stop`; the result is `Snapshots`.
+
+    If all volumes in `wanted` fail early, no task is interrupted, and the others get no result.
+    Nodes know this order from `VOLUMES_LEVEL` on.
+    """
+
+    orders: tuple[TakeBackup, ...]
+    wanted: tuple[str, ...]
 
 
 class RestoreBackup(Message, frozen=True, kw_only=True):
@@ -104,9 +117,10 @@ class Progress(Message, frozen=True):
 
 
 class NeedRepository(Message, frozen=True):
-    """Asks for a connection with `Attach`."""
+    """Asks for a connection with `Attach`; in `TakeBackups`, `name` says for which volume."""
 
     token: str
+    name: str = ""
 
 
 class StopTasks(Message, frozen=True):
@@ -172,11 +186,26 @@ class Failed(Message, frozen=True):
     message: str
 
 
-Order = ListVolumes | ReadMarker | TakeBackup | RestoreBackup | DiscardStaging
+class Snapshots(Message, frozen=True):
+    """The moment of `TakeBackups`, and the result for each volume by its name."""
+
+    taken_at: float
+    results: Mapping[str, Snapshot | Failed]
+
+
+Order = ListVolumes | ReadMarker | TakeBackup | TakeBackups | RestoreBackup | DiscardStaging
 Request = NeedRepository | StopTasks | StartHelper | StopHelper
-Result = Inventory | Snapshot | Restored | Text
+Result = Inventory | Snapshot | Snapshots | Restored | Text
 FromLeader = Order | Attach | Answer | Ping
 FromNode = Progress | Request | Result | Failed
+
+
+def describe_failure(error: SwarmError | OSError) -> Failed:
+    """Return the message that reports an error to the leader."""
+    if isinstance(error, SwarmError):
+        return Failed(error.message)
+    where = f": {error.filename}" if error.filename else ""
+    return Failed(f"{system_reason(error)}{where}")
 
 
 def name_staging_volume(job_id: str) -> str:

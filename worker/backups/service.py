@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Callable
 from pathlib import Path
@@ -16,7 +17,6 @@ from disk import jobthread
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import VolumeUser
-from proto.text import system_reason
 from proto.waiting import until_first
 from worker.agent import Agent
 from worker.backups import messages as m
@@ -25,7 +25,7 @@ from worker.backups.restic import find_missing_program
 from worker.backups.restoring import discard_staging, restore_backup
 from worker.backups.session import Attachment, Host, Session
 from worker.backups.swapping import find_volume
-from worker.backups.taking import find_obstacle, take_backup
+from worker.backups.taking import find_obstacle, take_backup, take_backups
 from worker.container import ANONYMOUS_LABEL
 from worker.standalone.containers import StandaloneContainers
 from worker.volumerecord import Volume
@@ -88,11 +88,8 @@ class VolumeBackups:
         try:
             session = Session(self._find_host(), channel, self._awaited)
             await until_first(work(), session.listen(), session.send_progress())
-        except SwarmError as error:
-            return m.Failed(error.message)
-        except OSError as error:
-            where = f": {error.filename}" if error.filename else ""
-            return m.Failed(f"{system_reason(error)}{where}")
+        except (SwarmError, OSError) as error:
+            return m.describe_failure(error)
         return results[0]
 
     async def _carry_out(self, session: Session, order: m.Order) -> m.Result:
@@ -105,6 +102,11 @@ class VolumeBackups:
             case m.TakeBackup():
                 async with self._lock(""), self._lock(order.name):
                     return await take_backup(session, order)
+            case m.TakeBackups():
+                async with contextlib.AsyncExitStack() as locks:
+                    for name in ("", *(part.name for part in order.orders)):
+                        await locks.enter_async_context(self._lock(name))
+                    return await take_backups(session, order)
             case m.RestoreBackup():
                 async with self._lock(order.name), self._lock(m.name_staging_volume(order.job_id)):
                     volume = await restore_backup(session, order)

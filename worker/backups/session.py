@@ -7,6 +7,7 @@ import contextlib
 import secrets
 import socket
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -42,12 +43,12 @@ class Host(NamedTuple):
     run_dir: Path
     clock: Clock
 
-    def find_tasks(self, name: str) -> list[TaskMachine]:
-        """Return the tasks with a volume that have not ended."""
+    def find_tasks(self, name: str, *others: str) -> list[TaskMachine]:
+        """Return the tasks with any of some volumes that have not ended."""
         found = {
             machine.task_id: machine
             for machine, mount in self.agent.list_volume_mounts()
-            if mount.source == name and not machine.status.state.is_terminal
+            if mount.source in (name, *others) and not machine.status.state.is_terminal
         }
         return list(found.values())
 
@@ -119,16 +120,16 @@ class Session:
         await self._channel.send(request)
         return (await self._answers.get()).text
 
-    def open_restic(self, password: str) -> Restic:
-        """Return the commands for the repository of this order."""
-        return Restic(self.host.state_dir, password, self._connect)
+    def open_restic(self, password: str, name: str = "") -> Restic:
+        """Return the commands for the repository of this order, or of one of its volumes."""
+        return Restic(self.host.state_dir, password, partial(self._connect, name))
 
     @contextlib.asynccontextmanager
-    async def _connect(self) -> AsyncIterator[socket.socket]:
+    async def _connect(self, name: str) -> AsyncIterator[socket.socket]:
         token = secrets.token_hex(16)
         arrival = self._awaited[token] = asyncio.get_running_loop().create_future()
         try:
-            await self.ask(NeedRepository(token))
+            await self.ask(NeedRepository(token, name))
             await asyncio.wait([arrival], timeout=SILENCE_SECONDS_MAX)
             if not arrival.done():
                 raise UnavailableError("the leader has not connected this node with the target")
@@ -139,14 +140,16 @@ class Session:
                 arrival.result().is_done.set()
 
     @contextlib.asynccontextmanager
-    async def stop_tasks(self, name: str) -> AsyncIterator[None]:
-        """Stop the tasks with a volume; their successors start after the block."""
-        host = self.host
-        host.check_stoppable(name)
-        with host.agent.holds.hold(name):
-            if stopped := {machine.task_id for machine in host.find_tasks(name)}:
+    async def stop_tasks(self, name: str, *others: str) -> AsyncIterator[None]:
+        """Stop the tasks with any of some volumes; their successors start after the block."""
+        host, names = self.host, (name, *others)
+        with contextlib.ExitStack() as holds:
+            for volume in names:
+                host.check_stoppable(volume)
+                holds.enter_context(host.agent.holds.hold(volume))
+            if stopped := {machine.task_id for machine in host.find_tasks(*names)}:
                 self.begin_step("stopping the tasks")
                 await self.ask(StopTasks(tuple(sorted(stopped))))
-                while any(machine.task_id in stopped for machine in host.find_tasks(name)):  # noqa: ASYNC110 -- several tasks
+                while any(machine.task_id in stopped for machine in host.find_tasks(*names)):  # noqa: ASYNC110 -- several tasks
                     await asyncio.sleep(LOOK_SECONDS)
             yield

@@ -1,10 +1,10 @@
-"""Backs up one volume by one of the four methods; see DESIGN.md."""
+"""Backs up a volume by one of the four methods, or several at one moment; see DESIGN.md."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from disk import jobthread
 from proto.backuplabels import DUMP, LIMIT_LABEL, LIVE, STOP
 from proto.collections import is_within
-from proto.errors import ConflictError, RuntimeFailedError
+from proto.errors import ConflictError, RuntimeFailedError, SwarmError
 from proto.ids import ContainerID, container_id_of
 from proto.objects import ownership_of
 from proto.states import TaskState
@@ -21,7 +21,14 @@ from proto.waiting import cancel_tasks
 from worker.backups import changes
 from worker.backups.commands import run_command
 from worker.backups.freezer import freeze_containers
-from worker.backups.messages import Snapshot, TakeBackup
+from worker.backups.messages import (
+    Failed,
+    Snapshot,
+    Snapshots,
+    TakeBackup,
+    TakeBackups,
+    describe_failure,
+)
 from worker.backups.restic import Outcome, Restic, copy_stream
 from worker.backups.session import LOOK_SECONDS, Host, Session
 from worker.runtime.api import Execution
@@ -29,6 +36,8 @@ from worker.volumerecord import Volume
 
 _MARGIN_SECONDS = 1.0
 """Covers the coarse clock of file times, and a write that has begun and not ended."""
+_READERS_MAX = 4
+"""How many volumes are read at a time while tasks are interrupted; otherwise it is one."""
 
 
 def find_obstacle(volume: Volume) -> str:
@@ -47,30 +56,37 @@ async def take_backup(session: Session, order: TakeBackup) -> Snapshot:
         SwarmError: there is no snapshot that may count.
     """
     host = session.host
-    path = _find_content(host, order)
+    _find_content(host, order)
     restic, now = session.open_restic(order.password), host.clock.wall()
     if order.method == DUMP:
         return replace(await _save_dump(session, restic, order), taken_at=now)
     if replica_id := host.agent.volumes.inspect(order.name).replica_id:
         return await _save_replica(session, restic, order, replica_id)
-    started = host.clock.monotonic()
-    await jobthread.begin(partial(changes.sync_volume, path))
-    session.begin_step("reading the files")
-    first = await restic.save_directory(path, order.parent, session.report)
-    # The earlier of both readings, in case the clock was set back.
-    since = min(now, host.clock.wall() - (host.clock.monotonic() - started)) - _MARGIN_SECONDS
-    since_ns = int(since * 1e9)
+    reader = _Reader(session, order)
     if order.method == LIVE:
-        _check_complete(first, may_vanish=True)
-        snapshot = replace(first.snapshot, taken_at=now)
-    elif not first.unread and not await jobthread.begin(
-        partial(changes.has_changed, path, since_ns)
-    ):
-        snapshot = replace(first.snapshot, taken_at=host.clock.wall())
+        await reader.read_first()
+        await reader.finish()
     else:
-        snapshot = await _save_at_rest(session, restic, order, first.snapshot, since_ns)
-    _find_content(host, order)
-    return snapshot
+        now = await _save_together(session, [reader], [order.name])
+    if reader.error is not None:
+        raise reader.error
+    assert reader.snapshot is not None
+    return replace(reader.snapshot, taken_at=now)
+
+
+async def take_backups(session: Session, order: TakeBackups) -> Snapshots:
+    """Back up volumes at one moment. One that fails does not keep the others from it.
+
+    Raises:
+        SwarmError: the tasks could not be kept frozen or stopped, so no snapshot may count.
+    """
+    readers = [_Reader(session, part) for part in order.orders]
+    taken_at = await _save_together(session, readers, order.wanted)
+    results: dict[str, Snapshot | Failed] = {}
+    for reader in readers:
+        if result := (describe_failure(reader.error) if reader.error else reader.snapshot):
+            results[reader.order.name] = result
+    return Snapshots(taken_at, results)
 
 
 async def _save_replica(
@@ -114,62 +130,192 @@ def _find_running(host: Host, name: str) -> list[ContainerID]:
     return sorted((*tasks, *others))
 
 
-@contextlib.asynccontextmanager
-async def _pause_tasks(host: Host, order: TakeBackup) -> AsyncIterator[list[ContainerID]]:
-    running, holds = _find_running(host, order.name), host.agent.holds
-    with holds.hold(order.name), holds.note_frozen(running):
-        runtime = host.standalone.runtime
-        async with freeze_containers(runtime, running, host.run_dir, order.limit_seconds):
-            yield running
+class _Reader:
+    """The steps of one volume's backup, in their order. It ends with `snapshot` or `error`."""
+
+    def __init__(self, session: Session, order: TakeBackup) -> None:
+        self.order = order
+        self.snapshot: Snapshot | None = None
+        self.error: SwarmError | OSError | None = None
+        self.is_changed = False
+        self.is_late = False
+        self.pause_seconds = 0.0
+        self._session, self._host = session, session.host
+        self._restic = session.open_restic(order.password, order.name)
+        self._path = Path()
+        self._replica_id = ""
+        self._since_ns = 0
+        self._passes: list[Outcome] = []
+
+    async def attempt(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Take a step unless an earlier one has failed, and keep its error."""
+        if self.error is None:
+            try:
+                await step()
+            except (SwarmError, OSError) as error:
+                self.error = error
+
+    async def read_first(self) -> None:
+        """Read a local volume while its tasks run."""
+        host, clock = self._host, self._host.clock
+        self._path = _find_content(host, self.order)
+        self._replica_id = host.agent.volumes.inspect(self.order.name).replica_id
+        if self._replica_id:
+            self.is_changed = True
+            return
+        now, started = clock.wall(), clock.monotonic()
+        await jobthread.begin(partial(changes.sync_volume, self._path))
+        self._session.begin_step("reading the files")
+        await self._read(self.order.parent)
+        # The earlier of both readings, in case the clock was set back.
+        since = min(now, clock.wall() - (clock.monotonic() - started)) - _MARGIN_SECONDS
+        self._since_ns = int(since * 1e9)
+        self.is_changed = bool(self._passes[0].unread)
+
+    async def find_changes(self) -> None:
+        """Set `is_changed` unless the first pass still has the present content."""
+        if not self.is_changed:
+            look = partial(changes.has_changed, self._path, self._since_ns)
+            self.is_changed = await jobthread.begin(look)
+
+    async def check_interruptible(self) -> None:
+        """Raise what would otherwise end the interruption for all volumes."""
+        _find_content(self._host, self.order)
+        if self.order.method == STOP:
+            self._host.check_stoppable(self.order.name)
+
+    async def capture(self, snapshots: contextlib.AsyncExitStack, free: asyncio.Semaphore) -> None:
+        """While nothing writes, read the changes again, or take a replicated volume's snapshot."""
+        if self._replica_id:
+            state = self._host.agent.gate().read_state(self._replica_id)
+            self._path = await snapshots.enter_async_context(state)
+            return
+        async with free:
+            await self.find_changes()
+            if self.is_changed:
+                await jobthread.begin(partial(changes.mark_changes, self._path, self._since_ns))
+                await self._read(self._passes[0].snapshot.id)
+
+    async def finish(self) -> None:
+        """Read a replicated volume's snapshot, and set `snapshot`."""
+        if self._replica_id:
+            self._session.begin_step("reading a snapshot")
+            await self._read("")  # All files, as in `_save_replica`.
+        _check_complete(self._passes[-1], may_vanish=self.is_late or self.order.method == LIVE)
+        _find_content(self._host, self.order)
+        flaw = (
+            f"its tasks resumed after {self.order.limit_seconds:g} s, before it was read: raise "
+            f"the volume's label {LIMIT_LABEL}, or use a dump"
+        )
+        self.snapshot = replace(
+            self._passes[-1].snapshot,
+            added_bytes=sum(outcome.snapshot.added_bytes for outcome in self._passes),
+            pause_seconds=self.pause_seconds,
+            flaw=flaw if self.is_late else "",
+        )
+
+    async def _read(self, parent: str) -> None:
+        report = self._session.report
+        self._passes.append(await self._restic.save_directory(self._path, parent, report))
+
+
+async def _save_together(
+    session: Session, readers: Sequence[_Reader], wanted: Sequence[str]
+) -> float:
+    """Take all steps of some backups, and return the moment that they show."""
+
+    def is_wanted() -> bool:
+        return any(reader.error is None and reader.order.name in wanted for reader in readers)
+
+    for reader in sorted(readers, key=lambda reader: reader.order.name not in wanted):
+        if is_wanted():
+            await reader.attempt(reader.read_first)
+    # Changes are looked for after all first passes, so those without any all show this moment.
+    taken_at = session.host.clock.wall()
+    if not is_wanted():
+        return taken_at
+    for reader in readers:
+        await reader.attempt(reader.find_changes)
+    async with contextlib.AsyncExitStack() as snapshots:
+        if any(reader.is_changed and reader.error is None for reader in readers):
+            for reader in readers:
+                await reader.attempt(reader.check_interruptible)
+            if not is_wanted():
+                return taken_at
+            healthy = [reader for reader in readers if reader.error is None]
+            taken_at = await _capture_at_rest(session, healthy, snapshots)
+        for reader in readers:
+            await reader.attempt(reader.finish)
+    return taken_at
 
 
 @contextlib.asynccontextmanager
-async def _stop_tasks(session: Session, order: TakeBackup) -> AsyncIterator[list[ContainerID]]:
-    async with session.stop_tasks(order.name):
-        yield []
+async def _pause_tasks(
+    host: Host, names: Sequence[str], seconds_max: float
+) -> AsyncIterator[list[ContainerID]]:
+    running = sorted({container for name in names for container in _find_running(host, name)})
+    async with contextlib.AsyncExitStack() as stack:
+        for name in names:
+            stack.enter_context(host.agent.holds.hold(name))
+        if running:
+            stack.enter_context(host.agent.holds.note_frozen(running))
+            await stack.enter_async_context(
+                freeze_containers(host.standalone.runtime, running, host.run_dir, seconds_max)
+            )
+        yield running
 
 
-async def _save_at_rest(
-    session: Session, restic: Restic, order: TakeBackup, first: Snapshot, since_ns: int
-) -> Snapshot:
-    """Read again what has changed since the first pass, while nothing writes."""
-    host, path = session.host, _find_content(session.host, order)
-    had_users = bool(_find_running(host, order.name))
-
-    async def save() -> Outcome:
-        await jobthread.begin(partial(changes.mark_changes, path, since_ns))
-        return await restic.save_directory(path, first.id, session.report)
-
-    started, saving = host.clock.monotonic(), list[asyncio.Task[Outcome]]()
-    rest = _stop_tasks(session, order) if order.method == STOP else _pause_tasks(host, order)
+async def _capture_at_rest(
+    session: Session, readers: Sequence[_Reader], snapshots: contextlib.AsyncExitStack
+) -> float:
+    """Interrupt all tasks once, until each volume is captured or past its limit; return when."""
+    host, clock, free = session.host, session.host.clock, asyncio.Semaphore(_READERS_MAX)
+    stopped = [reader.order.name for reader in readers if reader.order.method == STOP]
+    paused = [reader.order.name for reader in readers if reader.order.method != STOP]
+    had_users = any(_find_running(host, name) for name in (*stopped, *paused))
+    longest = max(reader.order.limit_seconds for reader in readers)
+    started, captures = clock.monotonic(), dict[_Reader, asyncio.Task[None]]()
     try:
-        async with rest as frozen:
-            state, now = "stopped" if order.method == STOP else "paused", host.clock.wall()
-            session.begin_step(f"reading the changes while the tasks are {state}")
-            saving.append(asyncio.create_task(save()))
-            deadline = started + order.limit_seconds
-            while not saving[0].done() and host.clock.monotonic() < deadline:
-                await asyncio.wait(saving, timeout=LOOK_SECONDS)
-                _check_undisturbed(host, order.name, frozen)
-            is_late = host.clock.monotonic() >= deadline
-        seconds = host.clock.monotonic() - started
-        if is_late:
+        async with session.stop_tasks(*stopped) if stopped else contextlib.nullcontext():
+            paused_at = clock.monotonic()
+            deadlines = {
+                r: (started if r.order.method == STOP else paused_at) + r.order.limit_seconds
+                for r in readers
+            }
+            async with _pause_tasks(host, paused, longest) as frozen:
+                state, taken_at = "stopped" if stopped else "paused", clock.wall()
+                session.begin_step(f"reading the changes while the tasks are {state}")
+                for reader in sorted(readers, key=deadlines.__getitem__):
+                    step = partial(reader.capture, snapshots, free)
+                    captures[reader] = asyncio.create_task(reader.attempt(step))
+                late = await _wait_for_captures(host, captures, deadlines, frozen)
+        for reader in readers:
+            reader.is_late = reader in late
+            reader.pause_seconds = clock.monotonic() - started if had_users else 0.0
+        if late:
             session.begin_step("reading the rest while the tasks run")
-        outcome = await saving[0]
+        await asyncio.gather(*captures.values())
     finally:
-        await cancel_tasks(saving)
-    _check_complete(outcome, may_vanish=is_late)
-    flaw = (
-        f"its tasks resumed after {order.limit_seconds:g} s, before it was read: raise the "
-        f"volume's label {LIMIT_LABEL}, or use a dump"
-    )
-    return replace(
-        outcome.snapshot,
-        taken_at=now,
-        added_bytes=first.added_bytes + outcome.snapshot.added_bytes,
-        pause_seconds=seconds if had_users else 0.0,
-        flaw=flaw if is_late else "",
-    )
+        await cancel_tasks(captures.values())
+    return taken_at
+
+
+async def _wait_for_captures(
+    host: Host,
+    captures: dict[_Reader, asyncio.Task[None]],
+    deadlines: dict[_Reader, float],
+    frozen: list[ContainerID],
+) -> list[_Reader]:
+    """Wait while a capture runs within its deadline; return those that have not ended in time."""
+    pending = list(captures)
+    while pending and host.clock.monotonic() < (deadline := max(deadlines[r] for r in pending)):
+        await asyncio.wait([captures[reader] for reader in pending], timeout=LOOK_SECONDS)
+        for reader in captures:
+            _check_undisturbed(host, reader.order.name, frozen)
+        # If the daemon has hung past the deadline, the guard may have thawed the tasks.
+        if host.clock.monotonic() < deadline:
+            pending = [reader for reader in pending if not captures[reader].done()]
+    return pending
 
 
 def _check_undisturbed(host: Host, name: str, frozen: list[ContainerID]) -> None:

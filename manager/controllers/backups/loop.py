@@ -15,6 +15,7 @@ from manager.backups import jobs
 from manager.backups.placement import group_awaited, queue_awaited
 from manager.backups.sets import mark_gone
 from manager.controllers.backups.inventory import update_all_sets
+from manager.controllers.backups.together import JointBackup
 from manager.controllers.backups.work import Work
 from manager.controllers.context import Context
 from manager.store import Transaction, View
@@ -120,25 +121,31 @@ class _Dispatcher:
             await self._store.batch(due, lambda tx, pair: jobs.queue_job(tx, *pair))
 
     def _start_jobs(self) -> None:
-        for job in jobs.choose_runnable(self._store.view(), self._running.values()):
-            self._running[job.id] = job
-            self._group.create_task(self._run_job(Work(self._context, job)))
+        view, context = self._store.view(), self._context
+        for job in jobs.choose_runnable(view, self._running.values()):
+            gathered = jobs.gather_jobs(view, job, _RNG)
+            self._running.update((member.id, member) for member in gathered)
+            work = JointBackup(context, gathered) if len(gathered) > 1 else Work(context, job)
+            self._group.create_task(self._run_job(work))
 
     async def _run_job(self, work: Work) -> None:
-        job = work.job
+        job, gathered = work.job, work.jobs
         try:
             error = await self._attempt(work)
             if error:
                 log.warning("backup_job_failed", kind=job.kind, set=job.title, error=error)
                 await work.clean_up()
-                await self._store.update(lambda tx: jobs.record_failure(tx, job.id, error))
+                await self._store.batch(
+                    work.jobs, lambda tx, j: jobs.record_failure(tx, j.id, error)
+                )
             else:
                 log.info("backup_job_ended", kind=job.kind, set=job.title)
         except SwarmError as failure:
             # The job stays open, so this leader or the next runs it again.
             log.info("backup_job_interrupted", set=job.title, error=failure.message)
             await asyncio.sleep(PROGRESS_SECONDS)
-        del self._running[job.id]
+        for member in gathered:
+            del self._running[member.id]
         self._start_jobs()
 
     async def _attempt(self, work: Work) -> str:
@@ -168,8 +175,8 @@ class _Dispatcher:
         stored = None
         while True:
             await asyncio.sleep(PROGRESS_SECONDS)
-            job = self._store.view().table(BackupJob).get(work.job.id)
-            if job is not None and job.message == jobs.CANCELLED:
+            rows = map(self._store.view().table(BackupJob).get, (job.id for job in work.jobs))
+            if any(job is not None and job.message == jobs.CANCELLED for job in rows):
                 return
             if work.progress != stored:
                 stored = work.progress
@@ -183,8 +190,13 @@ def _mark_orphan(tx: Transaction, set_id: str) -> None:
 
 
 def _store_progress(tx: Transaction, *, work: Work, is_first: bool) -> None:
-    job, progress = tx.table(BackupJob).get(work.job.id), work.progress
-    if job is not None and job.is_open:
+    progress = work.progress
+    for member in work.jobs:
+        job = tx.table(BackupJob).get(member.id)
+        if job is None and is_first and member is not work.job:
+            job = tx.create(member)  # That of a partner, which `gather_jobs` has added.
+        if job is None or not job.is_open:
+            continue
         sizes = {"done_bytes": progress.done_bytes, "total_bytes": progress.total_bytes}
         attempts = job.attempts + is_first
         tx.update(replace(job, state=RUNNING, attempts=attempts, message=progress.step, **sizes))

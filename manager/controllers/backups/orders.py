@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import msgspec
@@ -24,17 +24,21 @@ R = TypeVar("R", bound=m.Result)
 
 PING_SECONDS = 5.0
 REQUESTS_MAX = 16
-"""How many requests a node may make during one order."""
+"""How many requests a node may make during one order, for each of its volumes."""
 TEXT_CHARACTERS_MAX = 1000
 _DECODER: msgspec.json.Decoder[m.FromNode] = msgspec.json.Decoder(m.FromNode)
 
 
 class Assistance(NamedTuple):
-    """What the leader does for a node during a backup or a restore."""
+    """What the leader does for a node during a backup or a restore.
+
+    An order for several volumes has their repositories in `serve_by_volume`, in place of `serve`.
+    """
 
     serve: Callable[[socket.socket], Awaitable[None]]
     answer: Callable[[m.Request], Awaitable[str]]
     report: Callable[[m.Progress], None]
+    serve_by_volume: Mapping[str, Callable[[socket.socket], Awaitable[None]]] = {}
 
 
 async def send_order(
@@ -98,7 +102,8 @@ class _Conversation:
                 if self._help is not None:
                     self._help.report(message)
             elif isinstance(message, m.Request):
-                if self._help is None or len(self._tasks) > REQUESTS_MAX:
+                volumes = len(self._help.serve_by_volume) if self._help else 0
+                if self._help is None or len(self._tasks) > REQUESTS_MAX * max(volumes, 1):
                     raise UnavailableError(f"node {self._node.name} has sent an invalid request")
                 self._start(self._answer(self._help, message))
             elif not self._result.done():
@@ -108,7 +113,10 @@ class _Conversation:
         if not isinstance(request, m.NeedRepository):
             await self._channel.send(m.Answer(await help_.answer(request)))
             return
+        serve = help_.serve_by_volume.get(request.name) if help_.serve_by_volume else help_.serve
+        if serve is None:
+            raise UnavailableError(f"node {self._node.name} has sent an invalid request")
         async with self._links.connect(self._node.id) as own:
             await Channel(own, _DECODER, f"node {self._node.name}").send(m.Attach(request.token))
             await self._channel.send(m.Answer())
-            await help_.serve(own)
+            await serve(own)

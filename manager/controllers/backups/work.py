@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gotext.units import human_size
 from manager.backups import jobs, tasks
+from manager.backups.moments import describe_others, find_shared_backup
 from manager.backups.placement import adopt_volume
 from manager.backups.requestfilter import Access
 from manager.backups.retention import apply_retention
@@ -49,7 +50,7 @@ _FORMER_NAME_CHARACTERS_MAX = 200
 
 
 class Work:
-    """A job that this leader runs; `progress` is its present step."""
+    """A job that this leader runs; `progress` is its present step, and that of all `jobs`."""
 
     def __init__(self, context: Context, job: BackupJob) -> None:
         """Prepare a job."""
@@ -57,6 +58,7 @@ class Work:
         self._store = context.manager.store
         self._links = context.services.backup_links()
         self.job = job
+        self.jobs: tuple[BackupJob, ...] = (job,)
         self.progress = m.Progress("starting")
 
     async def run(self) -> None:
@@ -109,10 +111,6 @@ class Work:
                     raise
             await asyncio.sleep(_RECONNECT_PAUSE_SECONDS)
 
-    def _check_allowed(self, row: BackupSet) -> None:
-        if not is_within_any(row.collection, self.job.allowed):
-            raise DeniedError("the volume was moved to another collection")
-
     def _assist(self, repository: Repository, node: Node, access: Access) -> Assistance:
         is_trusted = node.id == self._context.manager.node_id
         serve = partial(repository.serve, access=access, is_trusted=is_trusted)
@@ -134,10 +132,28 @@ class Work:
             method, snapshot = "state", await save_state(self._context, repository, self._report)
         else:
             method, snapshot = await self._save_volume(repository)
+        snapshot = replace(snapshot, taken_at=self._limit_time(snapshot.taken_at, started))
+        await self._record_backup(self.job, repository, method, snapshot)
+
+    def _limit_time(self, taken_at: float, started: float) -> float:
+        """Return a time within the job, since the node's clock may be wrong."""
+        return min(max(taken_at, started), self._context.clock.wall())
+
+    async def _record_backup(
+        self,
+        job: BackupJob,
+        repository: Repository,
+        method: str,
+        snapshot: m.Snapshot,
+        *,
+        note: str = "",
+        is_partial: bool = False,
+    ) -> None:
+        """Add a backup to its set, and end its job; that fails if a partner's backup is missing."""
         now = self._context.clock.wall()
         entry = BackupEntry(
             id=await repository.find_snapshot(snapshot.id),
-            taken_at=min(max(snapshot.taken_at, started), now),  # The node's clock may be wrong.
+            taken_at=snapshot.taken_at,
             method=method,
             size_bytes=snapshot.size_bytes,
             added_bytes=snapshot.added_bytes,
@@ -148,7 +164,8 @@ class Work:
         def add(row: BackupSet) -> BackupSet:
             entries = (*row.entries, entry)
             if not row.verify_error:  # Otherwise nobody knows which of them are good.
-                entries = apply_retention(entries, read_policy(row).retention, now)
+                shared = find_shared_backup(self._store.view(), replace(row, entries=entries))
+                entries = apply_retention(entries, read_policy(row).retention, now, shared)
             return replace(
                 row, entries=entries, is_dirty=False, attempted_at=now, failures=0, error=""
             )
@@ -156,8 +173,8 @@ class Work:
         def finish(tx: Transaction) -> None:
             message = entry.flaw and f"the backup is inconsistent: {entry.flaw}"
             jobs.end_job(
-                *(tx, self.job.id, message or _describe_entry(entry)),
-                is_failed=bool(entry.flaw),
+                *(tx, job.id, message or _describe_entry(entry) + note),
+                is_failed=bool(entry.flaw) or is_partial,
                 entry_id=entry.id,
             )
 
@@ -165,9 +182,15 @@ class Work:
 
     async def _save_volume(self, repository: Repository) -> tuple[str, m.Snapshot]:
         node = self._require_node(repository.row.node_id)
-        inventory = await self._ask_node(node)
+        order = await self._prepare_order(self.job, repository, await self._ask_node(node))
+        assistance = self._assist(repository, node, Access.APPEND)
+        return order.method, await send_order(self._links, node, order, m.Snapshot, assistance)
+
+    async def _prepare_order(
+        self, job: BackupJob, repository: Repository, inventory: m.Inventory
+    ) -> m.TakeBackup:
         row = repository.row
-        self._check_allowed(row)
+        _check_allowed(job, row)
         if obstacle := inventory.obstacle or row.obstacle:
             raise ConflictError(obstacle)
         if not row.is_present:
@@ -179,7 +202,7 @@ class Work:
         parents = [entry.id for entry in row.entries if entry.method in exact and not entry.flaw]
         if parents and not is_clean and parents[-1] not in await repository.list_snapshots():
             parents = []
-        order = m.TakeBackup(
+        return m.TakeBackup(
             name=row.name,
             created_at=row.volume_created_at,
             collection=row.collection,
@@ -189,15 +212,13 @@ class Work:
             limit_seconds=policy.limit_seconds,
             command=policy.dump_command,
         )
-        assistance = self._assist(repository, node, Access.APPEND)
-        return policy.method, await send_order(self._links, node, order, m.Snapshot, assistance)
 
     async def _restore(self, repository: Repository) -> None:
         job, node = self.job, self._require_node(self.job.node_id)
         await self._store.update(lambda tx: tasks.remove_helper(tx, job.id))
         await self._ask_node(node)
         row = repository.row
-        self._check_allowed(row)
+        _check_allowed(job, row)
         entry = next((entry for entry in row.entries if entry.id == job.entry_id), None)
         if entry is None:
             raise ConflictError("the backup has expired meanwhile")
@@ -219,6 +240,8 @@ class Work:
         result = await send_order(self._links, node, order, m.Restored, assistance)
         shared = find_volume(self._store.view(), job.name)
         message = f"backup {entry.id[:12]} is restored to {job.name} on {node.name}"
+        if job.is_manual:
+            message += describe_others(self._store.view(), row, entry, job.name, node)
         if shared is not None and shared.origin is None and shared.owner == node.id:
             message += f"; swarm volume snapshot ls {job.name} has the former content"
         elif result.has_former:
@@ -287,7 +310,7 @@ class Work:
         await self._store.update(lambda tx: self._finish(tx, ""))
 
     async def _remove(self, repository: Repository) -> None:
-        self._check_allowed(repository.row)
+        _check_allowed(self.job, repository.row)
         self._report(m.Progress("deleting"))
         if entry_id := self.job.entry_id:
             await repository.check_owner()
@@ -307,6 +330,11 @@ class Work:
             self._finish(tx, "all its backups were deleted")
 
         await self._store.update(finish)
+
+
+def _check_allowed(job: BackupJob, row: BackupSet) -> None:
+    if not is_within_any(row.collection, job.allowed):
+        raise DeniedError("the volume was moved to another collection")
 
 
 def _describe_entry(entry: BackupEntry) -> str:

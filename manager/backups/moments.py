@@ -1,0 +1,162 @@
+"""Decides which volumes are backed up at one moment, and finds such backups again. Pure.
+
+Volumes are *linked* if a task writes to both, also by way of other volumes. Linked ones with the
+same schedule are *partners*: one is never backed up without an attempt at the others. Backups of
+one moment have exactly the same `taken_at`, and nothing else records that they belong together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from manager.backups.retention import find_last_good
+from manager.backups.sets import find_schedule, list_services, list_sets_on, read_policy
+from manager.store import View
+from manager.store.backups import get_target
+from manager.store.replicated import list_kept_names
+from proto.backuplabels import PAUSE, STOP, parse_schedule
+from proto.ids import ServiceID
+from proto.levels import VOLUMES_LEVEL
+from proto.objects import BackupEntry, BackupSet, Node
+
+TOGETHER_MAX = 64
+"""How many volumes are read at one moment."""
+
+
+def list_together(view: View, row: BackupSet) -> list[BackupSet]:
+    """Return the sets that a node can back up at one moment with this one, which is among them."""
+    node = view.nodes.get(row.node_id)
+    if node is None or node.description.engine.feature_level < VOLUMES_LEVEL:
+        return [row]
+    if find_schedule(view, row) is None:
+        return [row]
+    scheduled = (other for other in list_sets_on(view, node.id) if find_schedule(view, other))
+    linked = _list_linked(view, row, scheduled)
+    start = linked.index(row) // TOGETHER_MAX * TOGETHER_MAX
+    return linked[start : start + TOGETHER_MAX]
+
+
+def has_same_schedule(view: View, row: BackupSet, other: BackupSet) -> bool:
+    """Tell whether two sets are due at the same times, whether or not they are backed up now."""
+    target = get_target(view)
+    if target is None:
+        return False
+    first, second = (read_policy(r).schedule or target.schedule for r in (row, other))
+    return parse_schedule(first) == parse_schedule(second)
+
+
+def _list_linked(view: View, row: BackupSet, candidates: Iterable[BackupSet]) -> list[BackupSet]:
+    """Return a set and the candidates of its collection that are linked with it, by name."""
+    linked, writers = [row], _find_writers(view, row)
+    if not writers:
+        return linked
+    rest = {r.id: r for r in candidates if r.collection == row.collection and r.id != row.id}
+    slots = {key: _find_writers(view, other) for key, other in rest.items()}
+    while found := [key for key in rest if slots[key] & writers]:
+        for key in found:
+            linked.append(rest.pop(key))
+            writers |= slots[key]
+    return sorted(linked, key=lambda other: (other.name, other.id))
+
+
+def _find_writers(view: View, row: BackupSet) -> set[tuple[ServiceID, int]]:
+    """Return the slots with several volumes that write to this one, if it is read at rest."""
+    policy = read_policy(row)
+    if policy.method not in {PAUSE, STOP} or policy.is_enabled is False:
+        return set()
+    paths = {
+        (service.id, mount.target)
+        for service in list_services(view, row)
+        if len(list_kept_names(service.spec.task)) > 1
+        for mount in service.spec.task.container.mounts
+        if not mount.read_only
+    }
+    return {(u.service_id, u.slot) for u in row.users if (u.service_id, u.target) in paths}
+
+
+def _list_moments(row: BackupSet) -> set[float]:
+    return {e.taken_at for e in row.entries if e.method in {PAUSE, STOP} and not e.flaw}
+
+
+def find_shared_backup(view: View, row: BackupSet) -> BackupEntry | None:
+    """Return a set's last good backup of a moment that all its partners have; None without any.
+
+    Partners may be on any node, since the restore of a cluster moves them one by one. One that
+    has no moment in common with this set, such as a new volume, does not count.
+    """
+    moments = _list_moments(row)
+    candidates = (
+        other
+        for other in view.table(BackupSet)
+        if other.is_awaited or (other.is_present and other.node_id in view.nodes)
+        if any(entry.taken_at in moments and not entry.flaw for entry in other.entries)
+    )
+    partners = [r for r in _list_linked(view, row, candidates) if has_same_schedule(view, row, r)]
+    shared = moments.intersection(*map(_list_moments, partners)) if len(partners) > 1 else set()
+    return find_last_good([entry for entry in row.entries if entry.taken_at in shared])
+
+
+def choose_recovery_backup(view: View, row: BackupSet) -> BackupEntry:
+    """Return the backup that the restore of a whole cluster takes, of a set that has some."""
+    return find_shared_backup(view, row) or find_last_good(row.entries) or row.entries[-1]
+
+
+def list_recovery_warnings(view: View) -> list[str]:
+    """Name the newer backups that a cluster's restore skips, and the moments that differ."""
+    rows = sorted(view.table(BackupSet).find("is_awaited", True), key=lambda r: (r.name, r.id))
+    chosen = {row.id: choose_recovery_backup(view, row) for row in rows if row.entries}
+    warnings = []
+    for row in (row for row in rows if row.id in chosen):
+        if (last := find_last_good(row.entries)) is not None and last != chosen[row.id]:
+            warnings.append(
+                f"{row.title} has a newer backup, which its service's other volumes lack: to use "
+                f"it anyway, afterwards run swarm volume restore --id {last.id[:12]} {row.name}"
+            )
+        neighbours = (other for other in list_sets_on(view, row.node_id) if other.id in chosen)
+        linked = _list_linked(view, row, neighbours)
+        if row is linked[0] and len({chosen[other.id].taken_at for other in linked}) > 1:
+            warnings.append(
+                f"volumes {_join_names(linked)} on {row.node_name} are used together, but their "
+                "backups are from different moments"
+            )
+    return warnings
+
+
+def describe_others(view: View, row: BackupSet, entry: BackupEntry, name: str, node: Node) -> str:
+    """Name the volumes that the restore of a backup to `name` on `node` leaves as they are.
+
+    Only those of the set's collection are named. Returns "", or clauses that begin with "; ".
+    """
+    found = [
+        (other, backup)
+        for other in sorted(view.table(BackupSet), key=lambda other: (other.name, other.id))
+        if other.id != row.id and other.collection == row.collection
+        for backup in other.entries
+        if backup.taken_at == entry.taken_at and backup.method in {PAUSE, STOP} and not backup.flaw
+    ]
+    text, others, is_copy = "", [other for other, _ in found], name != row.name
+    if found:
+        commands = " && ".join(
+            f"swarm volume restore --id {backup.id[:12]}"
+            + (f" --node {node.name}" if other.node_id != node.id else "")
+            + (f" --to {name}-{other.name}" if is_copy else "")
+            + f" {other.name}"
+            for other, backup in found
+        )
+        text = (
+            f"; it was backed up together with {_join_names(others)}, which this restore has not "
+            f"changed (for the same moment: {commands})"
+        )
+        if not is_copy:
+            text += "; keep their services stopped from the first restore to the last"
+    present = (other for other in list_sets_on(view, row.node_id) if other.is_present)
+    named = {other.name for other in (row, *others)}
+    if lacking := [r for r in _list_linked(view, row, present) if r.name not in named]:
+        text += f"; it is used with {_join_names(lacking)}, of which no backup has this moment"
+        if (shared := find_shared_backup(view, row)) is not None and shared != entry:
+            text += f" (the last backup with a shared moment is {shared.id[:12]})"
+    return text
+
+
+def _join_names(rows: Sequence[BackupSet]) -> str:
+    return ", ".join(row.name for row in rows)
