@@ -38,8 +38,19 @@ async def freeze_containers(
 ) -> AsyncIterator[None]:
     """Freeze containers during a block, which the caller ends within `seconds_max`.
 
-    Only one such block runs on a node at a time.
+    It waits for other pauses of these containers. Only one block at a time may use `run_dir`.
     """
+    async with (
+        runtime.reserve_for_pause(containers),
+        _freeze_with_guard(runtime, containers, run_dir, seconds_max),
+    ):
+        yield
+
+
+@contextlib.asynccontextmanager
+async def _freeze_with_guard(
+    runtime: ConsoleRuntime, containers: Sequence[ContainerID], run_dir: Path, seconds_max: float
+) -> AsyncIterator[None]:
     settings = [runtime.find_thaw_setting(container) for container in containers]
     draft = run_dir / f"{FROZEN_FILE}.new"
     draft.write_text(json.dumps(settings))
