@@ -55,6 +55,8 @@ async def restore_backup(session: Session, order: RestoreBackup) -> Volume:
     """Fill a volume, and return it. After an error it has its former content."""
     host, volumes = session.host, session.host.agent.volumes
     await discard_staging(host, order.job_id)
+    if volumes.list_replica_ids([order.name]):
+        await host.agent.gate().release_name(order.name)
     volume = _find_destination(host, order)
     if volume is not None and swapping.is_restored_by(volume, order.job_id):
         return volume
