@@ -25,9 +25,23 @@ VIEW = Listing(
     raw=(("name", "Name"), ("driver", "Driver")),
     raw_quiet="name",
 )
+_USE_HEADERS = {
+    **{field: field.upper() for field in ("Node", "ID", "Use", "Services", "Origin")},
+    "UsedAt": "USED AT",
+}
 EVERYWHERE = VIEW._replace(
-    headers={**VIEW.headers, "Node": "NODE"}, columns=("Node", *VIEW.columns)
+    headers={**VIEW.headers, **_USE_HEADERS}, columns=("Node", *VIEW.columns, "Use", "Services")
 )
+
+
+def _describe_use(volume: Mapping[str, Any], nodes: Mapping[str, str]) -> Row:
+    use = volume.get("Use") or {}  # An earlier manager has none.
+    return {
+        "Node": nodes.get(volume["NodeID"], volume["NodeID"]),
+        "Use": use.get("State", ""),
+        "Services": ", ".join(use.get("Services", ())),
+        **{field: use.get(field, "") for field in ("ID", "UsedAt", "Origin")},
+    }
 
 
 def volume_rows(
@@ -37,7 +51,7 @@ def volume_rows(
     return [
         {
             **{field: volume[field] for field in ("Name", "Driver", "Scope", "Mountpoint")},
-            **({} if nodes is None else {"Node": nodes.get(volume["NodeID"], volume["NodeID"])}),
+            **({} if nodes is None else _describe_use(volume, nodes)),
             # Docker's client has these fields, too, and nothing to show in them.
             **dict.fromkeys(("Links", "Size", "Availability", "Group", "Status"), "N/A"),
             "Labels": ",".join(f"{k}={v}" for k, v in sorted((volume["Labels"] or {}).items())),

@@ -61,7 +61,7 @@ from worker.volumes import VolumeStore
 if TYPE_CHECKING:
     from engine.scanner import Scanner
     from manager.control import Control
-    from manager.controllers.host import BackupLinks, ReplicationLinks
+    from manager.controllers.host import BackupLinks, ReplicationLinks, VolumeLinks
     from manager.doctor.networks import NetworkDoctor
     from proto.bucket import BucketReport
     from proto.proxywire import WireRequest
@@ -491,6 +491,10 @@ class VolumeBackend(CoreBackend, Protocol):
     @property
     def volumes(self) -> VolumeStore:
         """The node's volumes."""
+
+    @property
+    def volume_links(self) -> VolumeLinks:
+        """The connections on which nodes report their volumes to the leader."""
 
     def volumes_in_use(self) -> Mapping[str, Sequence[ContainerID]]:
         """Return, for each volume in use, the containers that use it or are about to."""

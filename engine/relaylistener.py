@@ -121,10 +121,11 @@ def _check_for_task(request: web.Request) -> None:
     from engine.routes.containers import found_container  # noqa: PLC0415 -- late
     from proto.backupwire import NODE_PATH  # noqa: PLC0415 -- late
     from proto.replication.wire import NODE_PATH as REPLICATION_PATH  # noqa: PLC0415 -- late
+    from proto.volumereports import NODE_PATH as VOLUMES_PATH  # noqa: PLC0415 -- late
 
-    route = request[CALL].route
+    route, paths = request[CALL].route, {RELAY_PATH, NODE_PATH, REPLICATION_PATH, VOLUMES_PATH}
     is_for_nodes = route is not None and route.audience is Audience.NODES
-    is_for_manager = route is not None and route.path in {RELAY_PATH, NODE_PATH, REPLICATION_PATH}
+    is_for_manager = route is not None and route.path in paths
     if not (is_for_nodes or is_for_manager or is_relayed(request)):
         raise DeniedError("other nodes may only access task containers on this port")
     name = request.match_info.get("name")

@@ -64,7 +64,7 @@ from proto.examination import Examination, ExaminationResult, MachineExamination
 from proto.ids import ContainerID, ImageID, NodeID, TaskID
 from proto.logs import LogOptions, LogRecord
 from proto.metrics import Family
-from proto.objects import BackupKeys, Node, NodeState, Object, ReplicatedVolume, Task
+from proto.objects import BackupKeys, LocalVolume, Node, NodeState, Object, ReplicatedVolume, Task
 from worker.agent import Agent
 from worker.build.supervisor import BuildSupervisor
 from worker.container import prepared_from
@@ -103,7 +103,7 @@ if TYPE_CHECKING:
     from proto.proxywire import WireRequest
 
 if TYPE_CHECKING:
-    from manager.controllers.host import BackupLinks, ReplicationLinks
+    from manager.controllers.host import BackupLinks, ReplicationLinks, VolumeLinks
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from node.manager import Manager
@@ -195,6 +195,7 @@ class SwarmNode:
             await self._parts.resources.standalone.start()
             self._parts.watch_ports(self._parts.resources.standalone_containers())
             self._parts.disk.start()
+            self._parts.volume_watch.start()
         self._parts.builds.start()
         if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
             self._parts.cluster_images()  # It removes what is not needed any more.
@@ -398,6 +399,13 @@ class SwarmNode:
         """Check the cluster and all its nodes; only the leader can."""
         manager = self._managing()
         checks = await manager.check_cluster()
+        if len(manager.store.view().table(LocalVolume)):
+            from manager.controllers.volumes.inventory import update_anonymous  # noqa: PLC0415 -- only then
+            from manager.doctor.volumes import check_local_volumes  # noqa: PLC0415 -- only then
+
+            await update_anonymous(self.volume_links)
+            view = manager.store.view()
+            checks = [*checks, *await asyncio.to_thread(lambda: list(check_local_volumes(view)))]
         if len(manager.store.view().table(ReplicatedVolume)):
             from manager.replication.problems import check_volumes  # noqa: PLC0415 -- only then
 
@@ -555,6 +563,11 @@ class SwarmNode:
     def replication_links(self) -> ReplicationLinks:
         """The connections between the leader and the copies of replicated volumes."""
         return self._parts.replication_links()
+
+    @property
+    def volume_links(self) -> VolumeLinks:
+        """The connections on which nodes report their volumes to the leader."""
+        return self._parts.volume_links()
 
     @property
     def replicas(self) -> VolumeGate:

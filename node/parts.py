@@ -29,6 +29,7 @@ from node.resources import NodeResources
 from node.space.cleaner import DiskCleaner
 from node.space.monitor import DiskMonitor
 from node.steps import Steps
+from node.volumewatch import VolumeWatch
 from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.collections import ROOT
@@ -166,6 +167,7 @@ class Parts:
             rng=rng,
         )
         self.disk = DiskMonitor(config, clock, self.link.switch.describe_now, cleaner)
+        self.volume_watch = VolumeWatch(self.resources, self.link.switch.describe_now, clock)
         self.builds.make_room = self.disk.make_room
         self._containers = Containers(
             config,
@@ -235,6 +237,7 @@ class Parts:
 
     async def _stop(self) -> None:
         await self.disk.close()
+        await self.volume_watch.close()
         await self.builds.close()
         for part in (self._port_watch, self._task_calls, self._replication):
             if part is not None:
@@ -310,6 +313,14 @@ class Parts:
             )
         return self._replication_links
 
+    def volume_links(self) -> host.VolumeLinks:
+        """Return the connections on which nodes report their volumes to the leader."""
+        from engine.nodelinks import NodeLinks  # noqa: PLC0415 -- only with volumes
+        from proto.volumereports import NODE_PATH  # noqa: PLC0415 -- as above
+
+        serve = self.volume_watch.inventory.serve
+        return NodeLinks(NODE_PATH, serve, lambda: self.managing.manager)
+
     async def extend_leases(self, *, is_shutdown: bool) -> None:
         """Keep the tasks of replicated volumes answering while this daemon is away."""
         if self._replication is not None:
@@ -368,7 +379,10 @@ class Parts:
         data_path = "" if self.life.identity is None else self.life.identity.data_path_addr
         description = describe(self._machine, "; ".join(self.troubles()), data_path)
         return msgspec.structs.replace(
-            description, proxy=self.proxy.status, disk=self.disk.reported
+            description,
+            proxy=self.proxy.status,
+            disk=self.disk.reported,
+            volumes_digest=self.volume_watch.digest,
         )
 
     def troubles(self) -> tuple[str, ...]:
@@ -437,6 +451,7 @@ class Parts:
             return
         self.link.learn(session.managers)
         self._cached_registries = session.cached_registries
+        self.volume_watch.stored = session.node.description.volumes_digest
         self.disk.set_log_rotation(is_on=session.rotates_logs)
         if self.resources.agent is not None:
             self.resources.agent.meter.want(session.measures_usage)

@@ -211,6 +211,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
     14: FeatureLevel(
         additions=(
             # The volumes of nodes.
+            *("LocalVolume", "VolumeBinding", "VolumeContent", "NodeDescription.volumes_digest"),
             # Replicated volumes.
             *("VolumeStandby.keeps_head", "VolumeOperation.accepts_risks"),
             "VolumeOrigin.left_copy",

@@ -311,14 +311,25 @@ class VolumeStore:
             fill_record="",
         )
 
+    def list_names(self) -> list[str]:
+        """Return the names of the volumes' directories, sorted."""
+        names = os.listdir(self._root) if self._root.is_dir() else []  # noqa: PTH208 -- names
+        return sorted(filter(is_volume_name, names))
+
+    def read_change_time(self) -> int:
+        """Return when a volume was last created or removed, in nanoseconds; 0 if none ever was."""
+        try:
+            return self._root.stat().st_mtime_ns
+        except FileNotFoundError:
+            return 0
+
     def all(self) -> list[Volume]:
         """Return all volumes, sorted by name, except those with a damaged record.
 
         For such a volume, the other methods raise an error.
         """
         found: dict[str, tuple[tuple[int, int], Volume]] = {}
-        names = os.listdir(self._root) if self._root.is_dir() else []  # noqa: PTH208 -- names
-        for name in sorted(filter(is_volume_name, names)):
+        for name in self.list_names():
             try:
                 status = os.stat(f"{self._root}/{name}/{_RECORD}")  # noqa: PTH116 -- thousands
             except OSError:

@@ -5,13 +5,22 @@ from __future__ import annotations
 from aiohttp import web
 
 from engine.backups.convert import convert_job, convert_set
-from engine.requests import CLOCK, RNG, backend_of, backup_backend_of, body_decoder, json_response
+from engine.requests import (
+    CLOCK,
+    RNG,
+    backend_of,
+    backup_backend_of,
+    body_decoder,
+    json_response,
+    volume_backend_of,
+)
 from manager.backups import coverage, settings
 from manager.backups.jobs import require_target
 from manager.backups.requests import request_for_set
 from manager.backups.targets import list_fingerprints
 from manager.controllers.backups import setup
 from manager.controllers.backups.inventory import update_all_sets
+from manager.controllers.volumes.inventory import update_anonymous
 from manager.store import Transaction
 from manager.store.backups import awaits_takeover, get_target
 from proto.backupwire import Coverage, TargetSpec, WireJob, WireTarget
@@ -42,6 +51,7 @@ async def _survey(request: web.Request, kind: str = "") -> web.StreamResponse:
     links = backup_backend_of(request).backup_links
     store, jobs = links.store(), dict[str, WireJob]()
     problems = {} if kind == VERIFY else await update_all_sets(store, links, store.view().nodes)
+    await update_anonymous(volume_backend_of(request).volume_links)
 
     def queue(tx: Transaction, set_id: str) -> None:
         row = tx.table(BackupSet).get(set_id)

@@ -269,6 +269,9 @@ async def _listed_everywhere(request: web.Request, handler: Handler) -> web.Stre
         for row in (found.volumes if path == _VOLUMES else found)
     ]
     if path == _VOLUMES:
+        from engine.reach.volumeuse import add_use  # noqa: PLC0415 -- only for this list
+
+        rows = await add_use(request, rows, unreachable)
         warnings = [text for found in lists.values() for text in found.warnings or ()]
         response = json_response(_Volumes(rows, warnings or None))
     else:

@@ -14,6 +14,7 @@ from engine.convert.volume import volume_to_json
 from engine.forward import FORWARDED_BY, FORWARDER
 from engine.gate.rights import rights_of
 from engine.journal import JOURNAL
+from engine.reach.inventory import refresh_names
 from engine.replication.changes import draw_id, get_store
 from engine.replication.reading import get_observations
 from engine.requests import CALLER, FRESHNESS, daemon_of, json_response, volume_backend_of
@@ -124,6 +125,7 @@ async def create(
 
     async def store(request: web.Request) -> web.StreamResponse:
         name = wanted.name or draw_id(request)
+        await refresh_names(request, [name])
         await get_store(request).update(lambda tx: change(tx, name))
         request.app[JOURNAL].volume_changed("create", name, REPLICATED_DRIVER, wanted.collection)
         return _respond(request, name, 201)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -50,6 +51,7 @@ from engine.requests import (
     registry_auth,
     version_of,
 )
+from engine.routes.volumerefresh import refresh_volumes
 from engine.trust.hooks import has_policies, with_review
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
@@ -181,6 +183,7 @@ async def create(request: web.Request) -> web.StreamResponse:
             return create_named(spec)
         return _created_with_a_name(create_named, spec, request.app[RNG])
 
+    await refresh_volumes(request, [spec])
     service_id, warnings = await with_review(request, created_with)
     if spec.task.container.mounts:
         warnings += control.services.warn_of_creation(service_id)
@@ -267,7 +270,7 @@ async def update(request: web.Request) -> web.StreamResponse:
     spec, former = await _spec_of(request), _present_spec(control, reference)
     auth, warnings = _new_registry_auth(request), []
     try:
-        warnings = await _apply(request, partial(change, spec, registry_auth=auth))
+        warnings = await _apply(request, partial(change, spec, registry_auth=auth), spec)
     except SequenceConflictError as error:
         if not attempt_of(request).is_repeat:
             raise
@@ -286,8 +289,13 @@ async def update(request: web.Request) -> web.StreamResponse:
     return json_response({"Warnings": warnings or None})
 
 
-async def _apply(request: web.Request, change: Callable[..., Awaitable[list[str]]]) -> list[str]:
+async def _apply(
+    request: web.Request, change: Callable[..., Awaitable[list[str]]], *specs: ServiceSpec
+) -> list[str]:
     """Make a change under the image policies; return its warnings and theirs."""
+    with contextlib.suppress(NotFoundError):  # The change reports that, by the newest state.
+        changed = backend_of(request).control().services.get(request.match_info["id"])
+        await refresh_volumes(request, specs, [changed])
     if request[CALL].is_restricted:
         from engine.reach.volumes import look_up_volumes  # noqa: PLC0415 -- only with users
 

@@ -32,6 +32,7 @@ from engine.requests import (
     once_per_request,
     registry_auth_in,
 )
+from engine.routes.volumerefresh import refresh_volumes
 from engine.schema.write import to_json
 from engine.trust.hooks import with_review
 from gotext.timestamps import rfc3339
@@ -39,7 +40,7 @@ from manager.store.sources import CREDENTIAL_KIND
 from proto.errors import InvalidError
 from proto.gitwire import CommitResult
 from proto.names import NAMESPACE_LABEL
-from proto.objects import StackRevision
+from proto.objects import ServiceSpec, StackRevision
 from proto.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.text import printable, whole_number
 
@@ -91,15 +92,16 @@ async def _rollback_in(request: web.Request) -> WireRollback:
 
 
 async def _planned(
-    request: web.Request, change: Callable[..., Awaitable[Outcome]]
+    request: web.Request, change: Callable[..., Awaitable[Outcome]], *specs: ServiceSpec
 ) -> web.StreamResponse:
     from engine.stackplan import plan_of
 
+    services = list(backend_of(request).control().view().services.find("stack", _name(request)))
+    await refresh_volumes(request, specs, services)
     if request[CALL].is_restricted:
         from engine.reach.volumes import look_up_volumes
 
-        view = backend_of(request).control().view()
-        await look_up_volumes(request, view.services.find("stack", _name(request)))
+        await look_up_volumes(request, services)
     outcome, warnings = await with_review(request, change)
     return json_response(await plan_of(outcome._replace(warnings=(*outcome.warnings, *warnings))))
 
@@ -115,7 +117,7 @@ async def deploy(request: web.Request) -> web.StreamResponse:
 
         result = (await asked_of(request, WireDeployment)).commit or CommitResult()
         change = partial(change, steps=CommitSteps(row_id, result))
-    return await _planned(request, change)
+    return await _planned(request, change, *(wanted.spec for wanted in deployment.services))
 
 
 async def roll_back(request: web.Request) -> web.StreamResponse:

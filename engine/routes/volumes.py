@@ -32,6 +32,7 @@ from engine.gate.policy import Resource
 from engine.gate.rights import require_this_node, rights_of, state_of
 from engine.gate.route import NODE_PARAMETER, Body, Consistency, Doc, Route, on_any_node
 from engine.gate.targets import (
+    SWARM,
     created,
     in_path,
     listed,
@@ -69,6 +70,7 @@ from proto.objects import ReplicatedVolume
 from proto.objects.replication import REPLICATED_DRIVER
 from proto.validation.fields import Field, check_fields
 from proto.validation.mounts import check_backup_labels, check_volume_driver, check_volume_options
+from proto.volumereports import NODE_PATH
 from worker.container import ANONYMOUS_LABEL
 from worker.files import tree
 from worker.volumeaccess import may_mount, name_taken
@@ -397,6 +399,12 @@ def _delete(volumes: VolumeStore, removed: Iterable[Path]) -> int:
     return freed_bytes
 
 
+async def _serve_leader(request: web.Request) -> web.StreamResponse:
+    from engine.nodelinks import accept_leader
+
+    return await accept_leader(request, volume_backend_of(request).volume_links.serve)
+
+
 _VOLUME = in_path("volume", "name", _lookup, is_exact=True)
 
 
@@ -430,4 +438,11 @@ ROUTES = on_any_node(
         ),
     ),
     Route("DELETE", "/volumes/{name}", remove, "volume.remove", _VOLUME, audited_query=("force",)),
+)
+ROUTES += (
+    Route(
+        *("POST", NODE_PATH, _serve_leader, "volume.relay", SWARM),
+        is_audited=False,
+        doc=Doc("Report this node's volumes to the leader.", response="application/octet-stream"),
+    ),
 )

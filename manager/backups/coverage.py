@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from manager.backups.sets import find_schedule, list_services, read_policy
 from manager.store import View
+from manager.store.volumes.usage import describe_anonymous_data
 from proto.backuplabels import ENABLED
 from proto.objects import BackupSet, Mount, Node, Service
 from proto.objects.backups import CLUSTER_SET_ID
@@ -38,7 +39,7 @@ def list_excluded(view: View) -> list[str]:
         for mount in service.spec.task.container.mounts:
             if mount.source not in named and (what := _describe_unsupported(mount)):
                 found.add(f"service {service.spec.name}: {what}")
-    return sorted(found)
+    return sorted(found.union(describe_anonymous_data(view)))
 
 
 def _describe_unsupported(mount: Mount) -> str:

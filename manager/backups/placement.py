@@ -13,9 +13,12 @@ from manager.backups.sets import describe_volume, find_set, list_services
 from manager.control.replicated import convert_restored
 from manager.store import Transaction, View
 from manager.store.left_data import move_homes
+from manager.store.replicated import is_up
+from manager.store.volumes.bindings import record_content
+from manager.store.volumes.rows import get_volume
 from proto.ids import NodeID, new_id
 from proto.levels import BACKUPS_LEVEL
-from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec
+from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec, VolumeContent
 from proto.objects.backups import RESTORE
 from scheduler import eligible
 from worker.backups.messages import VolumeFacts
@@ -92,12 +95,22 @@ def _is_arriving(node: Node, now: float) -> bool:
     return node.status.state is not NodeState.READY and now - node.created_at < ARRIVAL_SECONDS_MAX
 
 
+def _has_successor(view: View, row: BackupSet) -> bool:
+    """Tell whether a set's node has a volume of its name, whose services have to stay with that."""
+    volume = get_volume(view, row.node_id, row.name)
+    exists = bool(volume.version) and volume.content is not VolumeContent.MISSING
+    return exists and is_up(view, row.node_id) and volume.volume_created_at != row.volume_created_at
+
+
 def adopt_volume(tx: Transaction, row: BackupSet, node: Node, facts: VolumeFacts) -> None:
     """Let a restored volume succeed the one of its name that is gone: it gets the set and tasks."""
     other = find_set(tx, node.id, facts)
+    if not facts.is_replicated:
+        volume = replace(get_volume(tx, node.id, facts.name), collection=facts.collection)
+        record_content(tx, volume, facts.created_at, f"restored from a backup of {row.name}")
     if facts.name != row.name or (other is not None and other.id == row.id):
         return
-    if node.id != row.node_id:
+    if node.id != row.node_id and not _has_successor(tx, row):
         mounting = {service.id for service in list_services(tx, row)}
         users = [user for user in row.users if user.service_id in mounting]
         move_homes(tx, row.name, users, row.node_id, node.id)

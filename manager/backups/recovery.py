@@ -11,6 +11,7 @@ from gotext.timestamps import rfc3339
 from gotext.units import human_size
 from manager.backups.coverage import list_excluded
 from manager.backups.moments import choose_recovery_backup, list_recovery_warnings
+from manager.backups.namesakes import follow_records, list_outdated
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services
 from manager.backups.users import match_users
@@ -21,6 +22,7 @@ from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.replicated import store_volume
 from manager.store.volume_homes import is_excluded
+from manager.store.volumes.slots import list_current_users
 from proto.backupwire import RecoveryPlan
 from proto.collections import SYSTEM, is_within_any
 from proto.errors import InvalidError, NotFoundError, with_message
@@ -79,14 +81,22 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         )
     )
     _merge_records(tx, records)
+    follow_records(tx, state, records)
     newest = {
         (row.node_id, row.name): row
         for row in sorted(tx.table(BackupSet), key=lambda row: row.volume_created_at)
         if row.name and row.is_present and row.node_id not in kept
     }
+    present = [row for row in tx.table(BackupSet) if row.name and row.is_present]
+    outdated = [r for r in list_outdated(tx, present) if newest.get((r.node_id, r.name)) == r]
+    for row in outdated:
+        del newest[row.node_id, row.name]
+        tx.update(replace(row, is_present=False, is_awaited=False, users=()))
     for row in newest.values():
         if row.entries:
-            tx.update(replace(row, is_awaited=True, destination=NodeID(""), failures=0, error=""))
+            users = tuple(list_current_users(tx, row.node_id, row.name, row.users))
+            awaited = replace(row, is_awaited=True, destination=NodeID(""), users=users)
+            tx.update(replace(awaited, failures=0, error=""))
     lost = [node for node in state.nodes if node.id not in kept]
     for node in lost:
         tx.delete(Node, node.id)
@@ -104,7 +114,7 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     view = tx.to_view()
     steps, warnings = _describe_volumes(view, list(newest.values()), own)
     plan = RecoveryPlan(
-        steps=(*_describe_state(state, records, lost), *steps),
+        steps=(*_describe_state(state, records, lost), *steps, *_describe_outdated(outdated)),
         warnings=(*warnings, *(f"no backup of {what}" for what in list_excluded(view))),
     )
     return Recovery(view, labels, plan)
@@ -168,6 +178,16 @@ def _describe_state(state: View, records: Sequence[BackupSet], lost: Sequence[No
         steps.append(f"remove the former nodes {', '.join(sorted(node.name for node in lost))}")
     kept = sorted({node.name for node in state.nodes} - {node.name for node in lost})
     return [*steps, *(f"keep node {name} with its volumes, for swarm rejoin" for name in kept)]
+
+
+def _describe_outdated(rows: Sequence[BackupSet]) -> list[str]:
+    return [
+        f"leave out volume {row.name} of {row.node_name}, since services had another of this name "
+        f"last; its backups stay, for swarm volume restore --node {row.node_name} --to NAME "
+        f"{row.name}"
+        for row in sorted(rows, key=lambda row: (row.name, row.node_name))
+        if row.entries
+    ]
 
 
 def _describe_volumes(

@@ -11,12 +11,14 @@ from gotext.timestamps import rfc3339
 from manager.access.actions import SCHEDULE
 from manager.access.rights import Rights, denial
 from manager.backups.jobs import CANCELLED, end_job, list_open, queue_job, require_target
+from manager.backups.namesakes import list_existing, list_lost
 from manager.backups.placement import choose_node
 from manager.backups.retention import find_last_good
-from manager.backups.sets import find_schedule, mark_gone
+from manager.backups.sets import find_schedule, list_services, mark_gone
 from manager.control.replicated import is_lost
 from manager.store import Transaction, View
-from manager.store.replicated import find_volume
+from manager.store.replicated import find_volume, is_up
+from manager.store.volumes.slots import find_bound_nodes
 from proto.backupwire import VolumeChoice
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import new_id
@@ -131,7 +133,8 @@ def plan_restore(
     rights.require("backup.restore", row.collection, f"volume {row.name}")
     if choice.to:
         rights.require("volume.create", row.collection)
-    node = node or _find_owner(view, name) or _choose_destination(view, row)
+    node = node or _find_owner(view, name) or _find_existing(view, rights, row, name)
+    node = node or _choose_destination(view, row)
     if (owner := _find_owner(view, name)) is not None and owner.id != node.id:
         raise ConflictError(f"volume {name} is replicated: restore it on its owner {owner.name}")
     if node.id != row.node_id and not rights.may_schedule(node):
@@ -146,7 +149,37 @@ def plan_restore(
         raise ConflictError(
             f"{row.title} still exists: restore it there, or make another volume with --to"
         )
+    if name == row.name and own is None and owner is None:
+        _refuse_other_node(view, row, node)
     return row, entry, node
+
+
+def _find_existing(view: View, rights: Rights, row: BackupSet, name: str) -> Node | None:
+    """Return the node of the volume that `--to` names, if there is one."""
+    volumes = list_existing(view, name, row.collection) if name != row.name else []
+    found = filter(None, (view.nodes.get(volume.node_id) for volume in volumes))
+    nodes = [node for node in found if node.id == row.node_id or rights.may_schedule(node)]
+    if len(nodes) > 1:
+        names = ", ".join(sorted(node.name for node in nodes))
+        raise InvalidError(f"the name {name} belongs to volumes on {names}: choose with --node")
+    return nodes[0] if nodes else None
+
+
+def _list_user_nodes(view: View, row: BackupSet) -> list[Node]:
+    """Return the nodes on which the slots that had a set's volume have its name now."""
+    bound = {s.id: find_bound_nodes(view, s, row.name) for s in list_services(view, row)}
+    found = {bound.get(user.service_id, {}).get(user.slot, "") for user in row.users}
+    return list(filter(None, map(view.nodes.get, sorted(found))))
+
+
+def _refuse_other_node(view: View, row: BackupSet, node: Node) -> None:
+    """Refuse to restore a removed node's volume where its services would not get it."""
+    used = [other for other in _list_user_nodes(view, row) if is_up(view, other.id)]
+    if used and node.id not in {other.id for other in used}:
+        raise ConflictError(
+            f"the services of {row.title} have a new volume on {used[0].name}: restore it there, "
+            "or make another volume with --to"
+        )
 
 
 def _find_owner(view: View, name: str) -> Node | None:
@@ -174,6 +207,8 @@ def _choose_backup(
         raise InvalidError("specify either --id or --at, not both")
     if choice.backup_id:
         return _find_entry(rows, choice)
+    if on_node and node is not None and is_up(view, node.id):
+        _refuse_lost_namesakes(list_lost(view, rows, on_node), on_node)
     missing = _describe_missing(choice)
     row = _choose_one(on_node or rows, choice.name, missing)
     entry = find_last_good(row.entries, choice.before)
@@ -186,6 +221,17 @@ def _choose_backup(
     return row, entry
 
 
+def _refuse_lost_namesakes(lost: Sequence[BackupSet], own: Sequence[BackupSet]) -> None:
+    """`--node` names the source or the destination, and here it could be either."""
+    if lost:
+        choices = "; ".join(
+            f"--id {entry.id[:12]} for that of {row.node_name}, from {rfc3339(int(entry.taken_at))}"
+            for row in (*lost, *own)
+            for entry in [find_last_good(row.entries) or row.entries[-1]]
+        )
+        raise InvalidError(f"several volumes named {own[0].name} have backups: add {choices}")
+
+
 def _choose_destination(view: View, row: BackupSet) -> Node:
     """Return the volume's node; if that was removed, that of its successor, or one that fits."""
     services = {user.service_id for user in row.users}
@@ -196,7 +242,8 @@ def _choose_destination(view: View, row: BackupSet) -> Node:
         and not set(row.users).isdisjoint(other.users)
         and all(user.slot for user in other.users if user.service_id in services)
     )
-    for node in filter(None, map(view.nodes.get, (row.node_id, *sorted(successors)))):
+    used = (node.id for node in _list_user_nodes(view, row))
+    for node in filter(None, map(view.nodes.get, (row.node_id, *used, *sorted(successors)))):
         return node
     found = choose_node(view, [row])
     if isinstance(found, str):

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from manager.store import Transaction, View
 from manager.store.backups import get_target
-from manager.store.left_data import homes_of
 from manager.store.replicated import find_volume, list_kept_names
+from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.errors import InvalidError
 from proto.ids import NodeID, new_id
-from proto.objects import BackupSet, Node, Service, VolumeUser
+from proto.objects import BackupSet, Node, Service
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.schedules import Schedule
 from worker.backups.messages import VolumeFacts
@@ -104,15 +104,16 @@ def record_volume(
         and shared.owner != node.id
     ):
         return
-    users = [user for user in facts.users if user.service_id in tx.services]
+    found = dict.fromkeys((*facts.users, *list_bound_users(tx, node.id, facts.name)))
+    users = list_current_users(tx, node.id, facts.name, list(found))
     if row is None:
-        users = users or list(_find_stopped_users(tx, node.id, facts.name))
         if not (users or is_wanted or facts.labels.get(ENABLED.label) == "true"):
             return
         row = create_set(tx, rng, facts.name)
     # The tasks of a stopped service are gone, and it still belongs to the volume.
     seen = {user.service_id for user in users}
-    users += [u for u in row.users if u.service_id not in seen and u.service_id in tx.services]
+    stopped = [user for user in row.users if user.service_id not in seen]
+    users += list_current_users(tx, node.id, facts.name, stopped)
     tx.update(replace(describe_volume(row, node, facts), users=tuple(users[:USERS_MAX])))
 
 
@@ -131,15 +132,3 @@ def describe_volume(row: BackupSet, node: Node, facts: VolumeFacts) -> BackupSet
         is_present=True,
     )
     return replace(row, restore_command=read_policy(row).restore_command or former_command)
-
-
-def _find_stopped_users(view: View, node_id: NodeID, name: str) -> Iterator[VolumeUser]:
-    for service in view.services:
-        for mount in service.spec.task.container.mounts if service.homes else ():
-            if mount.type == "volume" and mount.source == name:
-                homes = sorted(homes_of(view, service).items())
-                yield from (
-                    VolumeUser(service.id, slot, mount.target)
-                    for slot, home in homes
-                    if home == node_id
-                )

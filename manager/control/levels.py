@@ -12,7 +12,7 @@ from manager.store import Store, Transaction
 from manager.store.levels import holding_back
 from proto.errors import ResourceExhaustedError, UnavailableError
 from proto.ids import NodeID
-from proto.levels import FEATURE_LEVEL
+from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -27,7 +27,12 @@ async def raise_level(store: Store, has_session: Callable[[NodeID], bool]) -> No
         level = tx.feature_level + 1
         if level > FEATURE_LEVEL or holding_back(tx.nodes, level, has_session):
             return False
+        before = tx.to_view()
         tx.update(msgspec.structs.replace(tx.require_cluster(), feature_level=level))
+        if level == VOLUMES_LEVEL:
+            from manager.store.volumes.upgrade import convert_homes  # noqa: PLC0415 -- only once
+
+            convert_homes(tx, before)
         return True
 
     while store.view().feature_level < FEATURE_LEVEL:

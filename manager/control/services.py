@@ -26,7 +26,7 @@ from manager.control.support import refuse_unsupported
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.control.validation import check_service_spec, check_version
 from manager.store import Store, Transaction, View
-from manager.store.left_data import leave_data
+from manager.store.left_data import has_volumes, leave_data
 from manager.store.privileges import refuse_disallowed
 from manager.store.revisions import forget_removed_stack
 from proto.collections import ROOT
@@ -56,15 +56,17 @@ _BEGUN_MAX = 100
 def write_update(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:
     """Store a service that `service_changes` has changed, and its spec version if that is new.
 
-    The warnings and errors are those of `check_disruption`.
+    The warnings and errors are those of `check_disruption`, and warnings about volumes. A stack's
+    deployment adds those that depend on other services itself, once all are stored.
     """
     former = tx.services.get(service.id)
     assert former is not None
     warnings = check_disruption(tx, service, former)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
-    tx.update(service, is_asked_for=True)
+    service = tx.update(service, is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
+    warnings += _bind_volumes(tx, service, former, is_deployment=is_deployment)
     return warnings if is_deployment else warnings + warn_of_no_failover(tx, service)
 
 
@@ -72,8 +74,23 @@ def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = F
     """Store a new service with its first spec version; the rest is as in `write_update`."""
     warnings = check_disruption(tx, service, None)
     _admit_volumes(tx, service, None, is_deployment=is_deployment)
-    tx.create(service)
+    service = tx.create(service)
     tx.create(changes.spec_version_of(service))
+    return warnings + _bind_volumes(tx, service, None, is_deployment=is_deployment)
+
+
+def _bind_volumes(
+    tx: Transaction, service: Service, former: Service | None, *, is_deployment: bool
+) -> list[str]:
+    if not any(has_volumes(tx, row.spec) for row in (service, former) if row):
+        return []
+    from manager.control import volumes  # noqa: PLC0415 -- only then
+
+    warnings = volumes.warn_of_anonymous(tx, former, service) if former else []
+    if volumes.changes_volumes(tx, service, former):
+        volumes.bind_volumes(tx, service)
+        warnings += volumes.describe_volumes(tx, service)
+        warnings += volumes.warn_of_splits(tx, [] if is_deployment else [service])
     return warnings
 
 
@@ -207,12 +224,18 @@ class ServiceControl:
         return new
 
     def warn_of_creation(self, service_id: ServiceID) -> list[str]:
-        """Warn if a new service lacks the data of the removed one before it, or a fail-over."""
+        """Say which existing data a new service gets, and which it starts without."""
         view = self._store.view()
         service = view.services.get(service_id)
         if service is None:
             return []
-        return warn_of_left_data(view, service, None) + warn_of_no_failover(view, service)
+        warnings = warn_of_left_data(view, service, None) + warn_of_no_failover(view, service)
+        if has_volumes(view, service.spec):
+            from manager.control import volumes  # noqa: PLC0415 -- only then
+
+            warnings += volumes.describe_volumes(view, service)
+            warnings += volumes.warn_of_splits(view, [service])
+        return warnings
 
     async def update(
         self,

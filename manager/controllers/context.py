@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 if TYPE_CHECKING:
     import socket
 
-    from manager.controllers.host import BackupLinks, Directories, Manager, ReplicationLinks
+    from manager.controllers.host import (
+        BackupLinks,
+        Directories,
+        Manager,
+        ReplicationLinks,
+        VolumeLinks,
+    )
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from manager.store import View
@@ -35,6 +41,9 @@ class Services(Protocol):
 
     def replication_links(self) -> ReplicationLinks:
         """Return the connections with the nodes that have copies of volumes."""
+
+    def volume_links(self) -> VolumeLinks:
+        """Return the connections on which nodes report their volumes."""
 
     def find_deployer(self) -> str:
         """Return the module of the process that deploys a commit."""

@@ -51,6 +51,19 @@ class Manager(Protocol):
         """Tell whether another manager waits for the unlock key."""
 
 
+class VolumeLinks(Protocol):
+    """The connections on which the leader asks nodes for their volumes."""
+
+    def store(self) -> Store:
+        """Return the cluster's state; only on a manager."""
+
+    def connect(self, node_id: NodeID) -> AbstractAsyncContextManager[socket.socket]:
+        """Provide a socket that a node serves, be it this one; it does not block."""
+
+    async def serve(self, own: socket.socket) -> None:
+        """Serve a connection of the leader."""
+
+
 class BackupLinks(Protocol):
     """The connections between the leader's backups and the volumes of nodes."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from manager.controllers.context import Controller, Loop
+from manager.store import View
 from proto.objects import (
     BackupTarget,
     CachedImage,
@@ -10,6 +11,8 @@ from proto.objects import (
     Cluster,
     ClusterImage,
     Delivery,
+    LocalVolume,
+    Node,
     PrivateCA,
     ReplicatedVolume,
     Repository,
@@ -83,6 +86,17 @@ def _load_replication() -> Loop:
     return keep_volumes
 
 
+def _load_volumes() -> Loop:
+    from manager.controllers.volumes.loop import keep_inventory
+
+    return keep_inventory
+
+
+def _has_volumes(view: View) -> bool:
+    is_reported = any(node.description.volumes_digest for node in view.nodes)
+    return is_reported or len(view.table(LocalVolume)) > 0
+
+
 def _load_git() -> Loop:
     from manager.controllers.git.loop import keep_following
 
@@ -111,6 +125,7 @@ ALERTS = Controller("alerts", (Cluster,), _load_alerts)
 LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
 BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
 REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _load_replication)
+VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
 GIT = Controller("git", (StackSource,), _load_git)
 TAGS = Controller(
     "tags", (Service,), _load_tags, is_needed=lambda view: bool(view.services.count("polled", True))
@@ -118,5 +133,5 @@ TAGS = Controller(
 
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
-    *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, GIT, TAGS),
+    *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, VOLUMES, GIT, TAGS),
 )

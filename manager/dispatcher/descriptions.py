@@ -15,6 +15,7 @@ from proto.levels import (
     LISTENERS_LEVEL,
     PROXY_LEVEL,
     PROXY_PORTS_LEVEL,
+    VOLUMES_LEVEL,
     check_node_level,
 )
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus
@@ -57,6 +58,7 @@ def _with_own_key(
         listeners=description.listeners if tx.feature_level >= LISTENERS_LEVEL else (),
         proxy=proxy,
         disk=description.disk if tx.feature_level >= DISK_LEVEL else None,
+        volumes_digest=description.volumes_digest if tx.feature_level >= VOLUMES_LEVEL else "",
     )
 
 

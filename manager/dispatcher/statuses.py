@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from manager.store.left_data import note_volume_use
 from manager.store.transaction import Transaction
 from nodeport.claims import checked_status
 from nodeport.throttle import KEYS_MAX, Throttle
@@ -106,7 +107,7 @@ def write_status(tx: Transaction, node_id: NodeID, update: StatusUpdate) -> Igno
     if task.desired_state > TaskState.RUNNING and not status.err:
         # The manager has said why it stops the task, which the node does not know.
         status = msgspec.structs.replace(status, err=task.status.err)
-    tx.update(msgspec.structs.replace(task, status=status))
+    note_volume_use(tx, task, tx.update(msgspec.structs.replace(task, status=status)))
     return None
 
 

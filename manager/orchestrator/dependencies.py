@@ -33,7 +33,6 @@ import msgspec
 from manager.orchestrator.plan import is_over, is_wanted, slot_of
 from manager.store import View
 from manager.store.backups import find_awaited_volume
-from manager.store.left_data import left_data_for
 from proto.collections import ROOT
 from proto.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
 from proto.ids import NodeID, ServiceID
@@ -41,7 +40,6 @@ from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
-    NodeState,
     ReplicatedJobMode,
     ReplicatedMode,
     RestartCondition,
@@ -111,7 +109,7 @@ def obstacle_of(
     if (volume := find_awaited_volume(view, service)) is not None:
         reason = f"waiting for volume {volume.name} to be restored from its backup"
         return Obstacle((), reason, now + HEARD_SECONDS)
-    if _has_namesake(view, service):
+    if _awaits_removed(view, service):
         reason = "waiting for the removed service's tasks to stop and release its volumes"
         return Obstacle((), reason, now + HEARD_SECONDS)
     if not dependencies_of(service.spec.labels):
@@ -148,12 +146,12 @@ def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None
     return None
 
 
-def _has_namesake(view: View, service: Service) -> bool:
-    """Tell whether tasks of the removed service still run whose volumes this one takes over."""
-    left = left_data_for(view, service.spec)
-    tasks = view.tasks.find("service_id", left.service_id) if left is not None else ()
-    nodes = (view.nodes.get(task.node_id) for task in tasks if not is_over(task))
-    return any(node is not None and node.status.state is not NodeState.DOWN for node in nodes)
+def _awaits_removed(view: View, service: Service) -> bool:
+    if not any(mount.type == "volume" for mount in service.spec.task.container.mounts):
+        return False
+    from manager.store.volumes.holders import is_held_by_removed  # noqa: PLC0415 -- only then
+
+    return is_held_by_removed(view, service)
 
 
 def _restart_obstacle(

@@ -13,6 +13,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, islice
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -48,6 +49,9 @@ from proto.objects import (
 from proto.restarts import attempts_after, policy_of_job
 from proto.states import DESIRED_STATES, Actor, TaskState, check_transition
 from scheduler import Difference, Resident, Residents
+
+if TYPE_CHECKING:
+    from manager.store.volumes.resolve import ServiceVolumes
 
 # How many tasks a pass creates, places and removes at most, so that it does not hold the event loop
 # for long. The next pass goes on.
@@ -91,6 +95,9 @@ class Draft:
         """
         self.is_partial = False
         self.pin: VolumePin | None = None
+        # The service's local volumes, if the cluster stores bindings; why tasks wait for them.
+        self.volumes: ServiceVolumes | None = None
+        self.volume_waits: dict[TaskID, str] = {}
         self.cluster_labels = cluster_labels or {}
         self._rules = rules
         self.state = state

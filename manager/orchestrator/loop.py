@@ -59,7 +59,16 @@ from manager.store.watch import Change, Event, Resync, Watch
 from proto.clock import Clock
 from proto.errors import InvalidError, NotFoundError, PreconditionError, SwarmError
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.objects import Cluster, Node, ReplicatedVolume, Service, Task, VolumeOperation, is_job
+from proto.objects import (
+    Cluster,
+    LocalVolume,
+    Node,
+    ReplicatedVolume,
+    Service,
+    Task,
+    VolumeOperation,
+    is_job,
+)
 from scheduler import Usage
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -67,7 +76,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # What says that one change cannot be made, and nothing about others.
 _REFUSED = (InvalidError, NotFoundError, PreconditionError)
 
-_WATCHED = (Service, Task, Node, Cluster, ReplicatedVolume, VolumeOperation)
+_WATCHED = (Service, Task, Node, Cluster, ReplicatedVolume, VolumeOperation, LocalVolume)
 # How long the loop waits after a write failed, for example because the disk is full.
 RETRY_SECONDS = 1.0
 # How long it leaves a service alone whose pass has met a bug, unless the service changes.
@@ -255,13 +264,14 @@ class Orchestrator:
                     self._global.pop(changed.id, None)
                 elif mode_of(changed.spec.mode).is_bound_to_nodes:
                     self._global[changed.id] = None
-            case Node():
-                if _matters(event):
-                    self._mark_concerned(changed.id)
+            case Node() if _matters(event):
+                self._mark_concerned(changed.id)
             case Cluster() if _matters(event):
                 self._mark_all(self._store.view())
             case ReplicatedVolume() | VolumeOperation():
                 self._offer_room(list_affected(self._store.head(), changed))
+            case LocalVolume():
+                self._has_room = True  # A task that waits for one node may belong on another now.
             case _:
                 pass
 
@@ -448,6 +458,7 @@ class Orchestrator:
             feature_level=view.feature_level,
             kept=kept,
             pin=None if service is None else find_pin(view, service),
+            view=view,
         )
         took = self._clock.monotonic() - began
         asked = (self._wakes.get(service_id), plan.wake_at, next_run(view, service_id))
@@ -568,7 +579,7 @@ def _traits(node: Node) -> tuple[object, ...]:
         node.spec,
         state,
         node.status.addr,
-        node.description,
+        msgspec.structs.replace(node.description, volumes_digest=""),
         node.role,
         node.collection,
         node.is_open,

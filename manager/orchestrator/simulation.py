@@ -33,6 +33,7 @@ from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
 from manager.orchestrator.scheduled import has_due_run, write_runs
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import history_limit_of, split, state_of, write
+from manager.store.left_data import note_volume_use
 from manager.store.occupancy import most_important_first, needs_in, residents_in
 from manager.store.tables import View
 from manager.store.transaction import Transaction
@@ -222,6 +223,7 @@ class Simulation:
             residents=residents_in(view),
             feature_level=view.feature_level,
             pin=foresee_pin(view, service_id),
+            view=view,
         )
         self._short.pop(service_id, None)
         if plan.is_short:
@@ -308,6 +310,7 @@ class Simulation:
         )
         tx = Transaction(self.view, self._now)
         changed = tx.update(msgspec.structs.replace(task, status=status))
+        note_volume_use(tx, task, changed)
         self.view = tx.to_view()
         if state is not TaskState.COMPLETE or task.id in self._running:
             self._changed_at = self._now

@@ -12,6 +12,7 @@ import random
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from operator import attrgetter
 
 import msgspec
@@ -29,6 +30,8 @@ from manager.orchestrator.plan import ServicePlan, ServiceState, is_over, is_wan
 from manager.orchestrator.preemption import is_waiting_for_others, preempt
 from manager.orchestrator.reconcile import reconcile
 from manager.orchestrator.times import Times
+from manager.store import View
+from manager.store.left_data import has_volumes
 from manager.store.replicated import PLUGIN, VolumePin
 from proto.choices import is_packed
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
@@ -93,6 +96,7 @@ def step(
     kept: KeptSlots | None = None,
     feature_level: int = FEATURE_LEVEL,
     pin: VolumePin | None = None,
+    view: View | None = None,
 ) -> ServicePlan:
     """Return all changes that one service needs.
 
@@ -115,6 +119,7 @@ def step(
         kept: the tasks of a large service as earlier passes have divided them; the same plan.
         feature_level: that of the cluster, which limits what a plan may store.
         pin: what replicated or moving volumes demand of the tasks.
+        view: the state that has the cluster's volumes; without it, slots keep their homes.
     """
     mode = mode_of(state.service.spec.mode) if state.service is not None else None
     draft = Draft(
@@ -137,12 +142,25 @@ def step(
     draft.obstacle = obstacle
     if update_obstacle is not None:
         draft.update_waits = update_obstacle.reason
+    if view is not None and _follows_bindings(draft, view):
+        from manager.orchestrator import volumes  # noqa: PLC0415 -- only with volumes
+
+        volumes.hold_update(draft, view)
+        locate = partial(volumes.locate_tasks, view=view)
+    else:
+        locate = partial(remember_homes, feature_level=feature_level)
     reconcile(draft, mode, history_limit=history_limit)
     move(draft, usage)
-    remember_homes(draft, feature_level)
+    locate(draft)
     _allocate(draft, addresses)
     _schedule(draft, nodes, usage)
     return draft.plan()
+
+
+def _follows_bindings(draft: Draft, view: View) -> bool:
+    if draft.service is None or draft.rules.is_bound_to_nodes:
+        return False
+    return any(has_volumes(view, spec) for spec in draft.state.specs.values())
 
 
 def _allocate(draft: Draft, addresses: AddressSource) -> None:
@@ -193,12 +211,7 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
         if obstacle.until is not None:
             draft.wake(obstacle.until)
         return
-    waiting: dict[tuple[int, str], list[Task]] = {}
-    for task in sorted(pending, key=attrgetter("slot", "node_id", "created_at", "id")):
-        # A task that is moved to one node is decided on alone, since the others are not like it.
-        # Those with data on the same node are alike.
-        own = task.id if (task.slot and task.node_id) or task.has_claim else task.home
-        waiting.setdefault((task.spec_version, own), []).append(task)
+    waiting = _sort_waiting(draft, pending)
     with usage.trial():
         # Tasks that this pass stops do not count when the others are spread over the nodes.
         for old, new in draft.changes():
@@ -209,6 +222,20 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
         room = PLACED_MAX
         for (spec_version, _), tasks in sorted(waiting.items()):
             room -= _place(draft, spec_version, tasks, nodes, usage, room)
+
+
+def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], list[Task]]:
+    """Group the tasks that are alike, without those that wait for their volumes."""
+    waiting: dict[tuple[int, str], list[Task]] = {}
+    for task in sorted(pending, key=attrgetter("slot", "node_id", "created_at", "id")):
+        if reason := draft.volume_waits.get(task.id):
+            _explain(draft, task, reason)
+            continue
+        # A task that is moved to one node is decided on alone, since the others are not like it.
+        # Those with data on the same node are alike.
+        own = task.id if (task.slot and task.node_id) or task.has_claim else task.home
+        waiting.setdefault((task.spec_version, own), []).append(task)
+    return waiting
 
 
 def _discount_replaced(draft: Draft, usage: Usage) -> None:
@@ -343,7 +370,7 @@ def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) 
         # The driver is a plugin then, and the scheduler's filter cannot tell.
         lacking = (n.id for n in draft.nodes.all if PLUGIN not in n.description.engine.plugins)
         rejections.update(dict.fromkeys(lacking, UNROUTED_REJECTIONS))
-    return TaskGroup(
+    group = TaskGroup(
         service_id=ServiceID(draft.state.service_id),
         spec=with_gpus(spec.task),
         task_ids=tuple(task.id for task in tasks),
@@ -351,6 +378,12 @@ def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) 
         rejections=rejections,
         is_packed=is_packed(_labels_of(draft, spec), draft.cluster_labels),
     )
+    if draft.volumes is None or not tasks or tasks[0].home:
+        return group
+    from manager.orchestrator.volumes import count_drawbacks  # noqa: PLC0415 -- only with volumes
+
+    drawbacks = count_drawbacks(draft, group, tasks, usage)
+    return msgspec.structs.replace(group, rejections=rejections + drawbacks)
 
 
 def _labels_of(draft: Draft, spec: ServiceSpec) -> Mapping[str, str]:

@@ -1,6 +1,6 @@
 """Plans the migration of local volumes, and their conversion to replicated ones. Pure.
 
-Only a node knows its local volumes, so the caller asks the nodes first.
+The caller asks the nodes first, which know the labels and containers of their volumes.
 """
 
 from __future__ import annotations
@@ -17,12 +17,16 @@ from manager.store import Transaction, View
 from manager.store.backups import move_backup_set
 from manager.store.left_data import homes_of, move_homes
 from manager.store.replicated import find_volume, list_users, supports_replication
+from manager.store.volumes.bindings import record_content
+from manager.store.volumes.rows import get_volume, list_named, list_volume_users
+from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,
     Service,
     TaskSpec,
+    VolumeContent,
     VolumeOperation,
     VolumeOrigin,
     VolumeUser,
@@ -59,8 +63,9 @@ def find_source(
             message += f"; node {silent[0]} does not respond, or needs an upgrade of swarmd"
         raise NotFoundError("volume", name, message)
     used = [(node, facts) for node, facts in known if list_slots(view, node.id, facts)]
-    if len(used or known) > 1:
-        nodes = ", ".join(node.name for node, _ in used or known)
+    others = [] if named else _list_silent_holders(view, rights, name, found, is_used=bool(used))
+    if len(used or known) + len(others) > 1:
+        nodes = ", ".join((*(node.name for node, _ in used or known), *others))
         raise InvalidError(f"the name {name} belongs to volumes on {nodes}: choose with --from")
     node, facts = (used or known)[0]
     if not supports_replication(node):
@@ -68,13 +73,23 @@ def find_source(
     return node, facts
 
 
+def _list_silent_holders(
+    view: View, rights: Rights, name: str, found: Inventories, *, is_used: bool
+) -> list[str]:
+    """Name the nodes that have not responded, and whose volume may be the one that is meant."""
+    return [
+        f"{node.name} (which does not respond)"
+        for row in list_named(view, name)
+        if (node := view.nodes.get(row.node_id)) is not None and node.id not in found
+        if rights.knows("volume", row.collection) and row.content is not VolumeContent.MISSING
+        if not is_used or list_volume_users(view, row)
+    ]
+
+
 def list_slots(view: View, node_id: NodeID, facts: VolumeFacts) -> set[tuple[ServiceID, int]]:
     """Return the services and slots that have a volume of a node, stopped ones too."""
-    slots = {(u.service_id, u.slot) for u in facts.users if u.service_id in view.services}
-    for service in list_users(view, facts.name):
-        homes = homes_of(view, service).items()
-        slots |= {(service.id, slot) for slot, home in homes if home == node_id}
-    return slots
+    users = list_current_users(view, node_id, facts.name, facts.users)
+    return {(u.service_id, u.slot) for u in (*users, *list_bound_users(view, node_id, facts.name))}
 
 
 def _list_services(view: View, slots: set[tuple[ServiceID, int]]) -> list[Service]:
@@ -214,6 +229,9 @@ def end_migration(tx: Transaction, operation_id: str, error: str) -> None:
         return
     tx.allow_parts()
     for name in operation.names:
+        old = get_volume(tx, operation.source, name, operation.collections.get(name, "/"))
+        new = get_volume(tx, operation.destination, name, old.collection)
+        record_content(tx, new, old.volume_created_at, f"moved from {source}")
         move_homes(tx, name, operation.users, operation.source, operation.destination)
         move_backup_set(tx, name, None, operation.source, operation.destination)
     kept = ", ".join(name + name_suffix(operation) for name in operation.names)

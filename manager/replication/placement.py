@@ -9,6 +9,7 @@ from manager.replication.observations import Observations
 from manager.replication.operations import add_standby, drop_standby
 from manager.store import View
 from manager.store.replicated import is_up
+from manager.store.volumes.candidates import find_hidden_volume
 from proto.ids import NodeID
 from proto.objects import BackupSet, ReplicatedVolume, VolumeOrigin, VolumeStandby
 from proto.objects.replication import NO_NODE
@@ -40,6 +41,8 @@ def place_owner(
         row = replace(row, owner=NO_NODE, former=(*row.former, row.owner), epoch=row.epoch + 1)
     others = (other.owner for other in group.read_rows(view) if other.id != row.id)
     bound = group.find_anchor(view) or next(filter(None, others), NO_NODE)
+    if (local := find_hidden_volume(view, row)) is not None:
+        bound = local.node_id
     if not bound:
         return replace(row, owner=choose_node(view, group, seen, [row]))
     is_free = is_up(view, bound) and bound not in row.former and not seen.is_refused(row, bound)

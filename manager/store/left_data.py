@@ -3,6 +3,9 @@
 Volumes outlive their service. Whoever removes a stack and deploys it again expects its database to
 have its data, so a new service with the same name and one of the same volumes takes over the nodes
 of the former one's slots.
+
+From `VOLUMES_LEVEL` on, these functions ask `manager.store.volumes`, which is loaded with the first
+service that has a volume. Below it, services have homes, and the cluster has `LeftData`.
 """
 
 from __future__ import annotations
@@ -15,11 +18,23 @@ import msgspec
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volume_homes import homing_for, is_bound
-from proto.ids import NodeID
-from proto.levels import HOMING_LEVEL, LEFT_DATA_LEVEL
-from proto.objects import LeftData, Service, ServiceSpec, Task, VolumeUser, is_global, is_job
+from proto.ids import NodeID, ServiceID
+from proto.levels import HOMING_LEVEL, LEFT_DATA_LEVEL, VOLUMES_LEVEL
+from proto.objects import (
+    LeftData,
+    LocalVolume,
+    Service,
+    ServiceSpec,
+    Task,
+    VolumeUser,
+    is_global,
+    is_job,
+    spec_version_id,
+)
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
+
+# ruff: noqa: PLC0415 -- see above
 
 HOMES_MAX = 1000
 """For how many removed slots a service, and for how many of removed services a cluster, remembers
@@ -55,8 +70,28 @@ def nodes_with_data(
     return {slot: node_id for slot, (_, _, node_id) in last.items()}
 
 
+def has_volumes(view: View, spec: ServiceSpec) -> bool:
+    """Tell whether the cluster stores bindings, and a service has any or may get some."""
+    is_known = view.table(LocalVolume).count("service", spec.name) > 0
+    is_mounting = any(mount.type == "volume" for mount in spec.task.container.mounts)
+    return (is_known or is_mounting) and view.feature_level >= VOLUMES_LEVEL
+
+
+def note_volume_use(tx: Transaction, old: Task, new: Task) -> None:
+    """Update the bindings after a task's status has changed."""
+    row = tx.spec_versions.get(spec_version_id(new.service_id, new.spec_version))
+    if row is not None and row.spec.task.container.mounts and volumes_on_nodes(row.spec.task):
+        from manager.store.volumes.bindings import note_status
+
+        note_status(tx, old, new)
+
+
 def homes_of(view: View, service: Service) -> dict[int, NodeID]:
     """Return the node with the data of each slot of a service, also of removed slots."""
+    if has_volumes(view, service.spec):
+        from manager.store.volumes.resolve import ServiceVolumes
+
+        return ServiceVolumes(view, service).list_homes()
     rows = view.spec_versions.find("service_id", service.id)
     specs = {row.spec_version: row.spec for row in rows}
     tasks = view.tasks.find("service_id", service.id)
@@ -66,6 +101,11 @@ def homes_of(view: View, service: Service) -> dict[int, NodeID]:
 def leave_data(tx: Transaction, service: Service) -> None:
     """Store where the volumes of a service are that is being removed."""
     spec, cluster = service.spec, tx.cluster
+    if has_volumes(tx, spec):
+        from manager.store.volumes.bindings import keep_bindings
+
+        keep_bindings(tx, service)
+        return
     names = (name for name in volumes_on_nodes(spec.task) if len(name) <= _NAME_CHARACTERS_MAX)
     volumes = tuple(sorted(names))[:VOLUMES_MAX]
     if cluster is None or cluster.feature_level < LEFT_DATA_LEVEL:
@@ -87,19 +127,48 @@ def leave_data(tx: Transaction, service: Service) -> None:
 def left_data_for(view: View, spec: ServiceSpec) -> LeftData | None:
     """Return what a removed service has left for the one with this spec, if any has."""
     volumes = volumes_on_nodes(spec.task)
+    if has_volumes(view, spec):
+        return _summarize_bindings(view, spec)
     known = view.cluster.left_data if volumes and view.cluster is not None else ()
     found = (one for one in known if one.name == spec.name and not volumes.isdisjoint(one.volumes))
     return next(found, None)
+
+
+def _summarize_bindings(view: View, spec: ServiceSpec) -> LeftData | None:
+    from manager.store.volumes.rows import list_bindings
+
+    sources = volumes_on_nodes(spec.task)
+    found = [
+        (row, binding)
+        for row, binding in list_bindings(view, Service(id=ServiceID(""), spec=spec))
+        if any(binding.slots) and (binding.template or row.name) in sources
+        if binding.service_id not in view.services
+    ]
+    if not found:
+        return None
+    return LeftData(
+        name=spec.name,
+        service_id=found[-1][1].service_id,
+        volumes=tuple(sorted({binding.template or row.name for row, binding in found})),
+        homes={slot: row.node_id for row, binding in found for slot in binding.slots},
+        constraints=found[-1][1].constraints,
+    )
 
 
 def move_homes(
     tx: Transaction, name: str, users: Sequence[VolumeUser], source: NodeID, destination: NodeID
 ) -> None:
     """Make a node the home of the slots that had a volume on another one."""
+    from manager.store.volumes.bindings import move_bindings, store_implied
+
     replace = msgspec.structs.replace
     for service in filter(None, map(tx.services.get, sorted({user.service_id for user in users}))):
         slots = {user.slot for user in users if user.service_id == service.id and user.slot}
-        tx.update(replace(service, homes={**service.homes, **dict.fromkeys(slots, destination)}))
+        homes = {**service.homes, **dict.fromkeys(slots, destination)}
+        if has_volumes(tx, service.spec):
+            store_implied(tx, service)
+            homes = {}
+        tx.update(replace(service, homes=homes))
         for task in list(tx.tasks.find("service_id", service.id)):
             if task.slot not in slots:
                 continue
@@ -107,6 +176,7 @@ def move_homes(
                 tx.update(replace(task, home=destination))
             elif source in {task.node_id, task.home} and not is_job(service.spec.mode):
                 tx.delete(Task, task.id)  # It would lead the next ones back to the source.
+    move_bindings(tx, name, source, destination)
     cluster = tx.require_cluster()
     left = tuple(
         replace(old, homes={s: destination if n == source else n for s, n in old.homes.items()})

@@ -60,6 +60,7 @@ from proto.objects import (
     IdentityProvider,
     ImageTag,
     IssuerSettings,
+    LocalVolume,
     ManagedCertificate,
     Membership,
     Network,
@@ -281,7 +282,7 @@ NODES = TableSpec(
 )
 
 
-def _volume_names(service: Service) -> tuple[str, ...]:
+def _volume_names(service: Service | ServiceSpecVersion) -> tuple[str, ...]:
     mounts = service.spec.task.container.mounts
     return tuple(sorted({m.source for m in mounts if m.type == "volume" and m.source}))
 
@@ -322,7 +323,7 @@ SERVICES = TableSpec(
         ),
     ),
 )
-SPEC_VERSIONS = TableSpec(
+SPEC_VERSIONS: TableSpec[ServiceSpecVersion] = TableSpec(
     4,
     "spec_versions",
     "service spec version",
@@ -330,6 +331,7 @@ SPEC_VERSIONS = TableSpec(
     (
         Index("service_id", lambda row: (row.service_id,)),
         Index("image", lambda row: _stored_images(row.spec)),
+        Index("volume", _volume_names),
     ),
 )
 TASKS = TableSpec(
@@ -544,6 +546,17 @@ VOLUME_OPERATIONS = TableSpec(
     VolumeOperation,
     (Index("state", lambda row: (row.state,)),),
 )
+LOCAL_VOLUMES = TableSpec(
+    57,
+    "local_volumes",
+    "volume",
+    LocalVolume,
+    (
+        Index("name", lambda row: (row.name,)),
+        Index("node_id", lambda row: (row.node_id,)),
+        Index("service", lambda row: tuple(sorted({b.service_name for b in row.bindings}))),
+    ),
+)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -560,7 +573,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     EXPIRED_NAMES,
     *(BACKUP_TARGETS, BACKUP_KEYS, BACKUP_SETS, BACKUP_JOBS),
     *(STACK_VARIABLES, STACK_SOURCES, GIT_DEPLOYMENTS, POLLED_TAGS),
-    *(REPLICATED_VOLUMES, VOLUME_OPERATIONS),
+    *(REPLICATED_VOLUMES, VOLUME_OPERATIONS, LOCAL_VOLUMES),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

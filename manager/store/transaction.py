@@ -168,7 +168,8 @@ class Transaction(View):
         is encoded first, because that may raise an error, and then nothing may have been changed.
         """
         if self._level < FEATURE_LEVEL and new is not None:
-            check_storable(new, new.feature_level if isinstance(new, Cluster) else self._level)
+            # A transaction that raises the level may use it, to convert what is stored.
+            check_storable(new, (new if isinstance(new, Cluster) else self).feature_level)
         row_id = old.id if new is None else new.id
         key = (position, row_id)
         before = self._before.get(key, old)

@@ -190,6 +190,7 @@ from proto.objects.standalone import (
 )
 from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
 from proto.objects.trust import TrustPolicy
+from proto.objects.volumes import LocalVolume, VolumeBinding, VolumeContent
 
 __all__ = [
     "ALL_ADDRESSES",
@@ -279,6 +280,7 @@ __all__ = [
     "JoinTokens",
     "LeftData",
     "Listener",
+    "LocalVolume",
     "ManagedCertificate",
     "ManagerStatus",
     "Membership",
@@ -356,6 +358,8 @@ __all__ = [
     "UpdateState",
     "UpdateStatus",
     "UploadedBlob",
+    "VolumeBinding",
+    "VolumeContent",
     "VolumeOperation",
     "VolumeOrigin",
     "VolumeProblem",

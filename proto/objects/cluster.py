@@ -71,6 +71,7 @@ from proto.objects.spec import (
 from proto.objects.stacks import StackRevision
 from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
 from proto.objects.trust import TrustPolicy
+from proto.objects.volumes import LocalVolume
 from proto.states import TaskState
 
 
@@ -150,6 +151,7 @@ class NodeDescription(Stored, frozen=True):
         listeners: where its programs listen; they keep these ports if services publish them.
         proxy: the state of its HTTPS proxy; None if it runs none.
         disk: what is wrong with the disk of its state directory; None while all is well.
+        volumes_digest: changes when the leader should ask for its volumes; "" if it has none.
     """
 
     hostname: str = ""
@@ -168,6 +170,7 @@ class NodeDescription(Stored, frozen=True):
     listeners: tuple[Listener, ...] = ()
     proxy: ProxyStatus | None = None
     disk: DiskStatus | None = None
+    volumes_digest: str = ""
 
 
 class TLSInfo(Stored, frozen=True):
@@ -707,6 +710,7 @@ Object = (
     | BackupJob
     | ReplicatedVolume
     | VolumeOperation
+    | LocalVolume
 )
 
 ObservedObject = Cluster | Node | Service

@@ -42,6 +42,7 @@ from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.proxy.traefik import traefik_warnings
 from manager.store import Transaction, View
+from manager.store.left_data import has_volumes
 from manager.store.privileges import refuse_disallowed
 from manager.store.replicated import find_volume
 from proto.errors import (
@@ -150,7 +151,18 @@ class _Application:
         refuse(self._stack, self._problems, is_denied=self._is_denied)
         for service in sorted(tx.services.find("stack", self._stack), key=lambda s: s.spec.name):
             self._warnings += warn_of_no_failover(tx, service) if tx.shows(service) else []
-        return Applied(followers, self._warnings)
+        return Applied(followers, self._warnings + self._warn_of_volumes(own, pruned))
+
+    def _warn_of_volumes(self, before: list[Service], pruned: list[Service]) -> list[str]:
+        tx, former = self._tx, {service.id: service for service in before}
+        present = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
+        if not any(has_volumes(tx, service.spec) for service in (*present, *pruned)):
+            return []
+        from manager.control import volumes  # noqa: PLC0415 -- only then
+
+        changed = (row for row in present if volumes.changes_volumes(tx, row, former.get(row.id)))
+        lost = (text for row in pruned for text in volumes.warn_of_anonymous(tx, row, None))
+        return [*lost, *volumes.warn_of_splits(tx, changed)]
 
     def _attempt(self, noun: str, name: str, step: Callable[..., str], *arguments: object) -> None:
         """Run a step for one object, which returns its problem or raises it."""

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gotext.units import human_size
 from manager.backups import jobs, tasks
 from manager.backups.moments import describe_others, find_shared_backup
+from manager.backups.namesakes import describe_unused
 from manager.backups.placement import adopt_volume
 from manager.backups.requestfilter import Access
 from manager.backups.retention import apply_retention
@@ -250,7 +251,7 @@ class Work:
         def finish(tx: Transaction) -> None:
             tx.allow_parts()
             adopt_volume(tx, require_set(tx, row.id), node, replace(result.volume, name=job.name))
-            self._finish(tx, message)
+            self._finish(tx, message + describe_unused(tx, node.id, job.name))
 
         await self._store.update(finish)
 

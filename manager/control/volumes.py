@@ -1,0 +1,185 @@
+"""Binds a deployed service to the volumes that exist, and says which data its tasks get. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from manager.store import Transaction, View
+from manager.store.replicated import list_local_names, list_mounted
+from manager.store.volumes import rows
+from manager.store.volumes.bindings import bind_slot
+from manager.store.volumes.candidates import find_hidden_volume
+from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
+from manager.store.volumes.sharing import list_nodes, list_peers, list_shareable
+from manager.store.volumes.usage import format_last_use
+from proto.checks import some_of
+from proto.ids import NodeID
+from proto.levels import VOLUMES_LEVEL
+from proto.objects import LocalVolume, Service, VolumeContent, is_job
+from proto.states import TaskState
+from scheduler import Difference, difference_of, must_be_replaced, suits
+
+_NOTES_MAX = 10
+
+
+def changes_volumes(view: View, service: Service, former: Service | None) -> bool:
+    """Tell whether a new spec can give tasks other volumes."""
+
+    def summarize(row: Service) -> object:
+        task = row.spec.task
+        return task.container.mounts, task.placement, ServiceVolumes(view, row).has_replicas
+
+    return former is None or summarize(service) != summarize(former)
+
+
+def bind_volumes(tx: Transaction, service: Service) -> None:
+    """Bind the mounts without a binding, so that tasks get what the deployment has announced."""
+    volumes = ServiceVolumes(tx.to_view(), service)
+    for slot in volumes.slots if list_local_names(tx, service.spec.task) else ():
+        for chosen in volumes.locate(slot).chosen:
+            is_new = volumes.find_binding(slot, chosen.source, chosen.volume.name) is None
+            if is_new and chosen.volume.version:
+                tx.allow_parts()
+                bind_slot(tx, service, chosen, is_planned=True)
+
+
+def describe_volumes(view: View, service: Service) -> list[str]:
+    """Say which existing volumes a service takes, which it passes over, and what it waits for."""
+    volumes, spec = ServiceVolumes(view, service), service.spec
+    notes = dict.fromkeys(_warn_of_hidden(view, service))
+    sources = sorted(list_local_names(view, spec.task))
+    for slot in volumes.slots[:_NOTES_MAX] if sources else ():
+        location = volumes.locate(slot)
+        if location.wait:
+            notes[f"its new tasks are {location.wait}"] = None
+            continue
+        for source in sources:
+            name = rows.expand_for_slot(source, spec, service.id, slot)
+            bound = volumes.find_binding(slot, source, name)
+            notes[_describe_choice(volumes, name, bound, location.node_id)] = None
+    return [f"service {spec.name}: {note}" for note in notes if note][:_NOTES_MAX]
+
+
+def _describe_choice(
+    volumes: ServiceVolumes, name: str, bound: LocalVolume | None, node_id: NodeID
+) -> str:
+    view, service = volumes.view, volumes.service
+    found = [c.volume for c in volumes.rank(service.spec.task, name) if c.may_have_data]
+    own = next((row for row in found if row.node_id == node_id), None)
+    unused = [
+        r for r in found if r is not own and r.version and not rows.list_volume_users(view, r)
+    ]
+    if not node_id and (forced := _find_only_choice(view, service, unused)):
+        return f"volume {name} has older data {_describe_place(volumes, forced)}, which it gets"
+    if bound is not None and bound.node_id == node_id and _has_used(service, bound):
+        unused = [row for row in unused if row.used_at > bound.used_at]
+        taken = f"it keeps volume {name} {_describe_place(volumes, bound)}" if unused else ""
+    elif own is not None:
+        is_shared = any(user.id != service.id for user in rows.list_volume_users(view, own))
+        is_plain = not unused and (is_shared or not own.version)
+        taken = "" if is_plain else f"it uses volume {name} {_describe_place(volumes, own)}"
+    else:
+        taken = f"it starts with an empty volume {name}" if unused and bound is None else ""
+    if not (taken and unused):
+        return taken
+    others = some_of([_describe_place(volumes, row) for row in unused])
+    return f"{taken}, and not the one {others}; a constraint for that node chooses it"
+
+
+def _find_only_choice(
+    view: View, service: Service, unused: list[LocalVolume]
+) -> LocalVolume | None:
+    """Return a volume that was left behind, if each node that fits has one."""
+    fitting = {node.id for node in view.nodes if unused and suits(service.spec.task, node)}
+    found = [row for row in unused if row.node_id in fitting]
+    return found[0] if found and len(found) == len(fitting) else None
+
+
+def _has_used(service: Service, row: LocalVolume) -> bool:
+    own = [binding for binding in row.bindings if rows.is_binding_of(service, row, binding)]
+    return all(binding.has_run for binding in own)
+
+
+def _describe_place(volumes: ServiceVolumes, row: LocalVolume) -> str:
+    node = name_usable_node(volumes.view, volumes.service.spec.task, row.node_id)
+    users = [b for b in row.bindings if b.has_run and b.collection in {"", row.collection}]
+    history = f"last used by {users[-1].service_name}" if users else row.origin or "filled"
+    return f"on node {node} ({', '.join(filter(None, (history, format_last_use(row))))})"
+
+
+def _warn_of_hidden(view: View, service: Service) -> Iterator[str]:
+    for row in list_mounted(view, service.spec.task):
+        if (local := find_hidden_volume(view, row)) is not None:
+            node = name_usable_node(view, service.spec.task, local.node_id)
+            yield (
+                f"its tasks wait, since node {node} has a local volume {row.name}: run swarm "
+                f"volume convert {row.name} to replicate its data"
+            )
+
+
+def warn_of_splits(view: View, services: Iterable[Service]) -> list[str]:
+    """Name the volumes of some services whose tasks will not all see the same files."""
+    warnings = []
+    named = {name: service for service in services for name in list_shareable(view, service)}
+    for name, service in sorted(named.items()):
+        if any(row.content is VolumeContent.REMOTE for row in rows.list_named(view, name)):
+            continue
+        peers = list_peers(view, service, name)
+        if cause := _find_split(view, peers):
+            names = some_of([peer.spec.name for peer in peers])
+            warnings.append(
+                f"volume {name}: each node has its own, so the tasks of {names} do not all see "
+                f"the same files ({cause}); to share them, constrain the tasks to one node, or "
+                "use a network file system"
+            )
+    return warnings
+
+
+def _find_split(view: View, peers: list[Service]) -> str:
+    """Return why the tasks of some services do not run on one node; "" if they do."""
+    possible, settled = [], set[NodeID]()
+    for peer in peers:
+        fitting = {node.id for node in view.nodes if suits(peer.spec.task, node)}
+        if ServiceVolumes(view, peer).has_replicas and len(fitting) > 1:
+            return f"the replicas of {peer.spec.name} are spread over the nodes"
+        nodes = list_nodes(view, peer) if len(peers) > 1 else set()
+        settled |= nodes
+        possible += [nodes or fitting] if fitting else []
+    if len(settled) > 1:
+        return "they have their data on different nodes"
+    return (
+        "their constraints keep them apart" if possible and not set.intersection(*possible) else ""
+    )
+
+
+def warn_of_anonymous(view: View, former: Service, service: Service | None) -> list[str]:
+    """Name the anonymous volumes whose data an update leaves behind, or a removal deletes."""
+    difference = difference_of(former.spec, service.spec) if service else Difference.TEMPLATE
+    if is_job(former.spec.mode) or difference is Difference.NONE:
+        return []
+    wanted = (service or former).spec.task
+    replaced = {
+        task.node_id
+        for task in view.tasks.find("service_id", former.id)
+        if task.status.state is TaskState.RUNNING
+        and must_be_replaced(task, difference, wanted, view.nodes.get(task.node_id))
+    }
+    places: dict[str, list[str]] = {}
+    for row, binding in rows.list_bindings(view, former):
+        has_data = row.content is VolumeContent.DATA and row.node_id in replaced
+        if row.target and binding.slots and has_data:
+            node = name_usable_node(view, wanted, row.node_id)
+            places.setdefault(row.target, []).append(f"{row.name} on node {node}")
+    for old in filter(None, map(view.nodes.get, sorted(replaced))):
+        if old.description.engine.feature_level < VOLUMES_LEVEL:  # It reports no volumes.
+            for mount in former.spec.task.container.mounts:
+                if mount.type == "volume" and not mount.source:
+                    node = name_usable_node(view, wanted, old.id)
+                    places.setdefault(mount.target, []).append(f"on node {node}")
+    fate = "new tasks start without it, and it is" if service else "it is"
+    return [
+        f"service {former.spec.name}: the data at {target} is in an anonymous volume "
+        f"({some_of(found)}); {fate} deleted with the old task's container: mount a named volume "
+        f"at {target} to keep such data"
+        for target, found in sorted(places.items())
+    ]

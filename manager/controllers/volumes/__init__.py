@@ -1,0 +1,1 @@
+"""Keeps the table of local volumes in step with the nodes."""

@@ -1,0 +1,94 @@
+"""Asks nodes for their volumes, and stores what has changed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING
+
+import msgspec
+import structlog
+
+from manager.store import Transaction
+from manager.store.volumes.reports import store_absence, store_report
+from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.ids import NodeID
+from proto.levels import VOLUMES_LEVEL
+from proto.objects import LocalVolume, Node, NodeState
+from proto.text import printable
+from proto.volumereports import NODE_VOLUMES_MAX, VolumeReport
+from worker.backups.channel import Channel
+from worker.backups.messages import Failed
+from worker.inventory.messages import ReportVolumes, VolumeList
+
+if TYPE_CHECKING:
+    from manager.controllers.host import VolumeLinks
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+REFRESH_SECONDS_MAX = 5.0
+"""How long a request waits for the nodes. For the others, their last reports count."""
+_NODES_AT_ONCE_MAX = 32
+_DECODER: msgspec.json.Decoder[VolumeList | Failed] = msgspec.json.Decoder(VolumeList | Failed)
+
+
+def can_report(node: Node) -> bool:
+    """Tell whether a node can be asked. The volumes of the others are as they were last known."""
+    is_ready = node.status.state is NodeState.READY
+    return is_ready and node.description.engine.feature_level >= VOLUMES_LEVEL
+
+
+async def update_volumes(
+    links: VolumeLinks,
+    nodes: Iterable[Node],
+    names: Collection[str] | None,
+    seconds_max: float = REFRESH_SECONDS_MAX,
+) -> set[NodeID]:
+    """Update the rows of some names, or all; return the nodes that have responded in time."""
+    free, done = asyncio.Semaphore(_NODES_AT_ONCE_MAX), set[NodeID]()
+
+    async def update(node: Node) -> None:
+        try:
+            async with asyncio.timeout(seconds_max), free:
+                await _update_node(links, node, names)
+        except (SwarmError, OSError) as error:
+            log.info("volumes_not_listed", node_id=node.id, reason=reason_of(error))
+        else:
+            done.add(node.id)
+
+    await asyncio.gather(*map(update, filter(can_report, nodes)))
+    return done
+
+
+async def update_anonymous(links: VolumeLinks) -> None:
+    """Find out which anonymous volumes hold data now."""
+    nodes = (node for node in links.store().view().nodes if node.description.volumes_digest)
+    await update_volumes(links, nodes, ())
+
+
+async def _update_node(links: VolumeLinks, node: Node, names: Collection[str] | None) -> None:
+    store = links.store()
+    view, count = store.view(), 0
+    absent = {
+        row.name: row.id
+        for row in view.table(LocalVolume).find("node_id", node.id)
+        if names is None or row.name in names or row.target
+    }
+
+    def record(tx: Transaction, report: VolumeReport) -> None:
+        store_report(tx, node.id, report, view.version, is_wanted=report.name in (names or ()))
+        absent.pop(report.name, None)
+
+    async with links.connect(node.id) as own:
+        channel = Channel(own, _DECODER, f"node {node.name}")
+        await channel.send(ReportVolumes(None if names is None else tuple(sorted(names))))
+        while isinstance(part := await channel.receive(), VolumeList) and part.volumes:
+            if (count := count + len(part.volumes)) > NODE_VOLUMES_MAX:
+                raise UnavailableError(f"node {node.name} has reported too many volumes")
+            await store.batch(part.volumes, record)
+    if isinstance(part, Failed):
+        raise UnavailableError(printable(part.message, 200))
+    if absent and part.is_whole:
+        await store.batch(absent.values(), lambda tx, key: store_absence(tx, key, view.version))
+    elif absent and names is None:
+        await _update_node(links, node, set(list(absent)[: NODE_VOLUMES_MAX // 2]))

@@ -1,0 +1,61 @@
+"""Judges the local volumes of a cluster, for `swarm doctor`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from manager.store import View
+from manager.store.replicated import list_local_names
+from manager.store.volumes import rows
+from manager.store.volumes.resolve import ServiceVolumes
+from manager.store.volumes.sharing import list_nodes, list_shareable
+from manager.store.volumes.usage import describe_anonymous_data
+from proto.checks import Check, some_of
+from proto.objects import LocalVolume, VolumeContent, ownership_of
+
+
+def check_local_volumes(view: View) -> Iterator[Check]:
+    """Name the volumes that are split, apart or missing, and the data outside of named ones."""
+    yield from _check_splits(view)
+    for service in sorted(view.services, key=lambda service: service.spec.name):
+        volumes = ServiceVolumes(view, service)
+        slots = volumes.slots if list_local_names(view, service.spec.task) else []
+        if reason := next(filter(None, (volumes.locate(slot).wait for slot in slots)), ""):
+            remedy = "See where its volumes are with swarm volume ls --all-nodes."
+            yield Check("volumes", "warning", f"Service {service.spec.name} is {reason}.", remedy)
+    missing = sorted(
+        f"{row.name} on {node.name}"
+        for row in view.table(LocalVolume)
+        if row.content is VolumeContent.MISSING and rows.list_volume_users(view, row)
+        if (node := view.nodes.get(row.node_id)) is not None
+    )
+    if missing:
+        what = f"These volumes of services are gone from their nodes: {some_of(missing)}."
+        remedy = "Their next tasks start with empty ones, unless you run swarm volume restore."
+        yield Check("volumes", "advice", what, remedy)
+    if anonymous := sorted(set(describe_anonymous_data(view))):
+        what = f"This data is not backed up, and is lost with its container: {some_of(anonymous)}."
+        remedy = "If it matters, copy it into a named volume, and mount that at exactly this path."
+        yield Check("volumes", "warning", what, remedy)
+
+
+def _check_splits(view: View) -> Iterator[Check]:
+    users: dict[tuple[str, str], dict[str, list[str]]] = {}
+    for service in sorted(view.services, key=lambda service: service.spec.name):
+        names = list_shareable(view, service)
+        for node in filter(None, map(view.nodes.get, list_nodes(view, service) if names else ())):
+            for name in names:
+                if rows.get_volume(view, node.id, name).content is not VolumeContent.REMOTE:
+                    key = name, ownership_of(service.spec.task).collection
+                    users.setdefault(key, {}).setdefault(node.name, []).append(service.spec.name)
+    for (name, _), nodes in sorted(users.items()):
+        if len(nodes) > 1:
+            places = [f"{node} ({some_of(nodes[node])})" for node in sorted(nodes)]
+            is_shared = len({user for names in nodes.values() for user in names}) > 1
+            yield Check(
+                "volumes",
+                "warning" if is_shared else "advice",
+                f"Volume {name} is split, and each node has its own files: {some_of(places)}.",
+                "If the tasks should share them, copy the files to one node, and constrain the "
+                "services to it; the other volumes are kept.",
+            )

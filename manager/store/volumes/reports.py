@@ -1,0 +1,91 @@
+"""Stores what nodes report about their volumes. A report without news writes nothing. Pure."""
+
+from __future__ import annotations
+
+import math
+
+from msgspec.structs import replace
+
+from manager.store.tables import View
+from manager.store.transaction import Transaction
+from manager.store.volumes import rows
+from manager.store.volumes.bindings import put_volume
+from proto.ids import NodeID
+from proto.names import is_volume_name
+from proto.objects import BackupSet, LocalVolume, VolumeBinding, VolumeContent, ownership_of
+from proto.text import printable
+from proto.volumereports import VolumeReport
+
+VOLUMES_MAX = 100_000
+"""With so many rows, a cluster adds only the volumes that services mount."""
+_TEXT_CHARACTERS_MAX = 1024
+
+
+def store_report(
+    tx: Transaction, node_id: NodeID, report: VolumeReport, asked_at: int, *, is_wanted: bool
+) -> None:
+    """Update a volume's row; `asked_at` is the store's version before the node was asked."""
+    if node_id not in tx.nodes or not _is_valid(report):
+        return
+    row = rows.get_volume(tx, node_id, report.name)
+    if not row.version and not is_wanted and len(tx.table(LocalVolume)) >= VOLUMES_MAX:
+        return
+    if row.version > asked_at and row.origin:
+        return  # It may have been restored since.
+    if row.volume_created_at not in {0.0, report.created_at}:
+        # Another volume has the name now, and only the services that are on this node get it.
+        kept = tuple(b for b in row.bindings if rows.find_user(tx, row, b))
+        row = replace(row, bindings=kept, origin="", used_at=0.0)
+    row = replace(
+        row,
+        volume_created_at=report.created_at,
+        collection=report.collection,
+        plugin=printable(report.plugin, _TEXT_CHARACTERS_MAX),
+        content=report.content,
+        target=printable(report.target, _TEXT_CHARACTERS_MAX),
+    )
+    if report.target:
+        row = replace(row, bindings=_bind_anonymous(tx, node_id, report) or row.bindings)
+    elif not rows.list_volume_users(tx, row):
+        row = replace(row, used_at=max(row.used_at, min(report.changed_at, tx.now)))
+    put_volume(tx, row)
+
+
+def _is_valid(report: VolumeReport) -> bool:
+    """Reject what no node of ours sends, and a damaged record, which says only that it exists."""
+    is_dated = 0 < report.created_at < math.inf and math.isfinite(report.changed_at)
+    is_plain = report.collection == printable(report.collection, _TEXT_CHARACTERS_MAX)
+    return is_dated and is_plain and is_volume_name(report.name)
+
+
+def _bind_anonymous(view: View, node_id: NodeID, report: VolumeReport) -> tuple[VolumeBinding, ...]:
+    task = view.tasks.get(report.task_id)
+    spec = None if task is None or task.node_id != node_id else rows.find_spec(view, task)
+    if task is None or spec is None:
+        return ()
+    slots = () if task.status.state.is_terminal else (task.slot,)
+    return (VolumeBinding(task.service_id, spec.name, ownership_of(spec.task).collection, slots),)
+
+
+def store_absence(tx: Transaction, row_id: str, asked_at: int) -> None:
+    """Forget a volume that its node does not have, unless a service is bound to it."""
+    row = tx.table(LocalVolume).get(row_id)
+    if row is None or row.version > asked_at:
+        return
+    if not row.target and rows.list_volume_users(tx, row):
+        tx.update(replace(row, content=VolumeContent.MISSING))
+    else:
+        tx.delete(LocalVolume, row.id)
+
+
+def forget_orphan(tx: Transaction, row_id: str) -> None:
+    """Forget a volume of a removed node, unless a service or a restore still needs its bindings."""
+    row = tx.table(LocalVolume).get(row_id)
+    if row is None or row.node_id in tx.nodes:
+        return
+    is_awaited = any(
+        s.is_awaited for s in tx.table(BackupSet).find("volume", (row.node_id, row.name))
+    )
+    is_needed = any(any(b.slots) and rows.find_user(tx, row, b) for b in row.bindings)
+    if row.target or not (is_awaited or is_needed):
+        tx.delete(LocalVolume, row.id)

@@ -1,0 +1,296 @@
+"""Answers "which volume does this mount mean?" for every feature. Pure.
+
+`ServiceVolumes.locate` returns the node with a slot's volumes, no node if they are to be created,
+or a reason to wait. A binding wins; without one, the best of `candidates.rank_candidates`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+from itertools import count, islice
+from typing import NamedTuple
+
+from manager.store.replicated import list_local_names, list_migrations
+from manager.store.tables import View
+from manager.store.volume_homes import follow_constraints, homing_for, is_excluded, is_released
+from manager.store.volumes import rows
+from manager.store.volumes.candidates import Candidate, is_starting_or_running, rank_candidates
+from manager.store.volumes.slots import BoundVolume, list_bound_nodes, list_task_volumes, read_bound
+from proto.ids import NodeID
+from proto.objects import (
+    BackupJob,
+    Homing,
+    LocalVolume,
+    ReplicatedMode,
+    Service,
+    ServiceSpec,
+    TaskSpec,
+    VolumeContent,
+    is_global,
+    is_job,
+    ownership_of,
+)
+from proto.objects.backups import RESTORE
+from proto.objects.replication import NO_NODE
+from proto.states import TaskState
+from scheduler import has_eligible
+from scheduler.filters import may_use_node
+
+
+class Location(NamedTuple):
+    """Where the volumes of a slot are.
+
+    Attributes:
+        node_id: "" if none exists, so that any node may create them.
+        wait: why no task of the slot may start now; "" if one may.
+        chosen: the volumes that it takes without having a binding.
+    """
+
+    node_id: NodeID = NO_NODE
+    wait: str = ""
+    chosen: tuple[BoundVolume, ...] = ()
+
+
+class _Mount(NamedTuple):
+    """A mount with its binding, or else the volumes that are equally right for it."""
+
+    source: str
+    name: str
+    bound: LocalVolume | None = None
+    choices: Sequence[LocalVolume] = ()
+    is_strict: bool = True
+
+
+class ServiceVolumes:
+    """The local volumes of one service, in one state of the cluster."""
+
+    def __init__(self, view: View, service: Service) -> None:
+        """Read nothing yet; what is read later is kept for the other slots."""
+        self.view = view
+        self.service = service
+        self._ranked: dict[tuple[int, str], tuple[TaskSpec, list[Candidate]]] = {}
+        self._dealt: dict[tuple[int, str], dict[int, LocalVolume]] = {}
+
+    @cached_property
+    def bound(self) -> dict[int, list[BoundVolume]]:
+        """The bindings of each slot, the newest last."""
+        return read_bound(self.view, self.service)
+
+    @cached_property
+    def homing(self) -> Homing:
+        """The nodes whose volumes a user has given up by a constraint."""
+        task = self.service.spec.task
+        known = self.service.homing or homing_for(task)
+        return follow_constraints(
+            known, task, lambda: list_bound_nodes(self.bound), self.view.nodes.get
+        )
+
+    @cached_property
+    def slots(self) -> list[int]:
+        """The slots that the service has, or is about to get."""
+        mode = self.service.spec.mode
+        if is_global(mode):
+            return []
+        tasks = self.view.tasks.find("service_id", self.service.id)
+        present = {task.slot for task in tasks if task.desired_state is not TaskState.REMOVE}
+        missing = (mode.replicas if isinstance(mode, ReplicatedMode) else 1) - len(present)
+        added = islice((slot for slot in count(1) if slot not in present), max(missing, 0))
+        return sorted({*present, *added})
+
+    @property
+    def has_replicas(self) -> bool:
+        """Whether several tasks are spread over the nodes, each of which has its own volume."""
+        mode = self.service.spec.mode
+        return isinstance(mode, ReplicatedMode) and mode.replicas > 1
+
+    def locate(self, slot: int, spec: ServiceSpec | None = None) -> Location:
+        """Return where a slot's next task finds its volumes; by default with the present spec."""
+        spec = spec or self.service.spec
+        sources = sorted(list_local_names(self.view, spec.task))
+        mounts = [self._resolve_mount(slot, spec, source) for source in sources]
+        for mount in mounts:
+            if mount.bound is None and (reason := self._find_work(spec.task, mount.name)):
+                return Location(wait=reason)
+        mounts.sort(key=lambda mount: (mount.bound is None, not mount.is_strict))
+        nodes, first = list[NodeID](), ""
+        for mount in mounts:
+            own = [row.node_id for row in ([mount.bound] if mount.bound else mount.choices)]
+            if not nodes:
+                nodes, first = own, mount.name or mount.source
+            elif common := [node_id for node_id in nodes if node_id in own]:
+                nodes = common
+            elif own and mount.is_strict:
+                places = ((first, nodes[0]), (mount.name or mount.source, own[0]))
+                return Location(nodes[0], self._describe_conflict(spec.task, places))
+        if not nodes:
+            return Location(self._find_last_node(slot, spec.task))
+        node_id = max(nodes, key=lambda node_id: self._is_eligible(spec.task, node_id))
+        chosen = (
+            BoundVolume(slot, mount.source, row)
+            for mount in mounts
+            for row in mount.choices
+            if row.node_id == node_id
+        )
+        return Location(node_id, chosen=tuple(chosen))
+
+    def find_binding(self, slot: int, source: str, name: str) -> LocalVolume | None:
+        """Return the volume that a mount is bound to, also one that was given up."""
+        return _find_last(self.bound.get(slot, ()), source, name)
+
+    def list_homes(self) -> dict[int, NodeID]:
+        """Return the node with the data of each slot, also of removed slots and nodes."""
+        sources = list_local_names(self.view, self.service.spec.task)
+        homes = {
+            slot: max(reversed(entries), key=lambda entry: entry.source in sources).volume.node_id
+            for slot, entries in read_bound(self.view, self.service, has_waiting=True).items()
+        }
+        unbound = (slot for slot in (self.slots if sources else ()) if slot not in homes)
+        return homes | {slot: node for slot in unbound if (node := self.locate(slot).node_id)}
+
+    def rank(self, task: TaskSpec, name: str) -> list[Candidate]:
+        """Return the result of `rank_candidates`."""
+        key = id(task), name
+        if key not in self._ranked:
+            self._ranked[key] = task, rank_candidates(self.view, self.service, task, name)
+        return self._ranked[key][1]
+
+    def _resolve_mount(self, slot: int, spec: ServiceSpec, source: str) -> _Mount:
+        name = rows.expand_for_slot(source, spec, self.service.id, slot)
+        bound = self.find_binding(slot, source, name)
+        if bound and bound.content is not VolumeContent.MISSING and self._is_kept(spec.task, bound):
+            return _Mount(source, name, bound)
+        starting = _find_last(self._starting.get(slot, ()), source, name)
+        if starting is not None and not self._is_excluded(spec.task, starting):
+            return _Mount(source, name, starting)
+        found = self._list_usable(spec.task, name) if name else []
+        if bound is not None:
+            # Its volume is gone or was given up. An older one must not pass for it.
+            since = bound.volume_created_at or bound.created_at
+            found = [
+                c
+                for c in found
+                if c.is_active or c.is_bound or (c.is_current and c.used_at > since)
+            ]
+        is_spread = self.has_replicas or (is_job(spec.mode) and slot > 1)
+        is_helper = is_job(spec.mode) and any(c.is_active or c.is_bound for c in found)
+        if is_spread and not is_helper and not rows.is_template(source):
+            dealt = self._deal(spec.task, name).get(slot)
+            choices = [c.volume for c in found if c.volume is dealt]
+            return _Mount(source, name, None, choices, is_strict=False)
+        is_shared = bool(found) and found[0].is_active
+        best = [c for c in found if c.is_active] if is_shared else found[:1]
+        return _Mount(source, name, None, [c.volume for c in best], is_strict=bound is None)
+
+    def _list_usable(self, task: TaskSpec, name: str) -> list[Candidate]:
+        """Leave out excluded nodes, and what only the rejected tasks of this service created."""
+        return [
+            candidate
+            for candidate in self.rank(task, name)
+            for row in [candidate.volume]
+            if not self._is_excluded(task, row)
+            if candidate.is_active
+            or row.bindings
+            or row.origin
+            or row.node_id not in self._rejecting
+            or row.volume_created_at < self.service.created_at
+        ]
+
+    def _deal(self, task: TaskSpec, name: str) -> dict[int, LocalVolume]:
+        """Give each volume of a name to a replica without one; the others are placed freely."""
+        key = id(task), name
+        if key in self._dealt:
+            return self._dealt[key]
+        held = {
+            entry.slot: entry.volume.node_id
+            for entries in (*self._starting.values(), *self.bound.values())
+            for entry in entries
+            if entry.volume.name == name and self._is_kept(task, entry.volume)
+        }
+        found = self._list_usable(task, name)
+        free = dict.fromkeys(slot for slot in self.slots if slot not in held)
+        dealt = self._dealt[key] = {}
+        # The replicas of a renamed service keep their numbers.
+        for row in (candidate.volume for candidate in found):
+            for binding in row.bindings:
+                if rows.find_user(self.view, row, binding) is None:
+                    dealt |= {s: row for s in binding.slots if s in free and s not in dealt}
+        taken = {*held.values(), *(row.node_id for row in dealt.values())}
+        rest = [
+            c.volume
+            for c in found
+            if c.volume.node_id not in taken
+            if (c is found[0] and not held)
+            or (c.is_current and self._is_eligible(task, c.volume.node_id))
+        ]
+        dealt.update(zip([slot for slot in free if slot not in dealt], rest, strict=False))
+        return dealt
+
+    @cached_property
+    def _starting(self) -> dict[int, list[BoundVolume]]:
+        """The volumes of the tasks that have a node, and are bound once they run."""
+        found: dict[int, list[BoundVolume]] = {}
+        for task in self.view.tasks.find("service_id", self.service.id):
+            is_starting = not task.status.running_at and is_starting_or_running(self.view, task)
+            if is_starting and (spec := rows.find_spec(self.view, task)):
+                found.setdefault(task.slot, []).extend(list_task_volumes(self.view, spec, task))
+        return found
+
+    @cached_property
+    def _rejecting(self) -> set[NodeID]:
+        tasks = self.view.tasks.find("service_id", self.service.id)
+        return {task.node_id for task in tasks if task.status.state is TaskState.REJECTED}
+
+    def _find_last_node(self, slot: int, task: TaskSpec) -> NodeID:
+        """Keep a slot with only new volumes beside its former ones, which a rollback needs."""
+        for entry in self.bound.get(slot, [])[-1:]:
+            if self._is_kept(task, entry.volume):
+                return entry.volume.node_id
+        return NO_NODE
+
+    def _is_kept(self, task: TaskSpec, row: LocalVolume) -> bool:
+        node = self.view.nodes.get(row.node_id)
+        return node is not None and not is_released(self.homing, task, node)
+
+    def _is_excluded(self, task: TaskSpec, row: LocalVolume) -> bool:
+        node = self.view.nodes.get(row.node_id)
+        return node is None or is_excluded(task, node)
+
+    def _is_eligible(self, task: TaskSpec, node_id: NodeID) -> bool:
+        return has_eligible(task, filter(None, [self.view.nodes.get(node_id)]))
+
+    def _find_work(self, task: TaskSpec, name: str) -> str:
+        """Return why a volume's content is on its way; "" if it is not."""
+        collection = ownership_of(task).collection
+        if (name, collection) in self._restores:
+            return f"waiting for volume {name} to be restored from its backup"
+        if any(move.collections.get(name) == collection for move in list_migrations(self.view)):
+            return f"waiting for volume {name} to move"
+        return ""
+
+    @cached_property
+    def _restores(self) -> set[tuple[str, str]]:
+        jobs = self.view.table(BackupJob)
+        return {(job.name, job.collection) for job in jobs if job.kind == RESTORE and job.is_open}
+
+    def _describe_conflict(self, task: TaskSpec, places: Iterable[tuple[str, NodeID]]) -> str:
+        (first, here), (second, there) = (
+            (name, name_usable_node(self.view, task, node_id)) for name, node_id in places
+        )
+        return (
+            f"waiting for its volumes to be on one node ({first} is on {here}, and {second} on "
+            f"{there}): bring them together with swarm volume migrate or swarm volume restore"
+        )
+
+
+def name_usable_node(view: View, task: TaskSpec, node_id: NodeID) -> str:
+    """Return a node's name, or its ID if the author of a template may not use it."""
+    node = view.nodes.get(node_id)
+    return node.name if node is not None and may_use_node(task, node) else node_id
+
+
+def _find_last(entries: Sequence[BoundVolume], source: str, name: str) -> LocalVolume | None:
+    found = (
+        e for e in reversed(entries) if (e.volume.name == name if name else e.source == source)
+    )
+    return next((entry.volume for entry in found), None)

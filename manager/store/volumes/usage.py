@@ -1,0 +1,70 @@
+"""Describes who uses a volume, and which data is outside of named volumes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+from gotext.timestamps import rfc3339
+from manager.store.replicated import list_users
+from manager.store.tables import View
+from manager.store.volumes import rows
+from proto.objects import LocalVolume, ReplicatedVolume, Service, VolumeContent, ownership_of
+from proto.volumereports import derive_volume_id
+
+
+class VolumeUse(msgspec.Struct, frozen=True, rename="pascal"):
+    """The member `Use` of a volume in the list of all nodes.
+
+    Attributes:
+        state: `in use` by services, `left behind` by them, or "" if none ever had it.
+        services: those that use it, or else those that last did.
+    """
+
+    id: str = msgspec.field(default="", name="ID")
+    state: str = ""
+    services: tuple[str, ...] = ()
+    used_at: str = ""
+    origin: str = ""
+
+
+def describe_use(
+    view: View, row: LocalVolume | ReplicatedVolume, is_known: Callable[[str], bool]
+) -> VolumeUse:
+    """Describe a volume's services, naming those of the collections that are known."""
+    users = [(s.spec.name, ownership_of(s.spec.task).collection) for s in _list_users(view, row)]
+    use = VolumeUse(derive_volume_id(row.name, row.volume_created_at), "in use" if users else "")
+    if isinstance(row, LocalVolume):
+        use = msgspec.structs.replace(use, origin=row.origin, used_at=format_last_use(row))
+        if not users and row.bindings:
+            users = [(b.service_name, b.collection or row.collection) for b in row.bindings]
+            use = msgspec.structs.replace(use, state="left behind")
+    names = {name for name, collection in users if is_known(collection)}
+    return msgspec.structs.replace(use, services=tuple(sorted(names)))
+
+
+def _list_users(view: View, row: LocalVolume | ReplicatedVolume) -> list[Service]:
+    if isinstance(row, ReplicatedVolume):
+        return list_users(view, row.name)
+    if row.content is not VolumeContent.REMOTE:
+        return rows.list_volume_users(view, row)
+    return [
+        s for s in list_users(view, row.name) if rows.belongs_to(row, ownership_of(s.spec.task))
+    ]
+
+
+def format_last_use(row: LocalVolume) -> str:
+    """Return when a volume was last used, restored or filled; "" if that is not known."""
+    return rfc3339(int(row.used_at)) if 0 < row.volume_created_at <= row.used_at + 1 else ""
+
+
+def describe_anonymous_data(view: View) -> Iterator[str]:
+    """Describe the anonymous volumes of tasks and containers that hold data."""
+    for row in view.table(LocalVolume):
+        if not row.target or row.content is not VolumeContent.DATA:
+            continue
+        if not row.bindings and (node := view.nodes.get(row.node_id)) is not None:
+            yield f"a container on {node.name}: the anonymous volume at {row.target}"
+        for service in rows.list_volume_users(view, row):
+            yield f"service {service.spec.name}: the anonymous volume at {row.target}"

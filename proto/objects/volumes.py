@@ -1,0 +1,74 @@
+"""The volumes of nodes, as the cluster knows them. As in `spec.py`, fields are only appended."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from proto.ids import NodeID, ServiceID
+from proto.objects.spec import Stored
+
+
+class VolumeContent(StrEnum):
+    """What a node has last reported about a volume."""
+
+    UNKNOWN = "unknown"
+    """The node has not reported it, or cannot look inside."""
+    EMPTY = "empty"
+    DATA = "data"
+    REMOTE = "remote"
+    """Its files are with a file server or a plugin."""
+    MISSING = "missing"
+    """It is gone, although a service is bound to it."""
+
+
+class VolumeBinding(Stored, frozen=True):
+    """Says that a mount of a service means this volume. It outlives the service.
+
+    Attributes:
+        service_name, collection: a new service with both inherits the binding. The collection is
+            "" for a service that was removed before the cluster stored it.
+        slots: none once all have left for another volume; 0 for a global service.
+        template: the mount's source, if that is a template.
+        has_run: False while only a deployment has chosen the volume.
+        constraints: those of a removed service. Only others make its successor leave the data.
+    """
+
+    service_id: ServiceID
+    service_name: str = ""
+    collection: str = "/"
+    slots: tuple[int, ...] = ()
+    template: str = ""
+    has_run: bool = True
+    constraints: tuple[str, ...] = ()
+
+
+class LocalVolume(Stored, frozen=True):
+    """A volume on one node. `id` is its place, `NODE/NAME`, which is known before it exists.
+
+    Attributes:
+        volume_created_at: with the name, its identity, which its node and its backups keep and a
+            move preserves; 0 until the node has reported it.
+        plugin: its driver, unless that is `local`.
+        used_at: when a task last started or ended on it, or it was restored or filled.
+        origin: the backup or node that its content came from, in words.
+        target: the path of an anonymous volume in its container; "" for a named one.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    name: str = ""
+    collection: str = "/"
+    volume_created_at: float = 0.0
+    plugin: str = ""
+    content: VolumeContent = VolumeContent.UNKNOWN
+    used_at: float = 0.0
+    origin: str = ""
+    target: str = ""
+    bindings: tuple[VolumeBinding, ...] = ()
+
+    @property
+    def node_id(self) -> NodeID:
+        """The node that has it."""
+        return NodeID(self.id.partition("/")[0])

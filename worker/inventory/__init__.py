@@ -1,0 +1,1 @@
+"""Tells the cluster which volumes this node has."""
