@@ -1,9 +1,10 @@
-"""No change of nodes, rights or settings starts a task on an empty volume, or on a forbidden node.
+"""A task sees the last acknowledged write, and runs on a permitted node, unless a command says so.
 
-The story runs the real store, control API and orchestrator passes. Nodes are played by a function
-that starts and stops what they are told, and keeps its own record of where each slot's data is.
+The stories run the real store, control API and orchestrator passes. Nodes are played by a function
+that starts and stops what they are told, and keeps its own record of the data.
 """
 
+import copy
 import os
 import random
 from collections import Counter
@@ -11,14 +12,34 @@ from collections import Counter
 import msgspec
 import pytest
 
+from manager.access.rights import ADMINISTRATOR
+from manager.backups import placement, requests, settings
+from manager.backups.namesakes import describe_unused
+from manager.backups.sets import find_set, mark_missing, record_volume
 from manager.control.evictions import check_evictions, settle_nodes
+from manager.control.stacks.request import Deployment, WantedService
+from manager.control.stacks.revisions import Origin
+from manager.dispatcher.statuses import write_status
 from manager.orchestrator import homes
+from manager.orchestrator.dependencies import obstacle_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import state_of, write
-from proto.errors import DeniedError, PreconditionError
+from manager.replication import local
+from manager.store.replicated import find_pin, is_up
+from manager.store.volumes import holders, resolve
+from manager.store.volumes.reports import forget_orphan, store_absence, store_report
+from manager.store.volumes.upgrade import convert_homes
+from proto.assignments import StatusUpdate
+from proto.backupwire import VolumeChoice
+from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
+from proto.levels import VOLUMES_LEVEL
+from proto.names import NAMESPACE_LABEL
 from proto.objects import (
+    BackupEntry,
+    BackupSet,
     Grant,
+    LocalVolume,
     Mount,
     NodeAvailability,
     NodeRole,
@@ -26,12 +47,18 @@ from proto.objects import (
     NodeStatus,
     Placement,
     ReplicatedMode,
+    VolumeContent,
+    VolumeOperation,
+    VolumeUser,
     spec_version_id,
 )
 from proto.states import TaskState
+from proto.volumereports import VolumeReport
 from scheduler import Needs, Usage, meets_constraints
 from scheduler.filters import may_use_node
 from tests.unit.access.conftest import SHOP, World, node_of, spec_of
+from tests.unit.backups.conftest import KEYS, TARGET
+from worker.backups.messages import VolumeFacts
 
 pytestmark = pytest.mark.long
 
@@ -43,42 +70,65 @@ NAMES = ("db", "queue")
 CONSTRAINTS = ((), (), ("node.labels.disk==ssd",), ("node.role==worker",), ("node.id!=w1",))
 
 
+def upgrade(tx):
+    """Raise the feature level, as the leader does."""
+    before = tx.to_view()
+    tx.update(replace(tx.cluster, feature_level=VOLUMES_LEVEL))
+    convert_homes(tx, before)
+
+
 class Story:
     """Two services with volumes, a user and an administrator."""
 
-    def __init__(self, seed):
+    refusals = (DeniedError, PreconditionError)
+
+    def __init__(self, seed, level=VOLUMES_LEVEL):
         self.rng = random.Random(seed)
-        self.world = World()
         self.now = 2e9
+        self.world = World(clock=self)
+        self.level = level
         self.data = {}  # by service and slot: the node that has run it last
         self.may_leave = set()  # the services and nodes of which a command said so
         self.grant_id = ""
         self.lines = []
         self.counts = Counter()
 
-    async def play(self):
-        """Draw the events, and check each task that starts."""
-        world = await self.world.start()
-        await world.collection(SHOP)
-        await world.user("alice", default_collection=SHOP)
-        await world.grant("alice", "restricted-control", SHOP)
+    def wall(self):
+        """Be the cluster's clock."""
+        return self.now
+
+    monotonic = wall
+
+    def draw_event(self):
+        """Return the next event, and what it concerns."""
         events = (
             *(self.change_node,) * 6,
             *(self.update, self.update, self.scale, self.recreate, self.roll_back),
             *(self.change_grant, self.change_settings, self.join, self.fail_task, self.cut),
         )
-        for _ in range(STEPS):
-            event = self.rng.choice(events) if self.rng.random() < 0.98 else self.remove_node
-            name = self.rng.choice(NAMES)
-            if not world.view.services.count("name", name):
-                event = self.create
+        event = self.rng.choice(events) if self.rng.random() < 0.98 else self.remove_node
+        name = self.rng.choice(NAMES)
+        return event if self.world.view.services.count("name", name) else self.create, name
+
+    async def play(self):
+        """Draw the events, and check each task that starts."""
+        world = await self.world.start(self.level)
+        await world.collection(SHOP)
+        await world.user("alice", default_collection=SHOP)
+        await world.grant("alice", "restricted-control", SHOP)
+        for number in range(STEPS):
+            if number == STEPS // 2 and self.level < VOLUMES_LEVEL:
+                await world.store.update(upgrade)
+            self.now += 1
+            event, name = self.draw_event()
             try:
                 warnings = await event(name) or []
-            except (DeniedError, PreconditionError) as error:
+            except self.refusals as error:
                 self.lines.append(f"{event.__name__} {name}: refused: {error.message}")
                 self.counts["refused"] += 1
             else:
                 self.lines.append(f"{event.__name__} {name}: {warnings}")
+                self.counts[event.__name__] += 1
                 self.note(name, warnings)
             await world.mark_nodes()
             for _ in range(self.rng.randint(1, 5)):
@@ -208,7 +258,8 @@ class Story:
         """Store what a node says."""
         running_at = self.now if state is TaskState.RUNNING else task.status.running_at
         status = replace(task.status, state=state, timestamp=self.now, running_at=running_at)
-        await self.world.store.update(lambda tx: tx.update(replace(task, status=status)))
+        update = StatusUpdate(task.id, status)
+        assert not await self.world.store.update(lambda tx: write_status(tx, task.node_id, update))
 
     async def run_pass(self):
         """Run the orchestrator over each service, and then let the nodes act."""
@@ -216,6 +267,7 @@ class Story:
         self.now += self.rng.choice((0.1, 10.0, 70.0))
         view = store.view()
         for service_id in sorted({row.service_id for row in view.spec_versions}):
+            service = store.view().services.get(service_id)
             plan = step(
                 state_of(store.view(), service_id),
                 nodes=Nodes(view.nodes),
@@ -223,6 +275,10 @@ class Story:
                 history_limit=self.rng.choice((1, 5)),
                 now=self.now,
                 rng=self.rng,
+                obstacle=obstacle_of(store.view(), service_id, self.now),
+                pin=service and find_pin(store.view(), service),
+                feature_level=view.feature_level,
+                view=store.view(),
             )
             assert await store.update(lambda tx, plan=plan: write(tx, plan))
         for task in sorted(store.view().tasks, key=lambda task: task.id):
@@ -230,16 +286,23 @@ class Story:
             if node is None or node.status.state is NodeState.DOWN or state.is_terminal:
                 continue
             if task.desired_state > TaskState.RUNNING and state >= TaskState.ASSIGNED:
-                await self.report(task, TaskState.SHUTDOWN)
+                await self.stop(task)
             elif task.desired_state is TaskState.RUNNING and state is TaskState.ASSIGNED:
                 self.check_start(task, node)
                 await self.report(task, TaskState.RUNNING)
 
+    async def stop(self, task):
+        """End a task that is to stop."""
+        await self.report(task, TaskState.SHUTDOWN)
+
+    def read_spec(self, task):
+        """Return a task's version of the spec."""
+        versions = self.world.view.spec_versions
+        return versions.get(spec_version_id(task.service_id, task.spec_version)).spec
+
     def check_start(self, task, node):
         """The invariant."""
-        spec = self.world.view.spec_versions.get(
-            spec_version_id(task.service_id, task.spec_version)
-        ).spec
+        spec = self.read_spec(task)
         home = self.data.get((spec.name, task.slot), node.id)
         self.lines.append(f"  {spec.name}.{task.slot} starts on {node.id}; data on {home}")
         story = "\n".join(self.lines[-30:])
@@ -252,10 +315,307 @@ class Story:
         self.counts["started"] += 1
 
 
+class Files(msgspec.Struct):
+    """A volume on a node's disk; each write is a number that no other has."""
+
+    created_at: float
+    changed_at: float
+    writes: list[int]
+
+
+class DataStory(Story):
+    """A stack whose volumes have contents: a database with two, and two services that share one."""
+
+    refusals = (*Story.refusals, ConflictError, InvalidError, NotFoundError)
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        self.disks = {}  # by node and name
+        self.last = {}  # by name: the last write that was acknowledged, restored or copied in
+        self.backups = {}
+        self.given_up = set()  # the names and nodes of which a command said so
+        self.mounts = {"db": ("rows", "wal"), "app": ("uploads",), "worker": ("uploads",)}
+        self.names = {role: role for role in self.mounts}
+        self.constraints = dict.fromkeys(("db", "app"), ())
+        self.serial = 0
+
+    def draw_event(self):
+        """Each event concerns the database, or the two others."""
+        events = (
+            *(self.deploy, self.rename, self.rename, self.constrain, self.remove_stack),
+            *(self.back_up, self.back_up, self.restore, self.restore, self.restore_copy),
+            *(self.fill, self.move, self.move, self.cut, self.cut, self.crash),
+        )
+        rare = (self.remove_node, self.join, self.join)
+        event = self.rng.choice(events if self.rng.random() < 0.93 else rare)
+        return event if self.serial else self.deploy, self.rng.choice(("db", "app"))
+
+    def note(self, name, warnings):
+        """`deploy` reads its own warnings."""
+
+    def draw_number(self):
+        """Return a new number."""
+        self.serial += 1
+        return self.serial
+
+    def list_ready(self):
+        """Return the nodes that respond."""
+        view = self.world.view
+        return sorted((n for n in view.nodes if is_up(view, n.id)), key=lambda node: node.id)
+
+    async def report_volumes(self, nodes):
+        """Let nodes list their volumes."""
+
+        def store(tx):
+            for node in nodes:
+                for row in tx.table(LocalVolume).find("node_id", node.id):
+                    if (node.id, row.name) not in self.disks:
+                        store_absence(tx, row.id, tx.version)
+                for name, files in self.list_files(node.id):
+                    content = VolumeContent.DATA if files.writes else VolumeContent.EMPTY
+                    report = VolumeReport(name, files.created_at, "/", content, files.changed_at)
+                    store_report(tx, node.id, report, tx.version, is_wanted=False)
+            for row in tx.table(LocalVolume):
+                forget_orphan(tx, row.id)
+
+        await self.world.store.update(store)
+
+    def list_files(self, node_id):
+        """Return a node's volumes with their names."""
+        return [(name, files) for (key, name), files in self.disks.items() if key == node_id]
+
+    def list_facts(self, node_id):
+        """Describe a node's volumes; each task in its history is a user."""
+        tasks = sorted(self.world.view.tasks.find("node_id", node_id), key=lambda task: task.id)
+        return [
+            VolumeFacts(
+                name=name,
+                created_at=files.created_at,
+                collection="/",
+                users=tuple(
+                    VolumeUser(t.service_id, t.slot, f"/{name}")
+                    for t in tasks
+                    if name in self.list_names(t)
+                ),
+            )
+            for name, files in self.list_files(node_id)
+        ]
+
+    def list_names(self, task):
+        """Return the volumes of a task."""
+        return [mount.source for mount in self.read_spec(task).task.container.mounts]
+
+    async def deploy(self, _role):
+        """Deploy the stack, with new tasks; only a warning lets them leave an excluded node."""
+        specs = [
+            spec_of(
+                name,
+                labels={NAMESPACE_LABEL: "shop"},
+                mounts=tuple(Mount(source=name, target=f"/{name}") for name in self.mounts[role]),
+                task={
+                    "placement": Placement(
+                        constraints=self.constraints[role.replace("worker", "app")]
+                    ),
+                    "force_update": self.draw_number(),
+                },
+            )
+            for role, name in self.names.items()
+        ]
+        await self.report_volumes(self.list_ready())
+        wanted = Deployment(stack="shop", services=tuple(map(WantedService, specs)), prunes=True)
+        warnings = (await self.world.control.stacks.deploy(wanted, Origin())).warnings
+        for spec in specs:
+            said = " ".join(text for text in warnings if text.startswith(f"service {spec.name}:"))
+            if any(words in said for words in ("empty volume", "not the one", "older data")):
+                nodes = [n for n in self.world.view.nodes if not meets_constraints(spec.task, n)]
+                self.given_up |= {
+                    (n.id, m.source) for n in nodes for m in spec.task.container.mounts
+                }
+        return warnings
+
+    async def rename(self, role):
+        """Give a service another name, perhaps one that it had."""
+        role = self.rng.choice((role, role.replace("app", "worker")))
+        self.names[role] = f"{role}{self.rng.randrange(3)}"
+        return await self.deploy(role)
+
+    async def constrain(self, role):
+        """Exclude a node, or none."""
+        self.constraints[role] = self.rng.choice(((), (f"node.id!={self.draw_node().id}",)))
+        return await self.deploy(role)
+
+    async def remove_stack(self, _role):
+        """Remove all services; a later event deploys them again."""
+        for service in self.world.control.services.all():
+            await self.world.control.services.remove(service.id)
+
+    async def crash(self, role):
+        """Let a task fail."""
+        await self.fail_task(self.names[role])
+
+    async def remove_node(self, role):
+        """Give up a node with its data."""
+        await super().remove_node(role)
+        self.given_up |= {key for key in self.disks if key[0] not in self.world.view.nodes}
+
+    def put_files(self, node_id, name, writes):
+        """Give a volume a content, which tasks have to see from now on."""
+        files = self.disks.setdefault((node_id, name), Files(self.now, self.now, []))
+        files.writes, files.changed_at = [*writes, self.draw_number()], self.now
+        self.last[name] = (node_id, files.writes[-1])
+        return files
+
+    async def switch(self, role, name):
+        """Deploy a service, or the two that share one, with another volume."""
+        for user in {role, role.replace("app", "worker")}:
+            self.mounts[user] = (name, *self.mounts[role][1:])
+        return await self.deploy(role)
+
+    async def fill(self, role):
+        """Copy files into a new volume by hand, after a first attempt on some node."""
+        name, nodes = f"filled{self.draw_number()}", self.list_ready()
+        for node in self.rng.choices(nodes, k=2) if nodes else ():
+            self.now += 1
+            self.put_files(node.id, name, [])
+        return await self.switch(role, name)
+
+    async def back_up(self, _role):
+        """Back up the volumes that services have."""
+
+        def store(tx):
+            if not len(tx.table(BackupSet)):
+                settings.store_target(tx, TARGET, KEYS, self.rng)
+            for node in self.list_ready():
+                volumes = {facts.name: facts for facts in self.list_facts(node.id)}
+                mark_missing(tx, node.id, volumes)
+                for name, facts in volumes.items():
+                    record_volume(tx, node, facts, self.rng)
+                    if (row := find_set(tx, node.id, facts)) and row.users:
+                        entry = BackupEntry(f"{self.draw_number():08}", self.now, "pause")
+                        self.backups[entry.id] = list(self.disks[node.id, name].writes)
+                        tx.update(replace(row, entries=(entry,), foreign=()))
+
+        await self.world.store.update(store)
+
+    async def restore(self, role, to=""):
+        """Restore a volume, on some node or the default one."""
+        name, node = self.rng.choice(self.mounts[role]), self.rng.choice((None, self.draw_node()))
+        choice = VolumeChoice(name=name, to=to, node=node.id if node else "")
+        row, entry, node = requests.plan_restore(self.world.view, ADMINISTRATOR, choice, node)
+        name, last = to or name, dict(self.last)
+        files = self.put_files(node.id, name, self.backups[entry.id])
+        facts = VolumeFacts(name=name, created_at=files.created_at, collection="/")
+        await self.world.store.update(lambda tx: placement.adopt_volume(tx, row, node, facts))
+        if unused := describe_unused(self.world.view, node.id, name):
+            self.last = last
+        return [f"{name} of {row.node_name} on {node.id}{unused}"]
+
+    async def restore_copy(self, role):
+        """Restore a backup under a new name, and deploy that."""
+        name = f"copy{self.draw_number()}"
+        return [*await self.restore(role, name), *await self.switch(role, name)]
+
+    async def move(self, role):
+        """Migrate a volume with the others of its services. Some attempts fail at the end."""
+        store, name = self.world.store, self.rng.choice(self.mounts[role])
+        found = {node.id: self.list_facts(node.id) for node in self.list_ready()}
+        source = local.find_source(store.view(), ADMINISTRATOR, name, found, None)
+        arguments = ADMINISTRATOR, source, self.draw_node(), found, str(self.draw_number())
+        operation = await store.update(lambda tx: local.request_migration(tx, *arguments))
+        if not operation.id:
+            return []
+        for _ in range(30):
+            if not self.list_writers(operation.source, operation.names):
+                break
+            await self.run_pass()
+        for name in operation.names:
+            self.disks[operation.destination, name] = copy.deepcopy(
+                self.disks[operation.source, name]
+            )
+        await self.run_pass()
+        is_failed = self.list_writers(operation.source, operation.names) or self.rng.random() < 0.2
+        await store.update(
+            lambda tx: local.end_migration(tx, operation.id, "cut" * bool(is_failed))
+        )
+        for name in operation.names:
+            del self.disks[operation.destination if is_failed else operation.source, name]
+            if not is_failed and self.last[name][0] == operation.source:
+                self.last[name] = (operation.destination, self.last[name][1])
+        await store.update(lambda tx: tx.delete(VolumeOperation, operation.id))
+        return [f"{operation.names} {operation.source}>{operation.destination} {not is_failed}"]
+
+    def list_writers(self, node_id, names):
+        """Return the tasks that run on some volumes."""
+        return [
+            task
+            for task in self.world.view.tasks.find("node_id", node_id)
+            if task.status.state is TaskState.RUNNING and set(names) & set(self.list_names(task))
+        ]
+
+    async def run_pass(self):
+        """Nodes report their volumes late."""
+        await self.report_volumes([node for node in self.list_ready() if self.rng.random() < 0.3])
+        await super().run_pass()
+
+    async def stop(self, task):
+        """Tasks take their time."""
+        if self.rng.random() < 0.5:
+            await super().stop(task)
+
+    def check_start(self, task, node):
+        """A task reads the last write, and adds one."""
+        service, names = self.read_spec(task).name, self.list_names(task)
+        self.lines.append(
+            f"  {service} starts on {node.id}; {[(n, self.last.get(n)) for n in names]}"
+        )
+        story = "\n".join(self.lines[-30:])
+        writers = {other.service_id for other in self.list_writers(node.id, names)}
+        if service.startswith("db"):
+            assert writers <= {task.service_id}, f"two writers:\n{story}"
+        for name in names:
+            writes = self.disks[node.id, name].writes if (node.id, name) in self.disks else []
+            place, last = self.last.get(name, ("", 0))
+            is_excused = not last or (place, name) in self.given_up
+            assert last in writes or is_excused, f"wrong data in {name}:\n{story}"
+            self.counts["checked"] += not is_excused
+            self.put_files(node.id, name, writes)
+            if meets_constraints(self.world.view.services.get(task.service_id).spec.task, node):
+                self.given_up.discard((node.id, name))
+
+
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
-async def test_tasks_stay_with_their_data(seed):
+async def test_tasks_see_the_last_write(seed):
+    """Through renames, restores, moves and volumes that were filled by hand."""
+    story = DataStory(seed)
+    await story.play()
+    assert story.counts["checked"] > 0
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "mistake", "finding"),
+    [
+        (resolve, "rank_candidates", lambda *_: [], "wrong data"),
+        (holders, "is_held_by_removed", lambda *_: False, "two writers"),
+        (local, "move_homes", lambda *_: None, "wrong data"),
+    ],
+)
+async def test_the_story_finds_planted_mistakes(monkeypatch, module, name, mistake, finding):
+    """Each takes away one thing that leads a task to its data."""
+    monkeypatch.setattr(module, name, mistake)
+
+    async def play_all():
+        for seed in range(20):
+            await DataStory(seed).play()
+
+    with pytest.raises(AssertionError, match=finding):
+        await play_all()
+
+
+@pytest.mark.parametrize("level", [VOLUMES_LEVEL - 1, VOLUMES_LEVEL], ids=["upgraded", "new"])
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
+async def test_tasks_stay_with_their_data(seed, level):
     """They leave only after a command that has said so."""
-    story = Story(seed)
+    story = Story(seed, level)
     await story.play()
     assert story.counts["started"] > 0
 

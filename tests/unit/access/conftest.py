@@ -55,10 +55,11 @@ def node_of(name, role=NodeRole.WORKER, level=FEATURE_LEVEL):
 class World:
     """A store with the manager m1 and the workers w1 and w2."""
 
-    def __init__(self):
-        self.store = Store.open(MemoryLog(), StandingClock())
+    def __init__(self, clock=None):
+        clock = clock or StandingClock()
+        self.store = Store.open(MemoryLog(), clock)
         self.rng = random.Random(7)
-        self.control = Control(self.store, StandingClock(), self.rng)
+        self.control = Control(self.store, clock, self.rng)
 
     @property
     def view(self):
