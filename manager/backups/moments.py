@@ -7,7 +7,7 @@ one moment have exactly the same `taken_at`, and nothing else records that they 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services, list_sets_on, read_policy
@@ -30,8 +30,9 @@ def list_together(view: View, row: BackupSet) -> list[BackupSet]:
         return [row]
     if find_schedule(view, row) is None:
         return [row]
-    scheduled = (other for other in list_sets_on(view, node.id) if find_schedule(view, other))
-    linked = _list_linked(view, row, scheduled)
+    linked = _list_linked(
+        view, row, list_sets_on(view, node.id), lambda other: bool(find_schedule(view, other))
+    )
     start = linked.index(row) // TOGETHER_MAX * TOGETHER_MAX
     return linked[start : start + TOGETHER_MAX]
 
@@ -45,18 +46,26 @@ def has_same_schedule(view: View, row: BackupSet, other: BackupSet) -> bool:
     return parse_schedule(first) == parse_schedule(second)
 
 
-def _list_linked(view: View, row: BackupSet, candidates: Iterable[BackupSet]) -> list[BackupSet]:
-    """Return a set and the candidates of its collection that are linked with it, by name."""
-    linked, writers = [row], _find_writers(view, row)
-    if not writers:
-        return linked
-    rest = {r.id: r for r in candidates if r.collection == row.collection and r.id != row.id}
-    slots = {key: _find_writers(view, other) for key, other in rest.items()}
-    while found := [key for key in rest if slots[key] & writers]:
-        for key in found:
-            linked.append(rest.pop(key))
-            writers |= slots[key]
-    return sorted(linked, key=lambda other: (other.name, other.id))
+def _list_linked(
+    view: View,
+    row: BackupSet,
+    candidates: Iterable[BackupSet],
+    accepts: Callable[[BackupSet], bool],
+) -> list[BackupSet]:
+    """Return a set and, of its collection, the accepted candidates linked with it, by name."""
+    linked, pending = {row.id: row}, _find_writers(view, row)
+    by_slot: dict[tuple[ServiceID, int], list[BackupSet]] = {}
+    for other in candidates if pending else ():
+        for user in other.users if other.collection == row.collection else ():
+            by_slot.setdefault((user.service_id, user.slot), []).append(other)
+    while pending:
+        for other in by_slot.pop(slot := pending.pop(), ()):
+            if other.id in linked or not accepts(other):
+                continue
+            if slot in (writers := _find_writers(view, other)):
+                linked[other.id] = other
+                pending |= writers
+    return sorted(linked.values(), key=lambda other: (other.name, other.id))
 
 
 def _find_writers(view: View, row: BackupSet) -> set[tuple[ServiceID, int]]:
@@ -85,13 +94,13 @@ def find_shared_backup(view: View, row: BackupSet) -> BackupEntry | None:
     has no moment in common with this set, such as a new volume, does not count.
     """
     moments = _list_moments(row)
-    candidates = (
-        other
-        for other in view.table(BackupSet)
-        if other.is_awaited or (other.is_present and other.node_id in view.nodes)
-        if any(entry.taken_at in moments and not entry.flaw for entry in other.entries)
-    )
-    partners = [r for r in _list_linked(view, row, candidates) if has_same_schedule(view, row, r)]
+
+    def accepts(other: BackupSet) -> bool:
+        exists = other.is_awaited or (other.is_present and other.node_id in view.nodes)
+        return exists and not moments.isdisjoint(_list_moments(other))
+
+    linked = _list_linked(view, row, view.table(BackupSet), accepts)
+    partners = [other for other in linked if has_same_schedule(view, row, other)]
     shared = moments.intersection(*map(_list_moments, partners)) if len(partners) > 1 else set()
     return find_last_good([entry for entry in row.entries if entry.taken_at in shared])
 
@@ -112,8 +121,7 @@ def list_recovery_warnings(view: View) -> list[str]:
                 f"{row.title} has a newer backup, which its service's other volumes lack: to use "
                 f"it anyway, afterwards run swarm volume restore --id {last.id[:12]} {row.name}"
             )
-        neighbours = (other for other in list_sets_on(view, row.node_id) if other.id in chosen)
-        linked = _list_linked(view, row, neighbours)
+        linked = _list_linked(view, row, list_sets_on(view, row.node_id), lambda r: r.id in chosen)
         if row is linked[0] and len({chosen[other.id].taken_at for other in linked}) > 1:
             warnings.append(
                 f"volumes {_join_names(linked)} on {row.node_name} are used together, but their "
@@ -149,9 +157,9 @@ def describe_others(view: View, row: BackupSet, entry: BackupEntry, name: str, n
         )
         if not is_copy:
             text += "; keep their services stopped from the first restore to the last"
-    present = (other for other in list_sets_on(view, row.node_id) if other.is_present)
+    linked = _list_linked(view, row, list_sets_on(view, row.node_id), lambda r: r.is_present)
     named = {other.name for other in (row, *others)}
-    if lacking := [r for r in _list_linked(view, row, present) if r.name not in named]:
+    if lacking := [r for r in linked if r.name not in named]:
         text += f"; it is used with {_join_names(lacking)}, of which no backup has this moment"
         if (shared := find_shared_backup(view, row)) is not None and shared != entry:
             text += f" (the last backup with a shared moment is {shared.id[:12]})"
