@@ -18,27 +18,33 @@ from collections.abc import Collection
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from disk.files import sync_directory
 from disk.replace import replace_file
-from proto.errors import PreconditionError, ResourceExhaustedError, RuntimeFailedError
+from proto.errors import PreconditionError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import ReplicatedVolume
-from proto.replication.snapshots import is_snapshot_id
-from worker.diskspace import spare_bytes
+from proto.replication.snapshots import REPLACED, format_snapshot_id, is_snapshot_id
 from worker.files import kernel, tree
-from worker.replication import btrfs
+from worker.replication import btrfs, nested
+from worker.replication.space import Space, extend_file
 from worker.runtime import syscalls
 from worker.volumes import DATA
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 LIVE = "live"
 BUILDING, INCOMING, READING = "building", "incoming", "reading"
 """Temporary subvolumes: a new state, one from a backup, and the state that a backup reads."""
 ALIAS = "alias"
 """A temporary copy of a snapshot; see `Image.prepare_parent`."""
+_STRANDED = "stranded."
+"""Begins the name of a former state with nested subvolumes that no snapshot has yet."""
 _RECORD = "copy.json"
 # Before version 6.7 the default is the page size, which is 16 or 64 KiB on some arm64 machines.
 # Copies of a volume need the same size on all nodes, because a stream clones whole sectors.
 _SECTOR_SIZE = "--sectorsize=4096"
+_SECTOR_SIZES = Path("/sys/fs/btrfs/features/supported_sectorsizes")
 _MKFS_SECONDS_MAX = 120
 
 
@@ -81,11 +87,21 @@ def check_support() -> None:
         raise PreconditionError(f"it has no loop devices ({btrfs.LOOP_CONTROL} is missing)")
 
 
+def _check_sector_size() -> None:
+    """Explain a failed mount. The kernel's list exists only once a mount has loaded btrfs."""
+    if _SECTOR_SIZES.exists() and "4096" not in _SECTOR_SIZES.read_text().split():
+        raise PreconditionError(
+            "its kernel cannot mount btrfs with sectors of 4 KiB: use Linux 5.19 or later, or a "
+            "kernel with pages of 4 KiB"
+        )
+
+
 class Image:
     """The files of one copy.
 
     Attributes:
         root: where its file system is mounted.
+        space: keeps its space usable while it is mounted.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -93,6 +109,8 @@ class Image:
         self.directory = directory
         self.root = directory / "mnt"
         self._file = directory / "image"
+        self.space = Space(self._file, self.root)
+        self._flattened: dict[str, nested.Version] = {}
 
     @property
     def data(self) -> Path:
@@ -119,11 +137,18 @@ class Image:
 
     def open(self, size_bytes: int, received: Collection[str]) -> set[str]:
         """Create and mount the file system as needed, and return its complete snapshots."""
-        if not self._file.exists():
+        if is_new := not self._file.exists():
             self._format(size_bytes)
         if not os.path.ismount(self.root):
             self.root.mkdir(mode=0o701, exist_ok=True)
-            btrfs.mount_image(self._file, self.root)
+            try:
+                btrfs.mount_image(self._file, self.root)
+            except OSError:
+                _check_sector_size()
+                raise
+        if is_new:
+            self.space.balance()
+        self._keep_stranded()
         found = set()
         for name in sorted(os.listdir(self.root)):  # noqa: PTH208 -- names
             if is_snapshot_id(name):
@@ -131,11 +156,31 @@ class Image:
                 if state.is_read_only and (name in received or not state.is_received):
                     found.add(name)
                     continue
-            if name != LIVE:
+            if name != LIVE and not name.startswith(_STRANDED):
                 self.delete(name)
         if self.has(LIVE):
             self._mark_replayed_writes(found)
         return found
+
+    def _keep_stranded(self) -> None:
+        """Turn former states with nested subvolumes into snapshots.
+
+        An earlier version could not delete them after a restore, and its snapshot of the replaced
+        state lacks the nested data.
+        """
+        for path in (self.root / BUILDING, self.root / INCOMING):
+            if path.exists() and btrfs.list_nested(path):
+                name = format_snapshot_id(REPLACED, path.stat().st_ctime, path.name)
+                path.rename(self.root / f"{_STRANDED}{name}")
+        for path in sorted(self.root.glob(f"{_STRANDED}*")):
+            name = path.name.removeprefix(_STRANDED)
+            try:
+                if not self.has(name):
+                    nested.take_flat_snapshot(path, self.root / name)
+                self.delete(path.name)
+            except (SwarmError, OSError) as error:
+                # The data stays for the next attempt. Only a copy that is open can grow.
+                log.warning("former_state_left", path=str(path), reason=reason_of(error))
 
     def _mark_replayed_writes(self, snapshots: Collection[str]) -> None:
         """Let `find_unchanged` see the synced writes that btrfs has recovered after a power cut."""
@@ -150,7 +195,7 @@ class Image:
         draft = self._file.with_suffix(".new")
         draft.unlink(missing_ok=True)
         try:
-            self._allocate(draft, size_bytes)
+            extend_file(draft, size_bytes)
             options = ("--quiet", "--nodiscard", "--metadata=single", "--data=single")
             done = subprocess.run(
                 ["mkfs.btrfs", *options, _SECTOR_SIZE, str(draft)],
@@ -169,25 +214,13 @@ class Image:
             draft.unlink(missing_ok=True)
         sync_directory(self.directory)
 
-    def _allocate(self, file: Path, size_bytes: int) -> None:
-        descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            if spare_bytes(self.directory) < size_bytes - os.fstat(descriptor).st_size:
-                raise ResourceExhaustedError("its disk has too little free space for the volume")
-            os.posix_fallocate(descriptor, 0, size_bytes)
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-
     def measure_size(self) -> int:
         """Return the size of the image."""
-        return self._file.stat().st_size
+        return self.space.measure_size()
 
     def grow(self, size_bytes: int) -> None:
         """Give the mounted file system at least a size."""
-        if self._file.stat().st_size < size_bytes:
-            self._allocate(self._file, size_bytes)
-        btrfs.grow_to_image(self.root, size_bytes)
+        self.space.grow(size_bytes)
 
     def measure(self) -> tuple[int, int]:
         """Return the used and the free bytes."""
@@ -199,13 +232,20 @@ class Image:
         return (self.root / name).exists()
 
     def delete(self, *names: str) -> None:
-        """Delete subvolumes."""
+        """Delete subvolumes, with those inside them."""
         for name in names:
+            self._flattened.pop(name, None)
+            if self.has(name):
+                btrfs.delete_nested(self.root / name)
             btrfs.delete_subvolume(self.root / name)
 
     def take_snapshot(self, name: str) -> None:
         """Snapshot the writable state, unless that was done before a crash."""
-        if not self.has(name):
+        if self.has(name):
+            return
+        if btrfs.list_nested(self.root / LIVE):
+            self._flattened[name] = nested.take_flat_snapshot(self.root / LIVE, self.root / name)
+        else:
             btrfs.create_snapshot(self.root / LIVE, self.root / name)
 
     def prepare_parent(self, name: str) -> None:
@@ -229,6 +269,8 @@ class Image:
         states = {name: btrfs.inspect_subvolume(self.root / name) for name in names}
 
         def find() -> str:
+            if version := nested.read_version(self.root / LIVE):
+                return next((name for name in names if self._flattened.get(name) == version), "")
             live = btrfs.inspect_subvolume(self.root / LIVE)
             return next((name for name, state in states.items() if live.has_state_of(state)), "")
 

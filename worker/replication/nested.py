@@ -1,0 +1,116 @@
+"""Snapshots of a state in which a container has created subvolumes. All functions block.
+
+A snapshot of btrfs has an empty directory in place of a nested subvolume. A *flat* snapshot has a
+plain directory with its content, so standbys, backups and restores need to know nothing of this.
+The files share their data with the originals, which are not changed. Each subvolume is captured
+at its own moment.
+
+Source: btrfs-subvolume(8), "Nested subvolumes".
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from proto.errors import ResourceExhaustedError, RuntimeFailedError
+from proto.replication.reports import NO_SPACE
+from worker.files import beneath, tree
+from worker.replication import btrfs
+
+Version = Mapping[bytes, int]
+"""The transaction of the last change of a subvolume and of each inside it, by their UUIDs."""
+
+_FILE_BYTES = 4096
+"""The most metadata that the copy of a usual file takes; that includes a small file's content."""
+_COPY_SECONDS_MAX = 600
+_ERROR_CHARACTERS_MAX = 300
+
+
+def read_version(top: Path) -> Version:
+    """Return the version of a subvolume; it is empty if there are none inside it."""
+    if not (inside := btrfs.list_nested(top)):
+        return {}
+    return {state.uuid: state.change for state in (btrfs.inspect_subvolume(top), *inside.values())}
+
+
+def take_flat_snapshot(top: Path, path: Path) -> Version:
+    """Create a read-only snapshot with all nested data, and return the version that it has."""
+    draft = path.with_name(f"draft.{path.name}")
+    parts = {
+        place: path.with_name(f"part{i}.{path.name}")
+        for i, place in enumerate(btrfs.list_nested(top))
+    }
+    temporary = (draft, *parts.values())
+    try:
+        for left in temporary:
+            btrfs.delete_subvolume(left)
+        btrfs.create_snapshot(top, draft, is_read_only=False)
+        for place, part in parts.items():
+            btrfs.snapshot_nested(top, place, part)
+        version = {s.parent_uuid: s.change for s in map(btrfs.inspect_subvolume, temporary)}
+        _check_room(draft, parts)
+        for place, part in parts.items():
+            _copy_part(part, draft, place)
+        btrfs.create_snapshot(draft, path)
+    finally:
+        for left in temporary:
+            btrfs.delete_subvolume(left)
+    return version
+
+
+def _check_room(draft: Path, parts: Mapping[Path, Path]) -> None:
+    """Fail before the copies fill the volume under its tasks."""
+    count, found = sum(map(_count_files, parts.values())), os.statvfs(draft)
+    if count * _FILE_BYTES > found.f_bavail * found.f_frsize:
+        raise ResourceExhaustedError(
+            f"{NO_SPACE} for a snapshot of the btrfs subvolumes inside the volume, such as "
+            f"{min(parts).name!r}: raise its size"
+        )
+
+
+def _count_files(part: Path) -> int:
+    def look(directory: int, directories: list[str]) -> Iterator[int]:
+        with os.scandir(directory) as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    directories.append(entry.name)
+                yield 1
+
+    top = os.open(part, tree.DIRECTORY_FLAGS)
+    try:
+        return sum(tree.walked(top, look))
+    finally:
+        os.close(top)
+
+
+def _copy_part(part: Path, draft: Path, place: Path) -> None:
+    """Replace the empty directory that stands for a subvolume with a copy of its snapshot."""
+    top = os.open(draft, tree.DIRECTORY_FLAGS)
+    try:
+        # No container reaches the draft, so a path that has no link now will not get one.
+        os.close(beneath.open_plain(top, str(place), tree.DIRECTORY_FLAGS))
+    finally:
+        os.close(top)
+    target = draft / place
+    parent = target.parent.stat()
+    target.rmdir()
+    failure = f"the btrfs subvolume {place.name!r} inside the volume was not copied"
+    try:
+        done = subprocess.run(
+            ["cp", "--archive", "--reflink=auto", "--no-target-directory", part, target],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            env=os.environ | {"LC_ALL": "C"},
+            errors="replace",
+            check=False,
+            timeout=_COPY_SECONDS_MAX,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise RuntimeFailedError(f"{failure} within {_COPY_SECONDS_MAX} s") from error
+    if done.returncode:
+        reason = done.stderr.partition("\n")[0][-_ERROR_CHARACTERS_MAX:]
+        raise RuntimeFailedError(f"{failure}: {reason}")
+    os.utime(target.parent, ns=(parent.st_atime_ns, parent.st_mtime_ns))
