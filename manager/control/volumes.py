@@ -20,6 +20,8 @@ from proto.states import TaskState
 from scheduler import Difference, difference_of, must_be_replaced, suits
 
 _NOTES_MAX = 10
+# Further slots choose their volumes when their tasks are placed.
+_BOUND_SLOTS_MAX = 100
 
 
 def changes_volumes(view: View, service: Service, former: Service | None) -> bool:
@@ -35,7 +37,7 @@ def changes_volumes(view: View, service: Service, former: Service | None) -> boo
 def bind_volumes(tx: Transaction, service: Service) -> None:
     """Bind the mounts without a binding, so that tasks get what the deployment has announced."""
     volumes = ServiceVolumes(tx.to_view(), service)
-    for slot in volumes.slots if list_local_names(tx, service.spec.task) else ():
+    for slot in volumes.slots[:_BOUND_SLOTS_MAX] if list_local_names(tx, service.spec.task) else ():
         for chosen in volumes.locate(slot).chosen:
             is_new = volumes.find_binding(slot, chosen.source, chosen.volume.name) is None
             if is_new and chosen.volume.version:
@@ -119,13 +121,15 @@ def _warn_of_hidden(view: View, service: Service) -> Iterator[str]:
 
 def warn_of_splits(view: View, services: Iterable[Service]) -> list[str]:
     """Name the volumes of some services whose tasks will not all see the same files."""
-    warnings = []
+    warnings, causes = [], dict[tuple[str, ...], str]()
     named = {name: service for service in services for name in list_shareable(view, service)}
     for name, service in sorted(named.items()):
         if any(row.content is VolumeContent.REMOTE for row in rows.list_named(view, name)):
             continue
         peers = list_peers(view, service, name)
-        if cause := _find_split(view, peers):
+        if (key := tuple(peer.id for peer in peers)) not in causes:
+            causes[key] = _find_split(view, peers)
+        if cause := causes[key]:
             names = some_of([peer.spec.name for peer in peers])
             warnings.append(
                 f"volume {name}: each node has its own, so the tasks of {names} do not all see "

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from manager.store.transaction import Transaction
+from manager.store.transaction import TRANSACTION_CHANGES_MAX, Transaction
 from manager.store.volume_homes import homing_for
 from manager.store.volumes import rows
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
@@ -48,6 +48,8 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
     if is_job(spec.mode) and new.slot > JOB_SLOTS_MAX:
         return
     service = replace(tx.services.get(new.service_id) or Service(id=new.service_id), spec=spec)
+    if len(spec.task.container.mounts) > TRANSACTION_CHANGES_MAX:
+        tx.allow_parts()
     for bound in list_task_volumes(tx, spec, new):
         places = {row.id for row in _list_held(tx, service, bound)}
         # A node may report a task long after its successor has started elsewhere.
@@ -67,7 +69,10 @@ def _note_use(tx: Transaction, volume: LocalVolume) -> None:
 def _list_held(tx: Transaction, service: Service, bound: BoundVolume) -> list[LocalVolume]:
     """Return the volumes that a slot is bound to for the same mount."""
     name = rows.expand_for_slot(bound.source, service.spec, service.id, bound.slot)
-    if not bound.slot:
+    found: Iterable[LocalVolume]
+    if name and not bound.slot:
+        found = [rows.get_volume(tx, bound.volume.node_id, name)]
+    elif not bound.slot:
         found = tx.table(LocalVolume).find("node_id", bound.volume.node_id)
     elif name:
         found = tx.table(LocalVolume).find("name", name)

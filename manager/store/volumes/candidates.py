@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.store.replicated import is_up, list_local_names, list_users
+from manager.store.replicated import is_up, list_users
 from manager.store.tables import View
+from manager.store.volume_homes import is_mount_bound
 from manager.store.volumes import rows
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
@@ -58,7 +59,8 @@ def is_starting_or_running(view: View, task: Task) -> bool:
 def list_sharers(view: View, name: str) -> Iterator[Service]:
     """Yield the services whose tasks go to the node of a local volume with this name."""
     for service in list_users(view, name):
-        if not is_global(service.spec.mode) and name in list_local_names(view, service.spec.task):
+        mount = rows.find_mount(view, service.spec.task, name)
+        if mount is not None and is_mount_bound(mount) and not is_global(service.spec.mode):
             yield service
 
 
@@ -112,7 +114,7 @@ def _list_claims(view: View, service: Service, name: str) -> Iterator[tuple[Serv
     for other in (other for other in list_sharers(view, name) if other.id != service.id):
         for task in view.tasks.find("service_id", other.id):
             spec = rows.find_spec(view, task) if is_starting_or_running(view, task) else None
-            if spec is not None and name in rows.list_sources(view, spec.task):
+            if spec is not None and rows.find_mount(view, spec.task, name):
                 yield other, task.node_id
 
 

@@ -2,37 +2,61 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
-from manager.store.replicated import is_up, list_kept_names
+from manager.store.replicated import is_up
 from manager.store.tables import View
 from manager.store.volumes import rows
+from proto.choices import VOLUME_WRITERS
 from proto.collections import is_within_any
-from proto.objects import Service, ServiceSpecVersion, ownership_of
+from proto.objects import Service, ownership_of
 from proto.states import TaskState
 
 
 def is_held_by_removed(view: View, service: Service) -> bool:
-    """Tell whether a removed service's task may still write to a volume of this one."""
+    """Tell whether a service has to wait for a removed one's task that still has its volume."""
     own = ownership_of(service.spec.task)
-    for version in _list_removed_versions(view, service):
+    for version_id, sources in _list_removed_versions(view, service).items():
+        version = view.spec_versions.get(version_id)
+        assert version is not None
         collection = ownership_of(version.spec.task).collection
-        if collection == own.collection or is_within_any(collection, own.volumes):
-            for task in view.tasks.find("spec_version", version.id):
-                is_alive = TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-                if is_alive and is_up(view, task.node_id):
-                    return True
+        if collection != own.collection and not is_within_any(collection, own.volumes):
+            continue
+        started = [
+            task.created_at
+            for task in view.tasks.find("spec_version", version.id)
+            if TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+            if is_up(view, task.node_id)
+        ]
+        if started and not sources <= _list_shared(view, service, min(started)):
+            return True
     return False
 
 
-def _list_removed_versions(view: View, service: Service) -> Iterator[ServiceSpecVersion]:
-    for mount in service.spec.task.container.mounts:
-        for version in view.spec_versions.find("volume", mount.source):
-            if version.service_id not in view.services:
-                yield version
-    # The other may have named the volume by a template, or this one does.
-    for source in list_kept_names(service.spec.task):
+def _list_removed_versions(view: View, service: Service) -> dict[str, set[str]]:
+    """Return the spec versions of removed services, with the sources that mean their volumes."""
+    found: dict[str, set[str]] = {}
+    for source in {mount.source for mount in service.spec.task.container.mounts}:
+        versions = list(view.spec_versions.find("volume", source))
+        # The other may have named the volume by a template, or this one does.
         for row in rows.list_named(view, rows.expand_for_slot(source, service.spec, service.id, 1)):
             for binding in row.bindings:
-                if binding.slots and binding.service_id not in view.services:
-                    yield from view.spec_versions.find("service_id", binding.service_id)
+                if binding.slots and (binding.template or row.name) != source:
+                    versions += view.spec_versions.find("service_id", binding.service_id)
+        for version in versions:
+            if version.service_id not in view.services:
+                found.setdefault(version.id, set()).add(source)
+    return found
+
+
+def _list_shared(view: View, service: Service, since: float) -> set[str]:
+    """Return the volumes on which a service has run beside a task from that time.
+
+    It need not wait for that task: a worker that takes minutes to stop would keep its site down.
+    """
+    specs = {
+        task.spec_version: rows.find_spec(view, task)
+        for task in view.tasks.find("service_id", service.id)
+        if task.status.running_at
+        and (task.status.state is TaskState.RUNNING or task.status.timestamp > since)
+    }
+    mounts = (mount for spec in specs.values() if spec for mount in spec.task.container.mounts)
+    return {mount.source for mount in mounts if VOLUME_WRITERS.of(mount.volume_labels) != "one"}

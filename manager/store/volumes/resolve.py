@@ -37,6 +37,9 @@ from proto.states import TaskState
 from scheduler import has_eligible
 from scheduler.filters import may_use_node
 
+_ByMount = dict[tuple[int, str], LocalVolume]
+"""Volumes by their slot, and by their name or template."""
+
 
 class Location(NamedTuple):
     """Where the volumes of a slot are.
@@ -136,7 +139,11 @@ class ServiceVolumes:
 
     def find_binding(self, slot: int, source: str, name: str) -> LocalVolume | None:
         """Return the volume that a mount is bound to, also one that was given up."""
-        return _find_last(self.bound.get(slot, ()), source, name)
+        return self._bindings.get((slot, name or source))
+
+    @cached_property
+    def _bindings(self) -> _ByMount:
+        return _index_by_mount(entry for entries in self.bound.values() for entry in entries)
 
     def list_homes(self) -> dict[int, NodeID]:
         """Return the node with the data of each slot, also of removed slots and nodes."""
@@ -160,7 +167,7 @@ class ServiceVolumes:
         bound = self.find_binding(slot, source, name)
         if bound and bound.content is not VolumeContent.MISSING and self._is_kept(spec.task, bound):
             return _Mount(source, name, bound)
-        starting = _find_last(self._starting.get(slot, ()), source, name)
+        starting = self._starting.get((slot, name or source))
         if starting is not None and not self._is_excluded(spec.task, starting):
             return _Mount(source, name, starting)
         found = self._list_usable(spec.task, name) if name else []
@@ -175,7 +182,7 @@ class ServiceVolumes:
         is_spread = self.has_replicas or (is_job(spec.mode) and slot > 1)
         is_helper = is_job(spec.mode) and any(c.is_active or c.is_bound for c in found)
         if is_spread and not is_helper and not rows.is_template(source):
-            dealt = self._deal(spec.task, name).get(slot)
+            dealt = self._deal(spec.task, name).get(slot) if found else None
             choices = [c.volume for c in found if c.volume is dealt]
             return _Mount(source, name, None, choices, is_strict=False)
         is_shared = bool(found) and found[0].is_active
@@ -202,10 +209,10 @@ class ServiceVolumes:
         if key in self._dealt:
             return self._dealt[key]
         held = {
-            entry.slot: entry.volume.node_id
-            for entries in (*self._starting.values(), *self.bound.values())
-            for entry in entries
-            if entry.volume.name == name and self._is_kept(task, entry.volume)
+            slot: row.node_id
+            for slot in {*self.slots, *self.bound}
+            for row in (self._starting.get((slot, name)), self._bindings.get((slot, name)))
+            if row is not None and self._is_kept(task, row)
         }
         found = self._list_usable(task, name)
         free = dict.fromkeys(slot for slot in self.slots if slot not in held)
@@ -227,14 +234,14 @@ class ServiceVolumes:
         return dealt
 
     @cached_property
-    def _starting(self) -> dict[int, list[BoundVolume]]:
+    def _starting(self) -> _ByMount:
         """The volumes of the tasks that have a node, and are bound once they run."""
-        found: dict[int, list[BoundVolume]] = {}
+        found: list[BoundVolume] = []
         for task in self.view.tasks.find("service_id", self.service.id):
             is_starting = not task.status.running_at and is_starting_or_running(self.view, task)
             if is_starting and (spec := rows.find_spec(self.view, task)):
-                found.setdefault(task.slot, []).extend(list_task_volumes(self.view, spec, task))
-        return found
+                found += list_task_volumes(self.view, spec, task)
+        return _index_by_mount(found)
 
     @cached_property
     def _rejecting(self) -> set[NodeID]:
@@ -289,8 +296,5 @@ def name_usable_node(view: View, task: TaskSpec, node_id: NodeID) -> str:
     return node.name if node is not None and may_use_node(task, node) else node_id
 
 
-def _find_last(entries: Sequence[BoundVolume], source: str, name: str) -> LocalVolume | None:
-    found = (
-        e for e in reversed(entries) if (e.volume.name == name if name else e.source == source)
-    )
-    return next((entry.volume for entry in found), None)
+def _index_by_mount(entries: Iterable[BoundVolume]) -> _ByMount:
+    return {(e.slot, key): e.volume for e in entries for key in (e.source, e.volume.name)}

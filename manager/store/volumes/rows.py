@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
+
+from typing_extensions import override
 
 from gotext import template
 from gotext.placeholders import task_fields
 from manager.store.replicated import find_mounted
 from manager.store.tables import View
+from manager.store.volume_homes import is_mount_bound
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.names import is_volume_name
 from proto.objects import (
     LocalVolume,
+    Mount,
     Ownership,
     Platform,
     Service,
@@ -41,6 +46,34 @@ def list_sources(view: View, task: TaskSpec) -> list[str]:
     """Return the names and templates of the local volumes of a task template, sorted."""
     names, mounts = volumes_on_nodes(task), task.container.mounts
     return sorted({m.source for m in mounts if m.source in names and not find_mounted(view, m)})
+
+
+class _Template:
+    """A task template as the key of a cache, by its identity."""
+
+    def __init__(self, task: TaskSpec) -> None:
+        self.task = task
+
+    @override
+    def __hash__(self) -> int:
+        return id(self.task)
+
+    @override
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Template) and other.task is self.task
+
+
+@lru_cache(maxsize=64)
+def _index_mounts(key: _Template) -> dict[str, Mount]:
+    names = volumes_on_nodes(key.task)
+    mounts = (mount for mount in key.task.container.mounts if mount.source in names)
+    return {mount.source: mount for mount in sorted(mounts, key=is_mount_bound)}
+
+
+def find_mount(view: View, task: TaskSpec, source: str) -> Mount | None:
+    """Return a template's mount of a local volume, without visiting its other mounts each time."""
+    mount = _index_mounts(_Template(task)).get(source)
+    return None if mount is None or find_mounted(view, mount) else mount
 
 
 def find_spec(view: View, task: Task) -> ServiceSpec | None:
@@ -111,8 +144,8 @@ def list_bindings(view: View, service: Service) -> Iterator[tuple[LocalVolume, V
 def find_user(view: View, row: LocalVolume, binding: VolumeBinding) -> Service | None:
     """Return the service of a binding, if it exists and still has this volume."""
     for service in view.services.find("name", binding.service_name) if binding.slots else ():
-        sources = list_sources(view, service.spec.task)
-        is_mounted = bool(row.target) or row.name in sources or binding.template in sources
+        sources = (row.name, binding.template)
+        is_mounted = row.target or any(find_mount(view, service.spec.task, s) for s in sources)
         if is_mounted and is_binding_of(service, row, binding):
             return service
     return None

@@ -90,14 +90,20 @@ def list_bound_nodes(bound: dict[int, list[BoundVolume]]) -> set[NodeID]:
     return {entry.volume.node_id for entries in bound.values() for entry in entries}
 
 
+def _list_bound_to(view: View, service: Service, name: str) -> list[BoundVolume]:
+    if not view.table(LocalVolume).count("service", service.spec.name):
+        return [bound for bound in list_implied(view, service) if bound.volume.name == name]
+    return [
+        BoundVolume(slot, binding.template or name, row)
+        for row in rows.list_named(view, name)
+        for binding in row.bindings
+        for slot in (binding.slots if rows.is_binding_of(service, row, binding) else ())
+    ]
+
+
 def find_bound_nodes(view: View, service: Service, name: str) -> dict[int, NodeID]:
     """Return the node on which each slot of a service has the volume with a name."""
-    return {
-        slot: entry.volume.node_id
-        for slot, entries in read_bound(view, service).items()
-        for entry in entries
-        if slot and entry.volume.name == name
-    }
+    return {b.slot: b.volume.node_id for b in _list_bound_to(view, service, name) if b.slot}
 
 
 def list_current_users(
@@ -121,8 +127,7 @@ def list_bound_users(view: View, node_id: NodeID, name: str) -> Iterator[VolumeU
     """Yield the slots that are bound to a volume of a node, also those without a task."""
     known = rows.list_volume_users(view, rows.get_volume(view, node_id, name))
     for service in {service.id: service for service in (*list_users(view, name), *known)}.values():
-        targets = {mount.source: mount.target for mount in service.spec.task.container.mounts}
-        for slot, entries in sorted(read_bound(view, service).items()):
-            for entry in [entry for entry in entries if entry.volume.name == name][-1:]:
-                if entry.volume.node_id == node_id and entry.source in targets:
-                    yield VolumeUser(service.id, slot, targets[entry.source])
+        for bound in _list_bound_to(view, service, name):
+            mount = rows.find_mount(view, service.spec.task, bound.source)
+            if mount is not None and bound.volume.node_id == node_id:
+                yield VolumeUser(service.id, bound.slot, mount.target)

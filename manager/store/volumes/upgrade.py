@@ -8,9 +8,9 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import rows
 from manager.store.volumes.bindings import bind_slot, put_volume
-from manager.store.volumes.slots import list_implied
+from manager.store.volumes.slots import has_run, list_implied, list_task_volumes
 from proto.ids import TaskID
-from proto.objects import LeftData, ServiceSpec, Task, VolumeBinding
+from proto.objects import LeftData, Service, ServiceSpec, Task, VolumeBinding
 
 
 def convert_homes(tx: Transaction, before: View) -> None:
@@ -20,13 +20,23 @@ def convert_homes(tx: Transaction, before: View) -> None:
         _convert_left_data(tx, left, order)
     tx.update(replace(tx.require_cluster(), left_data=()))
     for service in sorted(before.services, key=lambda service: service.id):
+        _convert_history(tx, service)
         for bound in list_implied(before, service):
             bind_slot(tx, service, bound)
             row = rows.get_volume(tx, bound.volume.node_id, bound.volume.name)
-            is_used = bound.slot and bound.source in rows.list_sources(tx, service.spec.task)
+            is_used = bound.slot and rows.find_mount(tx, service.spec.task, bound.source)
             used_at = tx.now if is_used else row.used_at
             tx.update(replace(row, collection=bound.volume.collection, used_at=used_at))
         tx.update(replace(service, homes={}))
+
+
+def _convert_history(tx: Transaction, service: Service) -> None:
+    """Bind the tasks in their order, which marks the volumes that slots have left."""
+    tasks = filter(has_run, tx.tasks.find("service_id", service.id))
+    for task in sorted(tasks, key=lambda task: (task.status.running_at, task.id)):
+        if (spec := rows.find_spec(tx, task)) is not None:
+            for bound in list_task_volumes(tx, spec, task):
+                bind_slot(tx, service, bound)
 
 
 def _convert_left_data(tx: Transaction, left: LeftData, order: int) -> None:

@@ -410,13 +410,13 @@ class DataStory(Story):
         specs = [
             spec_of(
                 name,
+                image=f"web:{self.draw_number()}",
                 labels={NAMESPACE_LABEL: "shop"},
                 mounts=tuple(Mount(source=name, target=f"/{name}") for name in self.mounts[role]),
                 task={
                     "placement": Placement(
                         constraints=self.constraints[role.replace("worker", "app")]
                     ),
-                    "force_update": self.draw_number(),
                 },
             )
             for role, name in self.names.items()

@@ -1,0 +1,137 @@
+"""A cluster in memory whose nodes run what they are told, and report volumes on request."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.control.stacks.request import Deployment, WantedService
+from manager.control.stacks.revisions import Origin
+from manager.dispatcher.statuses import write_status
+from manager.doctor.volumes import check_local_volumes
+from manager.orchestrator.dependencies import obstacle_of
+from manager.orchestrator.nodes import Nodes
+from manager.orchestrator.step import step
+from manager.orchestrator.storing import state_of, write
+from manager.store.occupancy import usage_in
+from manager.store.replicated import is_up
+from manager.store.volumes.reports import store_report
+from manager.store.volumes.rows import get_volume
+from manager.store.volumes.usage import describe_use
+from proto.assignments import StatusUpdate
+from proto.names import NAMESPACE_LABEL
+from proto.objects import Mount, NodeStatus, Placement, ReplicatedMode, TaskStatus, VolumeContent
+from proto.states import TaskState
+from proto.volumereports import VolumeReport
+from tests.unit.access.conftest import World, spec_of
+
+
+def service(name, *sources, on="", replicas=1, mode=None, labels=None, version=0, **task):
+    """Return a spec of the stack shop; `on` is a node, or `!` and a node."""
+    constraints = (f"node.id{'!' if on[0] == '!' else '='}={on.lstrip('!')}",) if on else ()
+    mounts = tuple(
+        Mount(source=source, target=f"/data{i}", volume_labels=labels or {})
+        for i, source in enumerate(sources)
+    )
+    task = {"placement": Placement(constraints=constraints), **task}
+    spec = spec_of(
+        name, labels={NAMESPACE_LABEL: "shop"}, image=f"web:{version}", mounts=mounts, task=task
+    )
+    return replace(spec, mode=mode or ReplicatedMode(replicas=replicas))
+
+
+class VolumeWorld(World):
+    """It is its own clock, which advances with each step."""
+
+    def __init__(self):
+        self.now = 2e9
+        self.slow = set()  # the IDs of the tasks that do not stop
+        self.rejecting = set()  # the nodes that reject tasks
+        super().__init__(clock=self)
+
+    def wall(self):
+        """Read the time."""
+        return self.now
+
+    monotonic = wall
+
+    async def deploy(self, *specs, by=""):
+        """Replace the stack's services, let the cluster settle, and return the warnings."""
+        self.now += 10
+        wanted = Deployment(stack="shop", services=tuple(map(WantedService, specs)), prunes=True)
+        control = self.as_(by) if by else self.control
+        outcome = await control.stacks.deploy(wanted, Origin())
+        await self.settle()
+        return "\n".join(outcome.warnings)
+
+    async def remove_stack(self):
+        """Remove all services."""
+        for row in self.control.services.all():
+            await self.control.services.remove(row.id)
+        await self.settle()
+
+    async def settle(self):
+        """Run passes, and let the nodes act."""
+        for _ in range(12):
+            self.now += 6
+            names = {row.service_id: row.spec.name for row in self.view.spec_versions}
+            for service_id in sorted(names, key=lambda key: (names[key], key)):
+                view = self.view
+                plan = step(
+                    state_of(view, service_id),
+                    nodes=Nodes(view.nodes),
+                    usage=usage_in(view, lambda: None),
+                    history_limit=5,
+                    now=self.now,
+                    rng=self.rng,
+                    obstacle=obstacle_of(view, service_id, self.now),
+                    feature_level=view.feature_level,
+                    view=view,
+                )
+                assert await self.store.update(lambda tx, plan=plan: write(tx, plan))
+            await self.store.update(self._report_tasks)
+
+    def _report_tasks(self, tx):
+        for task in sorted(tx.tasks, key=lambda task: task.id):
+            is_alive = TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+            is_due = task.desired_state > TaskState.READY and task.id not in self.slow
+            if is_alive and is_due and is_up(tx, task.node_id):
+                state = min(task.desired_state, TaskState.SHUTDOWN)
+                state = TaskState.REJECTED if task.node_id in self.rejecting else state
+                status = TaskStatus(state=state, timestamp=self.now)
+                assert not write_status(tx, task.node_id, StatusUpdate(task.id, status))
+
+    async def fill(self, node, name, content=VolumeContent.DATA, collection="/", **fields):
+        """Let a node report a volume that has just changed."""
+        self.now += 10
+        created_at = get_volume(self.view, node, name).volume_created_at or self.now
+        report = VolumeReport(name, created_at, collection, content, self.now, **fields)
+        await self.store.update(lambda tx: store_report(tx, node, report, tx.base, is_wanted=False))
+
+    async def change_node(self, name, state=None, **fields):
+        """Change a node's row."""
+        fields |= {} if state is None else {"status": NodeStatus(state=state)}
+        await self.store.update(lambda tx: tx.update(replace(tx.nodes.get(name), **fields)))
+
+    def list_tasks(self, name):
+        """Return the wanted tasks of a service, by slot."""
+        tasks = self.view.tasks.find("service_id", self.service(name).id)
+        wanted = (task for task in tasks if task.desired_state <= TaskState.RUNNING)
+        return sorted(wanted, key=lambda task: (task.slot, task.node_id))
+
+    def locate(self, *names):
+        """Return the nodes of the tasks of services, or why they have none."""
+        return [t.node_id or t.status.err for name in names for t in self.list_tasks(name)]
+
+    def read_use(self, node, name):
+        """Return what lists say about a volume."""
+        use = describe_use(self.view, get_volume(self.view, node, name), lambda _: True)
+        return use.state, *use.services
+
+    def check(self):
+        """Return the findings of the doctor."""
+        return "\n".join(f"{c.grade}: {c.what}" for c in check_local_volumes(self.view))
+
+
+@pytest.fixture
+async def world():
+    """The nodes m1, w1 and w2; the scheduler prefers them in this order."""
+    return await VolumeWorld().start()
