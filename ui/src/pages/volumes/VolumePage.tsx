@@ -7,15 +7,19 @@ import { Time } from "@/components/Time";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
-import { NodeLink, RemoveButton, UsedBy } from "../common";
+import { NodeLink, RemoveButton } from "../common";
 import { POLL_MS } from "../local";
 import { ObjectPage } from "../ObjectPage";
-import { remove, type Volume } from "./volume";
+import { VolumeUsers } from "./VolumeUsers";
+import { remove, useVolumes, type Volume } from "./volume";
 
 export function VolumePage({ params: { node = "", name = "", tab } }: PageProps) {
+  const own = useResource<Volume>(path`/volumes/${name}`, { query: { node }, everyMs: POLL_MS });
+  const all = useVolumes();
+  const listed = all.data?.Volumes?.find((row) => row.NodeID === node && row.Name === name);
   return (
     <ObjectPage
-      of={useResource<Volume>(path`/volumes/${name}`, { query: { node }, everyMs: POLL_MS })}
+      of={listed && all.unreachable?.includes(node) ? { ...all, data: listed } : own}
       list={["Volumes", "/ui/volumes"]}
       base={href`/volumes/${node}/${name}`}
       tab={tab}
@@ -49,11 +53,18 @@ export function VolumePage({ params: { node = "", name = "", tab } }: PageProps)
               }}
             />
           </Card>
-          <UsedBy
-            uses={(spec) =>
-              spec.TaskTemplate.ContainerSpec.Mounts?.some(({ Source }) => Source === name)
-            }
-          />
+          <Card title="Use">
+            <Facts
+              of={{
+                "Used by": <VolumeUsers use={listed?.Use} />,
+                "Last started, stopped or filled": listed?.Use?.UsedAt && (
+                  <Time at={listed.Use.UsedAt} />
+                ),
+                Content: listed?.Use?.Origin,
+                ID: listed?.Use?.ID && <code>{listed.Use.ID}</code>,
+              }}
+            />
+          </Card>
         </div>
       )}
     </ObjectPage>

@@ -1,6 +1,5 @@
 import { Archive, Database, Plus } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useResource } from "@/api/resource";
 import { STACK_LABEL } from "@/api/types";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
@@ -15,23 +14,15 @@ import { nodeName } from "@/live/store";
 import { queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
-import { NodeLink, RemoveButton, UnreachableNodes } from "../common";
-import { cannotCreate, listedNodes, NodeFilter, POLL_MS } from "../local";
+import { NodeLink, RemoveButton } from "../common";
+import { cannotCreate, NodeFilter } from "../local";
 import { create as createReplicated } from "../replication/actions";
 import { ReplicatedTable, useReplicatedVolumes } from "../replication/ReplicatedTable";
 import { DRIVER } from "../replication/types";
-import { create, remove, type Volume } from "./volume";
+import { VolumeUsers } from "./VolumeUsers";
+import { create, type ListedVolume as Row, remove, useVolumes, type Volume } from "./volume";
 
-type Row = Volume & { NodeID?: string };
-
-const nodeOf = (volume: Row) => volume.NodeID ?? queryParam("node");
-
-function useVolumes() {
-  return useResource<{ Volumes: Row[] | null }>("/volumes", {
-    query: { node: listedNodes() },
-    everyMs: POLL_MS,
-  });
-}
+const nodeOf = (volume: Row) => volume.NodeID;
 
 export function Volumes() {
   return (
@@ -79,7 +70,11 @@ export function VolumeTables({ isWanted = () => true, empty }: TablesProps) {
   const volumes = useVolumes();
   const replicated = useReplicatedVolumes();
   const node = queryParam("node");
-  const records = volumes.data?.Volumes?.filter(isWanted) ?? [];
+  const isShown = (id: string) => !node || id === node;
+  const records = (volumes.data?.Volumes ?? []).filter(
+    (row) => isShown(row.NodeID) && isWanted(row),
+  );
+  const silent = volumes.unreachable?.filter(isShown) ?? [];
   // Each node lists its copy. One that the cluster no longer knows stays among the node's volumes.
   const known = new Set(replicated.rows.map(({ Name }) => Name));
   const isCopy = ({ Name, Driver }: Row) => Driver === DRIVER && known.has(Name);
@@ -92,7 +87,11 @@ export function VolumeTables({ isWanted = () => true, empty }: TablesProps) {
   const local = records.filter((volume) => !isCopy(volume));
   return (
     <>
-      <UnreachableNodes ids={volumes.unreachable} />
+      {silent.length > 0 && (
+        <Notice tone="warn">
+          This may be outdated: there is no response from {silent.map(nodeName).join(", ")}.
+        </Notice>
+      )}
       {replicated.error && <Notice tone="warn">{capitalize(replicated.error)}</Notice>}
       <ReplicatedTable rows={shared} />
       <Loaded of={volumes}>
@@ -119,14 +118,20 @@ function VolumeTable({ rows, empty }: { rows: Row[]; empty: ComponentChildren })
         },
         {
           title: "Node",
-          width: "22%",
+          width: "14%",
           value: (volume) => nodeName(nodeOf(volume)),
           cell: (volume) => <NodeLink id={nodeOf(volume)} />,
         },
-        { title: "Driver", width: "12%", optional: true, value: (volume) => volume.Driver },
+        {
+          title: "Used by",
+          width: "24%",
+          value: ({ Use }) => (Use ? `${Use.State} ${Use.Services.join(" ")}` : ""),
+          cell: (volume) => <VolumeUsers use={volume.Use} />,
+        },
+        { title: "Driver", width: "9%", optional: true, value: (volume) => volume.Driver },
         {
           title: "Stack",
-          width: "16%",
+          width: "11%",
           optional: true,
           value: (volume) => volume.Labels?.[STACK_LABEL] ?? "",
         },

@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import { useResource } from "@/api/resource";
 import type { Labels } from "@/api/types";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
@@ -7,7 +8,7 @@ import { lines, parsePairs } from "@/lib/pairs";
 import { nodeName } from "@/live/store";
 import { path } from "@/router/match";
 import { LABELS_FIELD, leaveTo, nodeReference } from "../common";
-import { nodeField } from "../local";
+import { nodeField, POLL_MS } from "../local";
 
 export interface Volume {
   Name: string;
@@ -17,6 +18,25 @@ export interface Volume {
   Labels: Labels | null;
   Options: Labels | null;
   Collection?: string;
+}
+
+/** What the cluster knows about a volume; only the list of all nodes has it. */
+export interface VolumeUse {
+  ID: string;
+  State: "in use" | "left behind" | "";
+  Services: string[];
+  UsedAt: string;
+  Origin: string;
+}
+
+export type ListedVolume = Volume & { NodeID: string; Use?: VolumeUse };
+
+/** The volumes of all nodes, also of those that do not respond. */
+export function useVolumes() {
+  return useResource<{ Volumes: ListedVolume[] | null }>("/volumes", {
+    query: { node: "*" },
+    everyMs: POLL_MS,
+  });
 }
 
 export function create(collection: FieldSpec): void {
