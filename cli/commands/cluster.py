@@ -122,7 +122,9 @@ def _join(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _leave(console: Console, flags: Flags, _arguments: list[str]) -> None:
     query = {"force": "1"} if flags.is_on("force") else {}
-    console.engine.post("/swarm/leave", query=query)
+    answer = console.engine.post("/swarm/leave", query=query)
+    for warning in (answer or {}).get("Warnings", ()):
+        console.warn(warning)
     console.line("Node left the swarm.")
 
 

@@ -36,6 +36,7 @@ from engine.requests import (
     once_per_request,
     to_the_end,
     version_of,
+    volume_backend_of,
 )
 from proto.errors import InvalidError, SequenceConflictError
 from proto.objects import SUBNET_SIZE, ClusterSpec
@@ -107,7 +108,14 @@ async def leave(request: web.Request) -> web.StreamResponse:
     await to_the_end(
         request, membership_backend_of(request).swarm_leave(force=flag(request, "force"))
     )
-    return web.Response()
+    kept = [volume.name for volume in volume_backend_of(request).volumes.all() if volume.replica_id]
+    if not kept:
+        return web.Response()
+    warning = (
+        f"This node keeps its copies of the replicated volumes {', '.join(kept)}. Use them in its "
+        "next cluster with swarm volume adopt, or free their space with swarm volume rm."
+    )
+    return json_response({"Warnings": [warning]})
 
 
 @once_per_request
