@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from gotext.timestamps import rfc3339
 from manager.replication.filling import SWITCHING
-from manager.replication.groups import name_node
+from manager.replication.groups import find_group, name_node
 from manager.replication.observations import Observations
 from manager.replication.problems import UNAVAILABLE, limit_age
 from manager.replication.promotions import find_copy, find_whole_copy
 from manager.replication.requests import list_holders
+from manager.replication.takeover import plan_takeover
 from manager.store import View
 from manager.store.replicated import is_up, list_users
 from proto.ids import NodeID
@@ -38,17 +39,22 @@ def describe_volume(view: View, row: ReplicatedVolume, seen: Observations) -> Wi
         for snapshot in sorted(row.snapshots, key=lambda snapshot: get_time(snapshot.id))
         if snapshot.state == TAKEN
     )
+    state = _name_state(view, row)
+    takeover = (
+        plan_takeover(view, row, find_group(view, row), seen) if state == "unavailable" else None
+    )
     return WireReplicatedVolume(
         name=row.name,
         collection=row.collection,
         options=format_settings(row.settings),
-        state=_name_state(view, row),
+        state=state,
         owner=name_node(view, row.owner),
         size_bytes=row.settings.size_bytes,
         used_bytes=_count_used(owner) if owner is not None and owner.is_active else None,
         copies=tuple(_describe_copy(view, row, node_id, seen) for node_id in row.members),
         snapshots=tuple(snapshots),
         problems=tuple(f"{problem.summary}. {problem.advice}" for problem in row.problems),
+        obstacles=takeover.obstacles if takeover else (),
     )
 
 

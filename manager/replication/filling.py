@@ -71,6 +71,9 @@ def advance_restore(tx: Transaction, operation: VolumeOperation, seen: Observati
                 f"node {name_node(tx, row.owner)}: {reason}; a snapshot of the kind replaced in "
                 f"swarm volume snapshot ls {row.name} shows that the restore has happened"
             )
+            if len(operation.names) > 1:
+                name = next((s.name for s in row.snapshots if s.id == row.restoring), "SNAPSHOT")
+                message += f"; then run swarm volume snapshot restore VOLUME {name} for the rest"
             operations.end_operation(tx, operation, message, is_failed=True)
             return
     if len(kept) == len(operation.names):

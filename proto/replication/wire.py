@@ -49,6 +49,7 @@ class WireReplicatedVolume(_Wire, frozen=True, kw_only=True):
     """A replicated volume. `UsedBytes` includes its snapshots, and `Problems` are sentences.
 
     `State` is `ready`, `pending`, `moving`, `promoting`, `restoring` or `unavailable`.
+    `Obstacles` say why the promotion of an unavailable one needs `IgnoreObstacles`.
     """
 
     name: str
@@ -61,6 +62,7 @@ class WireReplicatedVolume(_Wire, frozen=True, kw_only=True):
     copies: tuple[WireCopy, ...]
     snapshots: tuple[WireSnapshot, ...]
     problems: tuple[str, ...]
+    obstacles: tuple[str, ...] = ()
 
 
 class WireOperation(_Wire, frozen=True, kw_only=True):

@@ -98,7 +98,7 @@ function Actions({ volume }: { volume: ReplicatedVolume }) {
 
 function Details({ volume }: { volume: ReplicatedVolume }) {
   const isDown = volume.State === "unavailable";
-  const promote = isDown && (
+  const promote = isDown && !volume.Obstacles?.length && (
     <Button denied={denied("volume.promote", volume)} onClick={() => actions.promote(volume)}>
       Promote a copy
     </Button>

@@ -38,6 +38,8 @@ export interface ReplicatedVolume {
   Copies: Copy[];
   Snapshots: Snapshot[];
   Problems: string[];
+  /** Why a promotion is not advised. */
+  Obstacles?: string[];
 }
 
 export interface Operation {
@@ -55,6 +57,7 @@ const TONES: Record<string, Tone> = {
   done: "good",
   pending: "plain",
   behind: "warn",
+  outdated: "warn",
   unreachable: "warn",
   lost: "bad",
   failed: "bad",
