@@ -148,7 +148,9 @@ def _find_copy_problems(
         yield VolumeProblem(
             BEHIND, f"its copy on {name_node(view, late[0])} is behind{why}", advice
         )
-    if failed := [(key, report.error) for key, report in reports.items() if report.error]:
+    failed = [(key, report.error) for key, report in reports.items() if report.error]
+    failed += [(key, report.warning) for key, report in reports.items() if report.warning]
+    if failed:
         node_id, error = failed[0]
         yield VolumeProblem(FAILED, f"node {name_node(view, node_id)}: {error}", "Fix this there.")
     if owner and owner.free_bytes < FREE_SHARE_MIN * (owner.used_bytes + owner.free_bytes):

@@ -44,6 +44,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         serial, epoch, owner: those of the row that the node has stored.
         error: why it cannot keep the copy, or do what the row asks for.
+        warning: what endangers a copy that works.
         is_deleted: whether a former member has deleted it.
         is_settled: whether it has done all that this row asks for.
         size_bytes: what its image has now; 0 if that is not known yet.
@@ -62,6 +63,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     epoch: int = 0
     owner: NodeID = NodeID("")
     error: str = ""
+    warning: str = ""
     is_deleted: bool = False
     is_settled: bool = False
     size_bytes: int = 0

@@ -27,7 +27,7 @@ from worker.replication.copy import Copy, run_blocking
 from worker.replication.cutparts import CutPart
 from worker.replication.image import ALIAS, LIVE, Moment
 from worker.replication.peers import Peer
-from worker.replication.trees import feed_input
+from worker.replication.streams import Receiver
 
 _FULL_BYTES = 32 << 20
 
@@ -45,6 +45,7 @@ class Standby:
         self.is_ready = False
         self.granted_seconds = 0.0
         self._copy = copy
+        self._receiver = Receiver(copy.image.root)
         self._host = host = copy.host
         record = copy.record
         # After a reboot, an extension counts from the boot: it was granted before.
@@ -200,15 +201,13 @@ class Standby:
         copy, name = self._copy, message.snapshot
         if not is_snapshot_id(name) or name in copy.snapshots or copy.image.has(LIVE):
             raise ConflictError("it cannot take this snapshot")
-        # The chroot keeps a stream from naming files outside of this volume.
-        command = ("btrfs", "--quiet", "receive", "--chroot", str(copy.image.root))
         copy.pins[message.parent] += 1
         try:
             await run_blocking(copy.image.delete, name)
             if message.parent in copy.snapshots:
                 await run_blocking(copy.image.prepare_parent, message.parent)
             async with contextlib.aclosing(peer.receive_stream()) as pieces:
-                await feed_input(command, pieces)
+                await self._receiver.receive(pieces)
             await run_blocking(copy.image.check_received, name)
         except RuntimeFailedError:
             await self._recover(message)

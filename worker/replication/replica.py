@@ -14,7 +14,7 @@ from proto.objects import ReplicatedVolume
 from proto.objects.replication import REMOVED, REPLICATED_DRIVER
 from proto.replication import roles
 from proto.replication.options import format_settings
-from proto.replication.reports import NAME_TAKEN, CopyReport
+from proto.replication.reports import NAME_TAKEN, NO_SPACE, CopyReport
 from proto.replication.snapshots import UNSENT
 from proto.waiting import cancel_tasks
 from worker.backups.swapping import UNSCHEDULED, find_volume
@@ -25,6 +25,7 @@ from worker.replication.image import BUILDING, LIVE, READING
 from worker.replication.owning import Owner
 from worker.replication.receiving import Standby
 from worker.replication.trees import copy_tree
+from worker.replication.upkeep import Upkeep
 from worker.volumerecord import Volume
 from worker.volumes import DATA
 
@@ -60,6 +61,7 @@ class Replica:
         self._settled: ReplicatedVolume | None = None
         self._reported_row = copy.row
         self._reading = asyncio.Lock()
+        self._upkeep = Upkeep(copy)
         self._take_role()
         self._working = asyncio.create_task(self._work())
 
@@ -77,6 +79,7 @@ class Replica:
             await self.owner.close()
         if self.standby is not None:
             await self.standby.end_connections(is_all=True)
+        await self._upkeep.close()
 
     async def take_row(self, row: ReplicatedVolume) -> None:
         """Store a newer row, and end what it does not allow. One call may run at a time."""
@@ -120,6 +123,7 @@ class Replica:
             epoch=row.epoch,
             owner=row.owner,
             error=self._error,
+            warning=self._upkeep.warning,
             is_deleted=self.is_deleted,
             is_settled=self._settled == row,
             size_bytes=self._size_bytes,
@@ -143,7 +147,7 @@ class Replica:
             self._is_due.clear()
             row, before = self.copy.row, (self._error, self._settled, self.copy.shown)
             try:
-                is_done = True if row == self._settled else await self._follow_row(row)
+                is_done = True if row == self._settled else await self._follow_or_make_room(row)
                 self._settled = row if is_done else None
                 if self.copy.is_open and not self.is_deleted:
                     await self._watch_space(row.settings.size_bytes)
@@ -159,6 +163,15 @@ class Replica:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(TICK_SECONDS if is_done else LOOK_SECONDS):
                     await self._is_due.wait()
+
+    async def _follow_or_make_room(self, row: ReplicatedVolume) -> bool:
+        """Follow a row. That may fail for lack of the space that the same row adds."""
+        try:
+            return await self._follow_row(row)
+        except (SwarmError, OSError) as error:
+            if self.copy.is_open and NO_SPACE in reason_of(error):
+                await self._watch_space(row.settings.size_bytes)
+            raise
 
     async def _watch_space(self, size_bytes: int) -> None:
         self._size_bytes = self.copy.image.measure_size()
@@ -312,6 +325,7 @@ class Replica:
             if self._host.is_used(name):
                 return False
             await run_blocking(self._host.volumes.delete, self._host.volumes.set_aside(name))
+        await self._upkeep.close()
         await run_blocking(self.copy.image.destroy)
         self.is_deleted = True
         log.info("copy_deleted", volume=name)

@@ -154,7 +154,9 @@ def _clean_report(report: CopyReport) -> CopyReport:
         key: replace(link, error=printable(link.error, TEXT_CHARACTERS_MAX))
         for key, link in report.links.items()
     }
-    return replace(report, error=printable(report.error, TEXT_CHARACTERS_MAX), links=links)
+    error = printable(report.error, TEXT_CHARACTERS_MAX)
+    warning = printable(report.warning, TEXT_CHARACTERS_MAX)
+    return replace(report, error=error, warning=warning, links=links)
 
 
 def _summarize(copies: Mapping[str, CopyReport]) -> dict[str, object]:
