@@ -54,11 +54,13 @@ def describe_volumes(view: View, service: Service) -> list[str]:
         location = volumes.locate(slot)
         if location.wait:
             notes[f"its new tasks are {location.wait}"] = None
-            continue
         for source in sources:
             name = rows.expand_for_slot(source, spec, service.id, slot)
             bound = volumes.find_binding(slot, source, name)
-            notes[_describe_choice(volumes, name, bound, location.node_id)] = None
+            if not location.wait:
+                notes[_describe_choice(volumes, name, bound, location.node_id)] = None
+            elif bound is not None:
+                notes[_describe_choice(volumes, name, bound, bound.node_id)] = None
     return [f"service {spec.name}: {note}" for note in notes if note][:_NOTES_MAX]
 
 

@@ -47,7 +47,7 @@ def main():
         read_version(cluster, "warm")
         time.sleep(SETTLE_SECONDS)
         before, paths = read_use(cluster), []
-        stores = [VolumeStore(cluster.host(name).state) for name in ("w1", "w2")]
+        stores = [VolumeStore(cluster.host(name).state / "worker") for name in ("w1", "w2")]
         for i in range(VOLUMES):
             paths.append(Path(stores[i % 2].create(f"project-{i}_data", now=time.time()).path))
             (paths[-1] / "first").touch()
@@ -60,6 +60,7 @@ def main():
         result = {"idle_log_entries": read_version(cluster, "end") - version - 1}
         listed = cluster.api("m1", "GET", "/volumes?node=*")["Volumes"]
     result["known_volumes"] = sum(bool(volume["Use"]["ID"]) for volume in listed)
+    assert result["known_volumes"] == VOLUMES, result
     for role in DAEMONS:
         result[f"{role}_added_mib"] = round(after[role][0] - before[role][0], 1)
         result[f"{role}_cpu_percent"] = round((after[role][1] - busy[role][1]) / seconds * 100, 2)

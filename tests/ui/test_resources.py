@@ -5,6 +5,8 @@ import base64
 import pytest
 from playwright.sync_api import expect
 
+from tests.integration.backups.conftest import wait_for
+
 pytestmark = pytest.mark.integration
 
 
@@ -75,6 +77,24 @@ def test_volume_and_container_on_a_worker(site, admin):
     expect(admin.dialog).to_contain_text("Volume data on w1")
     admin.submit()
     assert not site.get("/volumes", "w1")["Volumes"]
+
+
+def test_volumes_show_their_services_also_on_a_silent_node(site, admin):
+    """The list and the volume's page have what the cluster last knew."""
+    for name in ("wiki", "blog"):
+        options = ("--constraint", "node.hostname==w1", "--mount", f"src={name}-files,dst=/data")
+        site.swarm("service", "create", "--init", "--name", name, *options, "web:1")
+    site.swarm("service", "rm", "blog")
+    site.cluster.lab.kill_daemon("w1")
+    admin.go("Volumes")
+    expect(admin.main).to_contain_text("there is no response from w1")
+    expect(admin.row("wiki-files").get_by_text("wiki", exact=True)).to_be_visible()
+    expect(admin.row("blog-files")).to_contain_text("Left behind by blog")
+    admin.link("blog-files").click()
+    expect(admin.main.locator("dl").last).to_contain_text("Left behind by blog")
+    site.swarm("service", "rm", "wiki")
+    site.cluster.lab.start("w1")
+    wait_for(lambda: site.get("/nodes/w1")["Status"]["State"] == "ready", "w1 is back")
 
 
 def test_node_is_labelled_drained_promoted_and_removed(site, admin):

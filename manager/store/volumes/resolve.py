@@ -125,7 +125,9 @@ class ServiceVolumes:
                 nodes = common
             elif own and mount.is_strict:
                 places = ((first, nodes[0]), (mount.name or mount.source, own[0]))
-                return Location(nodes[0], self._describe_conflict(spec.task, places))
+                certain = (m for m in mounts if m.is_strict and len(m.choices) == 1)
+                found = tuple(BoundVolume(slot, m.source, m.choices[0]) for m in certain)
+                return Location(nodes[0], self._describe_conflict(spec.task, places), found)
         if not nodes:
             return Location(self._find_last_node(slot, spec.task))
         node_id = max(nodes, key=lambda node_id: self._is_eligible(spec.task, node_id))

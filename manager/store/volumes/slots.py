@@ -43,7 +43,7 @@ def list_implied(view: View, service: Service, *, has_waiting: bool = False) -> 
     """Return the bindings that tasks and homes imply for slots without stored ones.
 
     From `VOLUMES_LEVEL` on, the home of a task that has not run is only the scheduler's last
-    answer, and counts only with `has_waiting`.
+    answer, and counts only with `has_waiting`, if the cluster knows no volume of its names.
     """
     stored = [pair for pair in rows.list_bindings(view, service) if not pair[0].target]
     settled = {s for _, b in stored if b.service_id == service.id and b.has_run for s in b.slots}
@@ -53,7 +53,7 @@ def list_implied(view: View, service: Service, *, has_waiting: bool = False) -> 
     tasks.sort(key=lambda task: (_is_serving(task), task.status.running_at, task.created_at))
     homes = dict(service.homes)
     if has_waiting or view.feature_level < VOLUMES_LEVEL:
-        homes |= {task.slot: task.home for task in tasks if task.home}
+        homes |= {t.slot: t.home for t in tasks if t.home and not _has_rows(view, service, t.slot)}
     found: list[BoundVolume] = []
     for slot, home in homes.items():
         if slot not in settled and (slot, home) not in places:
@@ -64,6 +64,12 @@ def list_implied(view: View, service: Service, *, has_waiting: bool = False) -> 
         if (own := rows.find_spec(view, task)) is not None:
             found += list_task_volumes(view, own, task)
     return list({(b.slot or b.volume.node_id, b.source): b for b in found}.values())
+
+
+def _has_rows(view: View, service: Service, slot: int) -> bool:
+    sources = rows.list_sources(view, service.spec.task)
+    names = (rows.expand_for_slot(source, service.spec, service.id, slot) for source in sources)
+    return any(view.table(LocalVolume).count("name", name) for name in names)
 
 
 def _is_serving(task: Task) -> bool:

@@ -528,19 +528,18 @@ class DataStory(Story):
             if not self.list_writers(operation.source, operation.names):
                 break
             await self.run_pass()
-        for name in operation.names:
-            self.disks[operation.destination, name] = copy.deepcopy(
-                self.disks[operation.source, name]
-            )
+        old, new = operation.source, operation.destination
+        sent = [name for name in operation.names if (new, name) not in self.disks]
+        is_failed = len(sent) < len(operation.names) or self.rng.random() < 0.2
+        for name in sent:
+            self.disks[new, name] = copy.deepcopy(self.disks[old, name])
         await self.run_pass()
-        is_failed = self.list_writers(operation.source, operation.names) or self.rng.random() < 0.2
-        await store.update(
-            lambda tx: local.end_migration(tx, operation.id, "cut" * bool(is_failed))
-        )
-        for name in operation.names:
-            del self.disks[operation.destination if is_failed else operation.source, name]
-            if not is_failed and self.last[name][0] == operation.source:
-                self.last[name] = (operation.destination, self.last[name][1])
+        is_failed |= bool(self.list_writers(old, operation.names))
+        await store.update(lambda tx: local.end_migration(tx, operation.id, "cut" * is_failed))
+        for name in sent:
+            del self.disks[new if is_failed else old, name]
+            if not is_failed and self.last[name][0] == old:
+                self.last[name] = (new, self.last[name][1])
         await store.update(lambda tx: tx.delete(VolumeOperation, operation.id))
         return [f"{operation.names} {operation.source}>{operation.destination} {not is_failed}"]
 

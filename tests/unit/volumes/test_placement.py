@@ -183,6 +183,16 @@ async def test_update_waits_with_its_old_task_until_the_volumes_are_together(wor
     assert (world.locate("db"), world.check()) == (["w2"], "")
 
 
+async def test_waiting_service_leaves_no_binding_to_a_volume_that_it_never_had(world):
+    """Its successor would start there with an empty one."""
+    await world.fill("w1", "rows")
+    await world.fill("w2", "wal")
+    for _ in range(2):
+        await world.deploy(service("db", "rows", "wal"))
+        assert "(rows is on w1, and wal on w2)" in world.locate("db")[0]
+        await world.remove_stack()
+
+
 async def test_rollback_returns_to_the_former_volume(world):
     """The update has led the slot to a copy on another node."""
     await world.deploy(service("db", "rows"))
