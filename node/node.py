@@ -406,7 +406,8 @@ class SwarmNode:
             await update_anonymous(self.volume_links)
             view = manager.store.view()
             checks = [*checks, *await asyncio.to_thread(lambda: list(check_local_volumes(view)))]
-        if len(manager.store.view().table(ReplicatedVolume)):
+        has_leftovers = any(node.description.left_copies for node in manager.store.view().nodes)
+        if has_leftovers or len(manager.store.view().table(ReplicatedVolume)):
             from manager.replication.problems import check_volumes  # noqa: PLC0415 -- only then
 
             checks = [*checks, *check_volumes(manager.store.view())]

@@ -299,7 +299,12 @@ class Parts:
             from node.replication import start_replication  # noqa: PLC0415 -- see above
 
             self._replication = start_replication(
-                self.config, self.life, self.certificate, self.resources, self._clock
+                self.config,
+                self.life,
+                self.certificate,
+                self.resources,
+                self._clock,
+                describe_now=self.link.switch.describe_now,
             )
         return self._replication
 
@@ -383,6 +388,7 @@ class Parts:
             proxy=self.proxy.status,
             disk=self.disk.reported,
             volumes_digest=self.volume_watch.digest,
+            left_copies=() if self._replication is None else self._replication.list_left_names(),
         )
 
     def troubles(self) -> tuple[str, ...]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from node.certificate import NodeCertificate
 from node.config import DaemonConfig
@@ -61,8 +61,10 @@ def start_replication(
     certificate: NodeCertificate,
     resources: NodeResources,
     clock: Clock,
+    *,
+    describe_now: Callable[[], Awaitable[None]] | None = None,
 ) -> Replication:
-    """Take up the node's copies."""
+    """Take up the node's copies; `describe_now` sends its description to the managers."""
 
     def find_credentials() -> Credentials | None:
         credentials = certificate.credentials
@@ -77,4 +79,4 @@ def start_replication(
         directories=(config.state_dir, config.run_dir),
         clock=clock,
     )
-    return Replication(host, config.instance.replication_table)
+    return Replication(host, config.instance.replication_table, describe_now)

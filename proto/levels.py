@@ -214,7 +214,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("LocalVolume", "VolumeBinding", "VolumeContent", "NodeDescription.volumes_digest"),
             # Replicated volumes.
             *("VolumeStandby.keeps_head", "VolumeOperation.accepts_risks"),
-            "VolumeOrigin.left_copy",
+            *("VolumeOrigin.left_copy", "NodeDescription.left_copies"),
             # Backups.
         ),
         worker_level_min=1,

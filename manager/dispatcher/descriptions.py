@@ -59,6 +59,7 @@ def _with_own_key(
         proxy=proxy,
         disk=description.disk if tx.feature_level >= DISK_LEVEL else None,
         volumes_digest=description.volumes_digest if tx.feature_level >= VOLUMES_LEVEL else "",
+        left_copies=description.left_copies if tx.feature_level >= VOLUMES_LEVEL else (),
     )
 
 

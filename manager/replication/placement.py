@@ -41,12 +41,20 @@ def place_owner(
         row = replace(row, owner=NO_NODE, former=(*row.former, row.owner), epoch=row.epoch + 1)
     others = (other.owner for other in group.read_rows(view) if other.id != row.id)
     bound = group.find_anchor(view) or next(filter(None, others), NO_NODE)
+    bound = _find_left_copy(view, row, group) or bound
     if (local := find_hidden_volume(view, row)) is not None:
         bound = local.node_id
     if not bound:
         return replace(row, owner=choose_node(view, group, seen, [row]))
     is_free = is_up(view, bound) and bound not in row.former and not seen.is_refused(row, bound)
     return replace(row, owner=bound) if is_free else row
+
+
+def _find_left_copy(view: View, row: ReplicatedVolume, group: Group) -> NodeID:
+    """Return a node whose copy from a former cluster an empty volume would hide; "" if none."""
+    nodes = (node for node in view.nodes if row.name in node.description.left_copies)
+    suited = (node.id for node in nodes if group.is_suited(view, node))
+    return min(suited, key=lambda key: (not is_up(view, key), key), default=NO_NODE)
 
 
 def place_standbys(

@@ -13,6 +13,7 @@ from manager.replication.takeover import plan_takeover
 from manager.store import View
 from manager.store.replicated import is_up
 from proto.checks import Check
+from proto.names import is_volume_name
 from proto.objects import ReplicatedVolume, VolumeProblem, VolumeSettings
 from proto.replication.leases import LEASE_SECONDS
 from proto.replication.reports import NAME_TAKEN, NO_SPACE
@@ -170,6 +171,14 @@ def check_volumes(view: View) -> Iterator[Check]:
     for row in rows:
         for problem in row.problems:
             yield Check("volumes", "warning", f"{describe_problem(row, problem)}.", problem.advice)
+    for node in view.nodes:
+        if names := ", ".join(filter(is_volume_name, node.description.left_copies)):
+            what = f"Node {node.name} has copies from a former cluster: {names}."
+            advice = (
+                "Use one with swarm volume adopt, or free its space with swarm volume rm --node "
+                f"{node.name}."
+            )
+            yield Check("volumes", "warning", what, advice)
     failovers = [check for group in list_groups(view) for check in _check_failover(view, group)]
     yield from failovers
     if rows and not failovers and not any(row.problems for row in rows):

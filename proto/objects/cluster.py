@@ -152,6 +152,7 @@ class NodeDescription(Stored, frozen=True):
         proxy: the state of its HTTPS proxy; None if it runs none.
         disk: what is wrong with the disk of its state directory; None while all is well.
         volumes_digest: changes when the leader should ask for its volumes; "" if it has none.
+        left_copies: the names of its copies of replicated volumes from former clusters.
     """
 
     hostname: str = ""
@@ -171,6 +172,7 @@ class NodeDescription(Stored, frozen=True):
     proxy: ProxyStatus | None = None
     disk: DiskStatus | None = None
     volumes_digest: str = ""
+    left_copies: tuple[str, ...] = ()
 
 
 class TLSInfo(Stored, frozen=True):

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import structlog
+from msgspec.structs import replace
 
 from disk.files import sync_directory
 from proto.errors import ConflictError, SwarmError, reason_of
@@ -30,6 +31,8 @@ from worker.volumes import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
+REPORTED_NAMES_MAX = 64
+
 
 class Leftovers:
     """The directories of a node's copies, each known by its name."""
@@ -38,6 +41,8 @@ class Leftovers:
         """Use the directory with all copies, and the store that has their names."""
         self._directory = directory
         self._volumes = volumes
+        self._names: tuple[str, ...] = ()
+        self._names_version: tuple[NodeID, int] | None = None
 
     def read_records(self) -> dict[str, CopyRecord]:
         """Return the readable records of all copies."""
@@ -49,6 +54,22 @@ class Leftovers:
             except (SwarmError, OSError) as error:
                 log.error("copy_not_read", path=str(directory), reason=reason_of(error))  # noqa: TRY400 -- one line
         return found
+
+    def list_names(self, node_id: NodeID) -> tuple[str, ...]:
+        """Return the names of the copies whose rows do not list this node."""
+        version = node_id, self._volumes.read_change_time()
+        if version != self._names_version:
+            records = self.read_records().items()
+            left = {key for key, record in records if not roles.is_listed(record.row, node_id)}
+            volumes = self._volumes.all() if left else []
+            names = [volume.name for volume in volumes if volume.replica_id in left]
+            self._names, self._names_version = tuple(names[:REPORTED_NAMES_MAX]), version
+        return self._names
+
+    def resume(self, stored: CopyRecord, row: ReplicatedVolume) -> None:
+        """Make a copy a standby of its own volume again; the owner has yet to confirm it."""
+        Image(self._directory / row.id).write_record(replace(stored, row=row, since=0))
+        self._names_version = None
 
     def find_copies(self, name: str, new_name: str) -> Iterator[LeftCopy]:
         """Yield the whole copies with a name; the leader knows which of them the cluster uses."""

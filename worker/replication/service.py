@@ -61,9 +61,15 @@ _DECODER: msgspec.json.Decoder[m.FromLeader] = msgspec.json.Decoder(m.FromLeader
 class Replication:
     """Implements `worker.volumeholds.VolumeGate`."""
 
-    def __init__(self, host: ReplicationHost, firewall_table: str) -> None:
+    def __init__(
+        self,
+        host: ReplicationHost,
+        firewall_table: str,
+        describe_now: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
         """Take up the stored copies; `close` must follow."""
         self._host = host
+        self._describe_now = describe_now
         self._directory = host.state_dir / REPLICAS_DIRECTORY
         self._firewall_table = firewall_table
         self._replicas: dict[str, Replica] = {}
@@ -97,9 +103,17 @@ class Replication:
 
     async def _watch_membership(self) -> None:
         await asyncio.shield(self._starting)
+        described: tuple[str, ...] = ()
         while True:
             await asyncio.sleep(RENEW_SECONDS)
-            await self._load_copies()
+            try:
+                await self._load_copies()
+                names = self.list_left_names()
+                if names != described and self._describe_now and self._host.node_id():
+                    await self._describe_now()
+                    described = names
+            except (SwarmError, OSError) as error:
+                log.debug("left_copies_not_reported", reason=reason_of(error))
 
     async def _load_copies(self) -> None:
         """Work on the copies of the node's present cluster, and leave all others as they are."""
@@ -312,9 +326,7 @@ class Replication:
         if stored is None or (stored.row.id == row.id and roles.is_listed(stored.row, own)):
             return
         if roles.may_resume(row, stored.row, own):
-            await run_blocking(
-                image.write_record, msgspec.structs.replace(stored, row=row, since=0)
-            )
+            await run_blocking(self._leftovers.resume, stored, row)
         else:
             await run_blocking(self._leftovers.set_aside, row.id)
 
@@ -453,6 +465,10 @@ class Replication:
         if not self.owns(volume_id):
             raise ConflictError("this node does not own the volume")
         return self._replicas[volume_id]
+
+    def list_left_names(self) -> tuple[str, ...]:
+        """Return the names of the copies from former clusters, for the node's description."""
+        return self._leftovers.list_names(self._host.node_id())
 
     async def release_name(self, name: str) -> None:
         """Rename a copy from a former cluster that has a name, if there is one."""

@@ -144,6 +144,11 @@ def test_copies_of_a_former_cluster_are_set_aside_and_adopted(tmp_path):
         assert len(list_snapshots(cluster, "rescue", "manual")) == 2
 
         cluster.swarm("w1", "init", "--advertise-addr", cluster.host("w1").address)
+
+        def is_reported():
+            return "former cluster: db" in cluster.swarm("w1", "doctor", check=False).stdout
+
+        wait_for(is_reported, "the doctor names the copy")
         assert (
             "last written" in cluster.swarm("w1", "volume", "adopt", "--collection=/", "db").stdout
         )
@@ -153,3 +158,4 @@ def test_copies_of_a_former_cluster_are_set_aside_and_adopted(tmp_path):
         )
         assert "cannot fail over" in created.stderr
         assert cluster.swarm("w1", "exec", "db", "cat", "/data/note").stdout == "later\n"
+        wait_for(lambda: not is_reported(), "the copy is no leftover any more", 120)

@@ -5,8 +5,9 @@ from msgspec.structs import replace
 
 from manager.access.rights import ADMINISTRATOR, Rights
 from manager.replication.adoption import request_adoption
+from manager.replication.problems import check_volumes
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError
-from proto.objects import ReplicatedVolume, VolumeSettings
+from proto.objects import Node, ReplicatedVolume, VolumeSettings
 from proto.replication.reports import NAME_TAKEN, LeftCopy
 from proto.replication.wire import VolumeChange
 from tests.unit.replication.test_decisions import start
@@ -47,6 +48,16 @@ def test_waiting_volume_names_the_command_and_gets_the_copy(story):
     story.settle()
     row = story.find("db")
     assert (row.members, row.settings.size_bytes, row.is_ready) == (("w3",), 2 << 30, True)
+
+
+def test_new_volume_goes_to_the_node_with_a_left_copy(story):
+    """Elsewhere it would start empty. The doctor names the copy."""
+    description = replace(story.view.nodes.get("w3").description, left_copies=("db",))
+    story.change(Node, "w3", description=description)
+    assert "swarm volume adopt" in str(list(check_volumes(story.view)))
+    story.create("db")
+    story.settle(1)
+    assert story.find("db").owner == "w3"
 
 
 def test_administrator_has_to_name_the_collection_and_one_node(story):
