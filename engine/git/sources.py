@@ -21,7 +21,7 @@ from engine.requests import (
 )
 from engine.stackplan import described
 from manager.control.admission import knows_stack
-from manager.control.stacks.revisions import history_of
+from manager.control.stacks.drift import history_of
 from manager.control.stacks.state import decode_state, state_of
 from manager.git import settings
 from manager.git.deployments import read_log, wake

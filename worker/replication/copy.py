@@ -7,7 +7,7 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -17,10 +17,8 @@ from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import SYNC, format_snapshot_id, get_kind
 from worker.replication import btrfs
 from worker.replication.cutparts import CutPart, write_parts
+from worker.replication.host import ReplicationHost
 from worker.replication.image import CopyRecord, Image
-
-if TYPE_CHECKING:
-    from worker.replication.host import ReplicationHost
 
 T = TypeVar("T")
 _DUPLICATE = "duplicate"

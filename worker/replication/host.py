@@ -9,7 +9,6 @@ from proto.clock import Clock, counting_suspension
 from proto.ids import ContainerID, NodeID, TaskID, container_id_of
 from worker.agent import Agent
 from worker.replication.fences import Fences
-from worker.replication.groups import Groups
 from worker.replication.image import Moment
 from worker.replication.peers import Security
 from worker.standalone.containers import StandaloneContainers
@@ -50,7 +49,6 @@ class ReplicationHost:
         self.clock = counting_suspension(clock)
         self.fences = Fences(self.run_dir, self.clock, self._is_running)
         self.addresses: dict[NodeID, str] = {}
-        self.groups = Groups()
         self.waiting: set[TaskID] = set()
         self.leaving_seconds = 0.0
         self.is_shutting_down = False

@@ -25,6 +25,7 @@ from proto.replication.snapshots import SYNC, UPDATE, get_kind, get_time
 from proto.waiting import cancel_tasks
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
+from worker.replication.groups import Groups
 from worker.replication.image import BUILDING
 from worker.replication.sending import Link
 
@@ -43,10 +44,11 @@ class Owner:
         final: for a closed volume that no task uses, the snapshot with all its writes.
     """
 
-    def __init__(self, copy: Copy) -> None:
+    def __init__(self, copy: Copy, groups: Groups | None = None) -> None:
         """Begin with the lease that the fences have; `close` must follow."""
         self.final = ""
         self._copy = copy
+        self._groups = groups or Groups()
         self._host = copy.host
         self._lease = Lease(self._host.fences.get_end(copy.row.id))
         self._links: dict[tuple[NodeID, int, int], tuple[Link, list[asyncio.Task[None]]]] = {}
@@ -140,7 +142,7 @@ class Owner:
         wanted = [s.id for s in row.snapshots if s.state == WANTED]
         self._awaits_others = False
         for name in (name for name in wanted if name not in copy.snapshots):
-            self._awaits_others |= not await self._host.groups.take_wanted(copy, name)
+            self._awaits_others |= not await self._groups.take_wanted(copy, name)
         if not row.is_closed or copy.is_restoring:
             self.final = ""
         if row.is_closed and not self.final and not self._host.is_used(row.name):
@@ -186,7 +188,7 @@ class Owner:
             assert self._inherited is not None
             self._inherited |= link.bases or set()
         for key in wanted.keys() - self._links.keys():
-            link = Link(self._copy, self, wanted[key])
+            link = Link(self._copy, self, wanted[key], self._groups)
             works = (link.send_snapshots(), link.renew_leases())
             self._links[key] = link, [asyncio.create_task(work) for work in works]
 

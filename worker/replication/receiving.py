@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+from collections.abc import Sequence
 
 from proto.errors import ConflictError, RuntimeFailedError, UnavailableError
 from proto.replication import leases, roles
@@ -95,7 +96,7 @@ class Standby:
             for age, is_exact in [self._measure_since(part.confirmed)]
         )
 
-    async def offer_last_state(self, own_state: str = "") -> None:
+    async def offer_last_state(self, own_state: str = "", group: Sequence[str] = ()) -> None:
         """Make a former owner's state, or else the newest one, a head that a person can promote."""
         copy = self._copy
         if not (head := own_state or find_last_state(copy.snapshots)):
@@ -103,9 +104,8 @@ class Standby:
         # The snapshot of unsent writes has the time of the node's return, not that of the writes.
         times = (get_time(name) for name in copy.snapshots if get_kind(name) != UNSENT)
         self._confirmed = Moment(wall=max(times, default=copy.row.created_at))
-        group = self._host.groups.find_members(copy.row.id)
         part = CutPart(name_last_cut(group), head, 0, self._confirmed)
-        await copy.save_parts((part,) if own_state and group else ())
+        await copy.save_parts((part,) if group else ())
         await copy.save(head=head, since=0, confirmed=self._confirmed)
 
     async def keep_replaced_head(self) -> None:

@@ -21,6 +21,7 @@ from worker.backups.swapping import UNSCHEDULED, find_volume
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.cutparts import read_parts
+from worker.replication.groups import Groups
 from worker.replication.image import BUILDING, LIVE, READING
 from worker.replication.owning import Owner
 from worker.replication.receiving import Standby
@@ -45,9 +46,15 @@ class Replica:
         is_deleted: whether the copy is gone, as the row has asked.
     """
 
-    def __init__(self, copy: Copy, find_replica: Callable[[str], Replica | None]) -> None:
+    def __init__(
+        self,
+        copy: Copy,
+        find_replica: Callable[[str], Replica | None],
+        groups: Groups | None = None,
+    ) -> None:
         """Begin to work; `close` must follow. `find_replica` finds the origin of a clone."""
         self.copy = copy
+        self._groups = groups or Groups()
         self.owner: Owner | None = None
         self.standby: Standby | None = None
         self.is_deleted = False
@@ -68,7 +75,7 @@ class Replica:
     def _take_role(self) -> None:
         row, own = self.copy.row, self._host.node_id()
         if self.owner is None and roles.is_owner(row, own):
-            self.owner = Owner(self.copy)
+            self.owner = Owner(self.copy, self._groups)
         if self.standby is None and row.find_standby(own) is not None:
             self.standby = Standby(self.copy)
 
@@ -285,7 +292,7 @@ class Replica:
                 kept = {entry.succeeded_at, *copy.shown} & copy.snapshots
                 if not (state := await run_blocking(copy.image.find_unchanged, kept)):
                     await copy.take_snapshot(state := copy.name_snapshot(UNSENT))
-                await standby.offer_last_state(state)
+                await standby.offer_last_state(state, self._groups.find_members(row.id))
                 await run_blocking(copy.image.delete, LIVE)
         elif copy.record.head not in copy.snapshots and not standby.is_receiving:
             await standby.offer_last_state()

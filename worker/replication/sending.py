@@ -21,7 +21,7 @@ from proto.waiting import run_together
 from worker.backups.messages import Text
 from worker.replication import messages as m
 from worker.replication.copy import Copy
-from worker.replication.groups import Round
+from worker.replication.groups import Groups, Round
 from worker.replication.peers import CONNECT_SECONDS_MAX, Peer, connect
 from worker.replication.trees import read_output
 
@@ -56,11 +56,14 @@ class Link:
         bases: the snapshots that it has, or is getting; None until it has said so.
     """
 
-    def __init__(self, copy: Copy, source: Source, standby: VolumeStandby) -> None:
+    def __init__(
+        self, copy: Copy, source: Source, standby: VolumeStandby, groups: Groups | None = None
+    ) -> None:
         """Prepare the link; `send_snapshots` and `renew_leases` run it."""
         self.node_id: NodeID = standby.node_id
         self.bases: set[str] | None = None
         self._copy = copy
+        self._groups = groups or Groups()
         self._source = source
         self._since, self._epoch = standby.since, copy.row.epoch
         self._clock = copy.host.clock
@@ -135,13 +138,13 @@ class Link:
 
     async def send_snapshots(self) -> None:
         """Bring the standby up to date in each interval, until cancelled."""
-        pause, groups = RETRY_SECONDS_MIN, self._copy.host.groups
+        pause = RETRY_SECONDS_MIN
         while True:
             is_connected = is_rejected = False
             try:
                 async with self._connect(is_for_leases=False) as peer:
                     is_connected = True
-                    with groups.register_link(self._copy, self.node_id, self._is_due):
+                    with self._groups.register_link(self._copy, self.node_id, self._is_due):
                         while True:
                             began = self._clock.monotonic()
                             await peer.keep_alive(self._send_round(peer))
@@ -182,7 +185,7 @@ class Link:
         have = await peer.receive(m.Have)
         theirs = set(have.snapshots)
         self.bases = {have.head} if have.head in copy.bases else theirs & set(copy.bases)
-        shared = await copy.host.groups.begin_round(copy, self.node_id, have.cuts)
+        shared = await self._groups.begin_round(copy, self.node_id, have.cuts)
         head, cut, whole_cut = shared or Round(await self._source.capture())
         try:
             self.bases.add(head)

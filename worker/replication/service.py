@@ -37,6 +37,7 @@ from worker.backups.messages import Failed, Message, Progress, Text
 from worker.replication import messages as m
 from worker.replication.capturing import end_leftover_pauses
 from worker.replication.copy import Copy, run_blocking
+from worker.replication.groups import Groups
 from worker.replication.host import ReplicationHost
 from worker.replication.image import INCOMING, CopyRecord, Image
 from worker.replication.leftovers import Leftovers
@@ -69,6 +70,7 @@ class Replication:
     ) -> None:
         """Take up the stored copies; `close` must follow."""
         self._host = host
+        self._groups = Groups()
         self._describe_now = describe_now
         self._directory = host.state_dir / REPLICAS_DIRECTORY
         self._firewall_table = firewall_table
@@ -82,7 +84,7 @@ class Replication:
         self._port, self._port_error = Port(host.security, self._serve_peer), ""
         self._is_noted: bool | None = None
         self._following: asyncio.Task[object] | None = None
-        self._directing, self._opening = host.groups.directing, asyncio.Lock()
+        self._directing, self._opening = self._groups.directing, asyncio.Lock()
         self._has_news = asyncio.Event()
         end_leftover_pauses(host.run_dir)
         host.changed = self._has_news.set
@@ -98,7 +100,7 @@ class Replication:
             self._host.addresses = msgspec.json.decode(data, type=dict[NodeID, str])
         with contextlib.suppress(FileNotFoundError):
             data = (self._directory / _GROUPS).read_bytes()
-            self._host.groups.members = msgspec.json.decode(data, type=tuple[tuple[str, ...], ...])
+            self._groups.members = msgspec.json.decode(data, type=tuple[tuple[str, ...], ...])
         await self._load_copies()
 
     async def _watch_membership(self) -> None:
@@ -137,12 +139,12 @@ class Replication:
 
     def _add_replica(self, record: CopyRecord) -> None:
         copy = Copy(self._host, Image(self._directory / record.row.id), record)
-        self._replicas[record.row.id] = Replica(copy, self._replicas.get)
-        self._host.groups.copies[record.row.id] = copy
+        self._replicas[record.row.id] = Replica(copy, self._replicas.get, self._groups)
+        self._groups.copies[record.row.id] = copy
 
     async def _close_replica(self, volume_id: str) -> None:
         if volume_id in self._replicas:
-            del self._host.groups.copies[volume_id]
+            del self._groups.copies[volume_id]
             await self._replicas.pop(volume_id).close()
 
     async def close(self) -> None:
@@ -289,10 +291,10 @@ class Replication:
             self._host.addresses = addresses
 
     def _store_groups(self, groups: tuple[tuple[str, ...], ...]) -> None:
-        if groups != self._host.groups.members:
+        if groups != self._groups.members:
             self._directory.mkdir(mode=0o701, exist_ok=True)
             replace_file(self._directory / _GROUPS, msgspec.json.encode(groups))
-            self._host.groups.members = groups
+            self._groups.members = groups
 
     async def _take_row(self, row: ReplicatedVolume) -> None:
         if not row.id.isalnum():

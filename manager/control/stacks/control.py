@@ -15,10 +15,10 @@ from manager.control.admission import (
 )
 from manager.control.networks import NetworkControl
 from manager.control.stacks.apply import apply_deployment, service_named
+from manager.control.stacks.drift import history_of
 from manager.control.stacks.request import Deployment, Steps, check_deployment
 from manager.control.stacks.revisions import (
     Origin,
-    history_of,
     record,
     record_found,
     restoring,

@@ -5,7 +5,7 @@ All functions are pure apart from their transaction.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -13,7 +13,7 @@ import msgspec
 from manager.control.contents import content_of, prune_contents
 from manager.control.files import KINDS
 from manager.control.registry_auth import AuthSource
-from manager.control.service_changes import is_paused_by_failure
+from manager.control.stacks.drift import FOUND, history_of, is_failing, was_changed
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import (
     ObjectChange,
@@ -21,7 +21,6 @@ from manager.control.stacks.state import (
     changes_between,
     decode_state,
     encode_state,
-    with_network_names,
 )
 from manager.store import Transaction, View
 from manager.store.revisions import revisions_of
@@ -35,7 +34,6 @@ from proto.objects import (
     FileSpec,
     RegistryAuth,
     Secret,
-    Service,
     ServiceSpec,
     StackRevision,
     contents_of,
@@ -43,7 +41,6 @@ from proto.objects import (
 from proto.stacks import REVISIONS_KEPT
 
 NAMES_SHOWN_MAX = 3
-FOUND = "changed outside a deployment"
 FOUND_FIRST = "state before the first deployment"
 replace = msgspec.structs.replace
 
@@ -64,56 +61,10 @@ def record_found(tx: Transaction, stack: str, found: StackState, before: View) -
     """
     newest = next(iter(revisions_of(tx, stack)), None)
     known = StackState() if newest is None else decode_state(newest.data)
-    if newest is not None and not newest.has_failed and _is_failing(before, stack, known):
+    if newest is not None and not newest.has_failed and is_failing(before, stack, known):
         tx.update(replace(newest, has_failed=True))
     if was_changed(before, stack, known):
         _add(tx, stack, found, known, FOUND if newest else FOUND_FIRST, origin=Origin())
-
-
-def _compared(view: View, stack: str, known: StackState) -> Iterator[tuple[Service, bool]]:
-    """Yield the services of a stack, and whether each has the tasks that a revision gives it."""
-    for service in view.services.find("stack", stack):
-        old = known.services.get(service.spec.name)
-        new = with_network_names(view, service.spec)
-        yield service, old is not None and has_same_tasks(old, new)
-
-
-def is_rolled_back(service: Service) -> bool:
-    """Tell whether a service's last update was rolled back."""
-    return service.update_status is not None and service.update_status.state.is_rollback
-
-
-def was_changed(view: View, stack: str, known: StackState) -> bool:
-    """Tell whether Docker's client or `service update` has changed tasks since a revision.
-
-    Scaling and the rollback of a failed update do not count.
-    """
-    return any(
-        service.spec.name not in known.services or not (is_same or is_rolled_back(service))
-        for service, is_same in _compared(view, stack, known)
-    )
-
-
-def _is_failing(view: View, stack: str, known: StackState) -> bool:
-    """Tell whether the update of a service to a revision was rolled back, or paused by failures."""
-    return any(
-        is_paused_by_failure(service) if is_same else is_rolled_back(service)
-        for service, is_same in _compared(view, stack, known)
-        if service.spec.name in known.services
-    )
-
-
-def history_of(view: View, stack: str) -> list[StackRevision]:
-    """Return the revisions of a stack, the newest first; whether that one has failed is current."""
-    rows = revisions_of(view, stack)
-    if rows and _is_failing(view, stack, decode_state(rows[0].data)):
-        rows[0] = replace(rows[0], has_failed=True)
-    return rows
-
-
-def has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
-    """Tell whether the templates of two specs differ by a restart at most."""
-    return replace(old.task, force_update=new.task.force_update) == new.task
 
 
 def record(

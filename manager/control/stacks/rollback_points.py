@@ -5,7 +5,7 @@ It is the one from just before the change that the rollback undoes. A restart is
 
 from __future__ import annotations
 
-from manager.control.stacks.revisions import (
+from manager.control.stacks.drift import (
     FOUND,
     has_same_tasks,
     history_of,
