@@ -21,7 +21,7 @@ from manager.access.actions import HOST_ACCESS
 from manager.access.caller import caller_of
 from manager.access.rights import ADMINISTRATOR, Rights
 from manager.control.authoring import volume_names
-from manager.store.left_data import homes_of
+from manager.store.left_data import list_data_nodes
 from proto.collections import ROOT, is_within_any
 from proto.errors import SwarmError
 from proto.ids import NodeID
@@ -48,7 +48,7 @@ async def look_up_volumes(request: web.Request, services: Iterable[Service]) -> 
         if names and _has_fewer_rights(caller.rights, service):
             tasks = view.tasks.find("service_id", service.id)
             used = {task.node_id for task in tasks if task.desired_state <= TaskState.RUNNING}
-            for node_id in used.union(homes_of(view, service).values()):
+            for node_id in used.union(list_data_nodes(view, service)):
                 wanted.setdefault(node_id, set()).update(names)
 
     async def ask(node: Node) -> None:

@@ -8,7 +8,7 @@ from manager.access.rights import denial
 from manager.control.authoring import volume_names
 from manager.control.routes import warn_of_opened_routes
 from manager.store import View
-from manager.store.left_data import homes_of
+from manager.store.left_data import list_data_nodes
 from manager.store.missing_images import refuse_missing_image
 from manager.store.replicated import list_local_names
 from manager.store.volume_homes import follow_constraints, homing_for, is_bound, is_excluded
@@ -55,7 +55,7 @@ def _refuse_lost_nodes(view: View, service: Service, former: Service) -> None:
         return
     tasks = view.tasks.find("service_id", service.id)
     used = {task.node_id for task in tasks if task.desired_state <= TaskState.RUNNING}
-    homes = set(homes_of(view, service).values()) if is_bound(new) else set()
+    homes = list_data_nodes(view, service) if is_bound(new) else set()
     has_node = has_eligible(new, view.nodes)
     # Replicas without data lose nothing by leaving the managers, where users never start tasks.
     may_leave_managers = not is_global(service.spec.mode) and has_node
@@ -83,7 +83,7 @@ def _refuse_lost_volumes(view: View, service: Service, former: Service) -> None:
         return
     kept = volume_names(old) & volume_names(new)
     used = {task.node_id for task in view.tasks.find("service_id", service.id)}
-    used.update(homes_of(view, service).values())
+    used.update(list_data_nodes(view, service))
     for (node_id, name), volume in sorted(caller.volumes.items()):
         if name not in kept or node_id not in used or volume.missing_action(ownership_of(old)):
             continue
@@ -120,9 +120,7 @@ def warn_of_left_data(view: View, service: Service, former: Service | None) -> l
         known = homing_for(former.spec.task)
     if known is None:
         return []
-    homing = follow_constraints(
-        known, task, lambda: homes_of(view, service).values(), view.nodes.get
-    )
+    homing = follow_constraints(known, task, lambda: list_data_nodes(view, service), view.nodes.get)
     nodes = list(filter(None, map(view.nodes.get, homing.released)))
     if not nodes:
         return []

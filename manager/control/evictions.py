@@ -10,7 +10,7 @@ import msgspec
 from manager.access.caller import rights_in
 from manager.access.places import default_node_collections
 from manager.store import View
-from manager.store.left_data import homes_of
+from manager.store.left_data import list_data_nodes
 from manager.store.replicated import list_local_names
 from proto.collections import SHARED, SYSTEM, collection_of_node
 from proto.errors import PreconditionError
@@ -97,7 +97,7 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
         for service in view.services
         if list_local_names(view, service.spec.task)
         and not is_global(service.spec.mode)
-        and node.id in homes_of(view, service).values()
+        and node.id in list_data_nodes(view, service)
     ]
     others = [other for other in view.nodes if other.id != node.id]
     evictions = _classify(

@@ -98,6 +98,18 @@ def homes_of(view: View, service: Service) -> dict[int, NodeID]:
     return {**service.homes, **nodes_with_data(service.spec, tasks, specs)}
 
 
+def list_data_nodes(view: View, service: Service) -> set[NodeID]:
+    """Return the nodes with data of a service; a slot that waits may have it on several."""
+    nodes = set(homes_of(view, service).values())
+    if has_volumes(view, service.spec):
+        from manager.store.volumes.rows import list_bindings
+
+        pairs = (pair for pair in list_bindings(view, service) if not pair[0].target)
+        sources = volumes_on_nodes(service.spec.task)
+        nodes.update(r.node_id for r, b in pairs if b.slots and (b.template or r.name) in sources)
+    return nodes
+
+
 def leave_data(tx: Transaction, service: Service) -> None:
     """Store where the volumes of a service are that is being removed."""
     spec, cluster = service.spec, tx.cluster

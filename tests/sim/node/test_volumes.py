@@ -7,6 +7,7 @@ that starts and stops what they are told, and keeps its own record of the data.
 import copy
 import os
 import random
+import re
 from collections import Counter
 
 import msgspec
@@ -337,6 +338,8 @@ class DataStory(Story):
         self.mounts = {"db": ("rows", "wal"), "app": ("uploads",), "worker": ("uploads",)}
         self.names = {role: role for role in self.mounts}
         self.constraints = dict.fromkeys(("db", "app"), ())
+        self.split = set()  # the names of which a deployment said that each node has its own
+        self.overtaken = set()  # the volumes of which a namesake was restored later
         self.serial = 0
 
     def draw_event(self):
@@ -424,8 +427,14 @@ class DataStory(Story):
         await self.report_volumes(self.list_ready())
         wanted = Deployment(stack="shop", services=tuple(map(WantedService, specs)), prunes=True)
         warnings = (await self.world.control.stacks.deploy(wanted, Origin())).warnings
+        self.split |= {text.split()[1][:-1] for text in warnings if "each node has its own" in text}
         for spec in specs:
             said = " ".join(text for text in warnings if text.startswith(f"service {spec.name}:"))
+            for name, others in re.findall(
+                r"uses volume (\w+) [^:]*:[^)]*\), and not([^;]*)", said
+            ):
+                if (place := (self.last[name][0], name)) in self.overtaken and place[0] in others:
+                    self.given_up.add(place)
             if any(words in said for words in ("empty volume", "not the one", "older data")):
                 nodes = [n for n in self.world.view.nodes if not meets_constraints(spec.task, n)]
                 self.given_up |= {
@@ -508,6 +517,7 @@ class DataStory(Story):
         await self.world.store.update(lambda tx: placement.adopt_volume(tx, row, node, facts))
         if unused := describe_unused(self.world.view, node.id, name):
             self.last = last
+            self.overtaken.add((last[name][0], name))
         return [f"{name} of {row.node_name} on {node.id}{unused}"]
 
     async def restore_copy(self, role):
@@ -574,7 +584,7 @@ class DataStory(Story):
         for name in names:
             writes = self.disks[node.id, name].writes if (node.id, name) in self.disks else []
             place, last = self.last.get(name, ("", 0))
-            is_excused = not last or (place, name) in self.given_up
+            is_excused = not last or (place, name) in self.given_up or name in self.split
             assert last in writes or is_excused, f"wrong data in {name}:\n{story}"
             self.counts["checked"] += not is_excused
             self.put_files(node.id, name, writes)

@@ -193,6 +193,16 @@ async def test_waiting_service_leaves_no_binding_to_a_volume_that_it_never_had(w
         await world.remove_stack()
 
 
+@pytest.mark.parametrize("node", ["w1", "w2"])
+async def test_constraint_against_either_node_of_a_waiting_service_warns(world, node):
+    """It then starts with one empty volume."""
+    await world.fill("w1", "rows")
+    await world.fill("w2", "wal")
+    await world.deploy(service("db", "rows", "wal"))
+    said = await world.deploy(service("db", "rows", "wal", on=f"!{node}"))
+    assert f"the new constraints exclude node {node}" in said
+
+
 async def test_rollback_returns_to_the_former_volume(world):
     """The update has led the slot to a copy on another node."""
     await world.deploy(service("db", "rows"))
