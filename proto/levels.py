@@ -215,7 +215,6 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Replicated volumes.
             *("VolumeStandby.keeps_head", "VolumeOperation.accepts_risks"),
             *("VolumeOrigin.left_copy", "NodeDescription.left_copies"),
-            # Backups.
         ),
         worker_level_min=1,
     ),

@@ -1,8 +1,8 @@
 """Three versions of swarmd in one lab. The tests build on each other.
 
-*Former* is the last commit of the feature level before this one, and in another run the release
-without the request gate. *Next* is a copy of this checkout with another level, which adds a field
-to containers and so concerns workers, too.
+*Former* is the last commit of the feature level before this one, and in other runs release 0.1
+and the one without the request gate. *Next* is a copy of this checkout with another level, which
+adds a field to containers and so concerns workers, too.
 """
 
 import itertools
@@ -17,13 +17,19 @@ import pytest
 
 from lab.engine import EngineRefusedError
 from proto.errors import SwarmError
-from proto.levels import ACCESS_LEVEL, FEATURE_LEVEL, IMAGE_STORE_LEVEL, PROXY_LEVEL
+from proto.levels import (
+    ACCESS_LEVEL,
+    FEATURE_LEVEL,
+    IMAGE_STORE_LEVEL,
+    PROXY_LEVEL,
+    REPLICATION_LEVEL,
+)
 from tests.bundles import Bundle
 from tests.packages import PACKAGES, ROOT
 
-FORMER_COMMIT = "69c3d727"
+FORMER_COMMIT = "de41b6a1"
 UNGATED_COMMIT = "7c2bdb07"
-LEVELS = {UNGATED_COMMIT: 3, FORMER_COMMIT: PROXY_LEVEL}
+LEVELS = {UNGATED_COMMIT: 3, "69c3d727": PROXY_LEVEL, FORMER_COMMIT: REPLICATION_LEVEL}
 PRESENT = ROOT
 MANAGERS = ("m1", "m2", "m3")
 NEXT_LEVEL = FEATURE_LEVEL + 1

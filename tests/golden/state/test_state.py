@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from cli import backupfile
 from engine.convert.node import node_to_json
@@ -28,9 +29,10 @@ from engine.convert.service import service_spec_to_json, service_to_json
 from engine.convert.swarm import swarm_to_json
 from engine.convert.task import task_to_json
 from manager.control.stacks.state import decode_state, state_of
-from manager.store import View
+from manager.store import Transaction, View
 from manager.store.backup import open_backup
 from manager.store.backups import get_keys
+from manager.store.volumes.upgrade import convert_homes
 from node.membership import ManagerMembership
 from pki.kek import Kek
 from proto.backuprecords import open_record
@@ -43,8 +45,9 @@ from proto.levels import (
     LEVELS,
     RESTORE_LEVEL,
     STACK_LEVEL,
+    VOLUMES_LEVEL,
 )
-from proto.objects import Alert, AlertChannel, BackupSet, spec_version_id
+from proto.objects import Alert, AlertChannel, BackupSet, LocalVolume, spec_version_id
 from tests.golden.state.record import STACK
 from worker.db import WorkerDB
 
@@ -87,6 +90,15 @@ def cluster_of(view: View) -> Any:
     }
 
 
+def read_volumes(view: View) -> list[LocalVolume]:
+    """Return the volumes of a state, after the conversion that an earlier one gets."""
+    tx = Transaction(view, 0.0)
+    if view.feature_level < VOLUMES_LEVEL:
+        tx.update(replace(view.cluster, feature_level=VOLUMES_LEVEL))
+        convert_homes(tx, view)
+    return list(tx.table(LocalVolume))
+
+
 def check_contents(view: View, name: str) -> None:
     """Compare with what `record.py` has made."""
     assert f"level-{view.feature_level}" == name
@@ -104,6 +116,9 @@ def check_contents(view: View, name: str) -> None:
     if view.feature_level >= HOMING_LEVEL:
         (cache,) = view.services.find("name", "cache")
         assert cache.homing.constraints == ("node.role==manager",)
+        (row,) = read_volumes(view)
+        assert (row.name, row.node_id) == ("cache", next(iter(view.nodes)).id)
+        assert [(found.service_id, found.slots) for found in row.bindings] == [(cache.id, (1,))]
         names.remove("cache")
     if view.feature_level >= ALERTS_LEVEL:
         assert [row.url for row in view.table(AlertChannel)] == ["http://localhost:1/"]
