@@ -60,7 +60,7 @@ def list_leftovers(
         for copy in found.get(node.id, ())
         if copy.name == name and (node.id, copy.id) not in claimed
     )
-    return sorted(leftovers, key=lambda leftover: -leftover.copy.written_at)
+    return sorted(leftovers, key=lambda leftover: (-leftover.copy.written_at, leftover.node.name))
 
 
 def request_adoption(
