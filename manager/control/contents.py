@@ -15,7 +15,7 @@ from manager.control.routes import check_certificate_file, check_page_file, chec
 from manager.control.service_changes import updated
 from manager.control.services import write_update
 from manager.store import Transaction, View
-from manager.store.history import is_in_use
+from manager.store.history import file_versions_of, is_in_use
 from proto.choices import VERSIONS_KEPT
 from proto.errors import PreconditionError
 from proto.ids import ServiceID
@@ -25,8 +25,6 @@ from proto.objects import (
     File,
     FileVersion,
     Secret,
-    ServiceSpec,
-    contents_of,
     file_version_id,
     is_job,
     with_contents,
@@ -125,8 +123,3 @@ def prune_contents(tx: Transaction, files: Collection[File]) -> None:
             old -= file_versions_of(spec)
     for row_id in sorted(old):
         tx.delete(FileVersion, row_id)
-
-
-def file_versions_of(spec: ServiceSpec) -> set[str]:
-    """Return the IDs of the contents that a spec names."""
-    return {file_version_id(*content) for content in contents_of(spec).items()}

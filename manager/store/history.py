@@ -10,7 +10,14 @@ from __future__ import annotations
 from manager.store.tables import View
 from proto.choices import SPECS_KEPT
 from proto.ids import ServiceID
-from proto.objects import Service, ServiceSpecVersion, contents_of, spec_version_id
+from proto.objects import (
+    Service,
+    ServiceSpec,
+    ServiceSpecVersion,
+    contents_of,
+    file_version_id,
+    spec_version_id,
+)
 
 
 def present_version(service: Service, *, is_derived: bool = False) -> ServiceSpecVersion:
@@ -57,3 +64,8 @@ def unused_specs(view: View, service_id: ServiceID) -> list[ServiceSpecVersion]:
         return []  # This is so for most services in most passes.
     kept = {row.id for row in history_of(view, service)} if service is not None else set()
     return [row for row in rows if row.id not in kept and not is_in_use(view, row)]
+
+
+def file_versions_of(spec: ServiceSpec) -> set[str]:
+    """Return the IDs of the contents that a spec names."""
+    return {file_version_id(*content) for content in contents_of(spec).items()}

@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from manager.control.contents import file_versions_of
 from manager.store import View
+from manager.store.history import file_versions_of
 from proto.imagestore import stored_digest
 from proto.objects import Config, NetworkSpec, Secret, ServiceSpec, file_version_id
 from proto.objects.spec import Stored
