@@ -64,6 +64,7 @@ OPERANDS = {
     "SOURCE_IMAGE": IMAGES,
     "STACK": STACKS,
     "VOLUME": VOLUMES,
+    "COPY": VOLUMES,
     "file": FILES,
 }
 """The words for operands in the usage of commands, and what each stands for."""

@@ -46,7 +46,9 @@ def running_task(
         task for task in newest if _is_checked(task)
     ]
     if running:
-        return min(running, key=lambda task: int(task.get("Slot", 0)))
+        # A task that was given up stays "running" while its node is down.
+        wanted = [task for task in running if task.get("DesiredState") == "running"]
+        return min(wanted or running, key=lambda task: int(task.get("Slot", 0)))
     if not newest:
         raise CommandError(f"{reference} has no tasks")
     status = newest[0]["Status"]

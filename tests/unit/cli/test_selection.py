@@ -54,3 +54,13 @@ def test_without_a_running_task_the_reason_is_told() -> None:
         running_task("web", tasks)
     with pytest.raises(CommandError, match=r"web\.3 has no task"):
         running_task("web.3", tasks, "3")
+
+
+def test_task_that_is_to_run_goes_before_a_removed_one():
+    """The removed one has the lower slot, and its node may be down."""
+    status = {"State": "running", "ContainerStatus": {"ContainerID": "c"}}
+    tasks = [
+        {"Slot": slot, "DesiredState": desired, "CreatedAt": "", "Status": status}
+        for slot, desired in ((1, "remove"), (2, "running"))
+    ]
+    assert running_task("web", tasks) == tasks[1]
