@@ -16,6 +16,9 @@ async def refresh_volumes(
     """Update the cluster's table, if some new specs or the services that change have volumes."""
     from manager.store.left_data import has_volumes  # noqa: PLC0415 -- only on a manager
 
+    mounts = (mount for spec in specs for mount in spec.task.container.mounts)
+    if not changed and not any(mount.type == "volume" for mount in mounts):
+        return
     view = backend_of(request).control().view()
     if any(has_volumes(view, spec) for spec in (*specs, *(row.spec for row in changed))):
         from engine.reach.inventory import refresh_for_specs  # noqa: PLC0415 -- only then

@@ -24,11 +24,11 @@ def is_bound_set(view: View, row: BackupSet) -> bool:
         return shared.volume_created_at == row.volume_created_at
     if not row.is_present and volume.volume_created_at != row.volume_created_at:
         return False
+    if any(binding.slots for binding in volume.bindings):
+        return any(rows.list_active_slots(view, volume, binding) for binding in volume.bindings)
     left = (old for old in view.require_cluster().left_data if row.name in old.volumes)
-    return (
-        any(binding.slots for binding in volume.bindings)
-        or bool(list_current_users(view, row.node_id, row.name, row.users))
-        or any(row.node_id in old.homes.values() for old in left)
+    return bool(list_current_users(view, row.node_id, row.name, row.users)) or any(
+        row.node_id in old.homes.values() for old in left
     )
 
 

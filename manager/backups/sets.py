@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.replicated import find_volume, list_kept_names
+from manager.store.volumes.rows import list_templates
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.errors import InvalidError
@@ -48,7 +49,11 @@ def list_services(view: View, row: BackupSet) -> list[Service]:
     return [
         service
         for service in filter(None, services)
-        if any(name == row.name or "{{" in name for name in list_kept_names(service.spec.task))
+        if any(
+            name == row.name or "{{" in name
+            for task in list_templates(view, service)
+            for name in list_kept_names(task)
+        )
     ]
 
 

@@ -12,9 +12,18 @@ from manager.access.places import default_node_collections
 from manager.store import View
 from manager.store.left_data import list_data_nodes
 from manager.store.replicated import list_local_names
+from proto.checks import some_of
 from proto.collections import SHARED, SYSTEM, collection_of_node
 from proto.errors import PreconditionError
-from proto.objects import Node, NodeAvailability, ReplicatedVolume, Service, is_global
+from proto.objects import (
+    LocalVolume,
+    Node,
+    NodeAvailability,
+    ReplicatedVolume,
+    Service,
+    VolumeContent,
+    is_global,
+)
 from proto.states import TaskState
 from scheduler import has_eligible, meets_constraints
 
@@ -109,7 +118,11 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
         ),
         others,
     )
-    warnings = [*_describe(view, evictions), *_warn_of_owned(view, node)]
+    warnings = [
+        *_describe(view, evictions),
+        *_warn_of_owned(view, node),
+        *_warn_of_local(view, node),
+    ]
     if emptied:
         warnings.append(
             f"node {node.name} has the local volumes of {_name(view, emptied)}: the tasks start "
@@ -144,6 +157,35 @@ def _warn_of_owned(view: View, node: Node) -> Iterator[str]:
                 yield f"the replicated volume {row.name} has no other copy, and is lost"
             elif row.owner == node.id:
                 yield f"the replicated volume {row.name} loses its last writes"
+
+
+def _warn_of_local(view: View, node: Node) -> Iterator[str]:
+    """Name the data that removed services have on a node, and older volumes of the same names."""
+    table, rights = view.table(LocalVolume), rights_in(view)
+    orphans, older = set[str](), set[str]()
+    for row in table.find("node_id", node.id):
+        users = [binding.service_name for binding in row.bindings if any(binding.slots)]
+        if row.target or not users or not rights.knows("volume", row.collection):
+            continue
+        if not any(view.services.count("name", name) for name in users):
+            orphans.add(row.name)
+        for other in table.find("name", row.name):
+            is_left = other.node_id in view.nodes and not any(b.slots for b in other.bindings)
+            if is_left and (other.collection, other.content) == (
+                row.collection,
+                VolumeContent.DATA,
+            ):
+                older.add(row.name)
+    if orphans:
+        yield (
+            f"node {node.name} has the volumes {some_of(sorted(orphans))} of removed services: run "
+            "swarm volume restore before you deploy those again"
+        )
+    if older:
+        yield (
+            f"other nodes have older volumes named {some_of(sorted(older))}, which a task gets if "
+            "it can run nowhere else"
+        )
 
 
 def _keeps(node: Node, service: Service) -> bool:

@@ -86,7 +86,10 @@ def _bind_volumes(
         return []
     from manager.control import volumes  # noqa: PLC0415 -- only then
 
-    warnings = volumes.warn_of_anonymous(tx, former, service) if former else []
+    warnings = []
+    if former is not None:
+        warnings += volumes.warn_of_anonymous(tx, former, service)
+        warnings += volumes.note_scale_down(tx, former, service)
     if volumes.changes_volumes(tx, service, former):
         volumes.bind_volumes(tx, service)
         warnings += volumes.describe_volumes(tx, service)

@@ -5,21 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from manager.store import Transaction, View
-from manager.store.replicated import list_local_names, list_mounted
+from manager.store.replicated import is_up, list_kept_names, list_local_names, list_mounted
 from manager.store.volumes import rows
-from manager.store.volumes.bindings import bind_slot
+from manager.store.volumes.bindings import bind_slot, mark_idle_slots
 from manager.store.volumes.candidates import find_hidden_volume
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from manager.store.volumes.sharing import list_nodes, list_peers, list_shareable
 from manager.store.volumes.usage import format_last_use
 from proto.checks import some_of
+from proto.choices import VOLUME_WRITERS
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
-from proto.objects import LocalVolume, Service, VolumeContent, is_job
+from proto.objects import LocalVolume, ReplicatedMode, Service, ServiceSpec, VolumeContent, is_job
 from proto.states import TaskState
 from scheduler import Difference, difference_of, must_be_replaced, suits
 
 _NOTES_MAX = 10
+_IDENTIFYING_FIELDS = ("mounts", "command", "args", "env")
 # Further slots choose their volumes when their tasks are placed.
 _BOUND_SLOTS_MAX = 100
 
@@ -43,6 +45,52 @@ def bind_volumes(tx: Transaction, service: Service) -> None:
             if is_new and chosen.volume.version:
                 tx.allow_parts()
                 bind_slot(tx, service, chosen, is_planned=True)
+
+
+def note_scale_down(tx: Transaction, former: Service, service: Service) -> list[str]:
+    """Remember the slots of a service that stops; say which data fewer replicas go without."""
+    old, new = former.spec.mode, service.spec.mode
+    if not isinstance(old, ReplicatedMode) or not isinstance(new, ReplicatedMode):
+        return []
+    if new.replicas >= old.replicas:
+        return []
+    if not new.replicas:
+        tx.allow_parts()
+        mark_idle_slots(tx, service)
+        return warn_of_anonymous(tx, former, None)
+    tasks = tx.tasks.find("service_id", service.id)
+    waiting = sorted(t.slot for t in tasks if t.home and not t.node_id and t.slot <= new.replicas)
+    if not waiting or not list_local_names(tx, service.spec.task):
+        return []
+    warning = (
+        f"service {service.spec.name}: replicas that do not run are removed first, so it may go on "
+        f"without the volumes of replica {waiting[0]}; these are kept, and return when you scale up"
+    )
+    return [warning]
+
+
+def judge_leftover(old: ServiceSpec, new: ServiceSpec) -> tuple[str, bool]:
+    """Say so if a new service writes to a volume of one that a deployment omits and keeps.
+
+    The second value tells whether it is that one under another name, and must not run beside it.
+    """
+    first, second = old.task.container, new.task.container
+    kept = list_kept_names(old.task) & {m.source for m in first.mounts if not m.read_only}
+    shared = [
+        mount
+        for mount in second.mounts
+        if mount.source in kept and not mount.read_only and ".Service." not in mount.source
+    ]
+    if not shared or is_job(old.mode) or old.mode == ReplicatedMode(replicas=0):
+        return "", False
+    is_alike = all(getattr(first, key) == getattr(second, key) for key in _IDENTIFYING_FIELDS)
+    is_single = any(VOLUME_WRITERS.of(mount.volume_labels) == "one" for mount in shared)
+    is_same_image = first.image.partition("@")[0] == second.image.partition("@")[0]
+    text = (
+        f"service {new.name}: {old.name} is not in the file, and still writes to volume "
+        f"{shared[0].source}: if it was renamed, deploy with --prune, and otherwise list both"
+    )
+    return text, is_alike and (is_single or is_same_image)
 
 
 def describe_volumes(view: View, service: Service) -> list[str]:
@@ -108,7 +156,8 @@ def _describe_place(volumes: ServiceVolumes, row: LocalVolume) -> str:
     node = name_usable_node(volumes.view, volumes.service.spec.task, row.node_id)
     users = [b for b in row.bindings if b.has_run and b.collection in {"", row.collection}]
     history = f"last used by {users[-1].service_name}" if users else row.origin or "filled"
-    return f"on node {node} ({', '.join(filter(None, (history, format_last_use(row))))})"
+    state = "" if is_up(volumes.view, row.node_id) else "the node is down"
+    return f"on node {node} ({', '.join(filter(None, (history, format_last_use(row), state)))})"
 
 
 def _warn_of_hidden(view: View, service: Service) -> Iterator[str]:

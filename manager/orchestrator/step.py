@@ -145,7 +145,7 @@ def step(
     if view is not None and _follows_bindings(draft, view):
         from manager.orchestrator import volumes  # noqa: PLC0415 -- only with volumes
 
-        volumes.hold_update(draft, view)
+        volumes.read_volumes(draft, view)
         locate = partial(volumes.locate_tasks, view=view)
     else:
         locate = partial(remember_homes, feature_level=feature_level)

@@ -29,14 +29,14 @@ _OUTDATED_REJECTIONS = 10_000
 _APART_REJECTIONS = 100
 
 
-def hold_update(draft: Draft, view: View) -> None:
-    """Keep the old tasks running while the new ones would have to wait for their volumes."""
+def read_volumes(draft: Draft, view: View) -> None:
+    """Give a pass the service's volumes; old tasks run on while new ones would wait for them."""
     service = draft.service
     assert service is not None
+    volumes = draft.volumes = ServiceVolumes(view, service)
     names = list_local_names(view, service.spec.task)
     if all(names <= volumes_on_nodes(spec.task) for spec in draft.state.specs.values()):
         return
-    volumes = ServiceVolumes(view, service)
     if reason := next(filter(None, (volumes.locate(slot).wait for slot in volumes.slots)), ""):
         draft.update_waits = draft.update_waits or reason
         draft.wake(draft.now + HEARD_SECONDS)

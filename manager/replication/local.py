@@ -61,6 +61,8 @@ def find_source(
         asked = [named] if named else [node for node in view.nodes if rights.may_schedule(node)]
         if silent := sorted(node.name for node in asked if node.id not in found):
             message += f"; node {silent[0]} does not respond, or needs an upgrade of swarmd"
+        if holders := _list_silent_holders(view, rights, name, found, is_used=False):
+            message += f"; it is on {holders[0]}: if that is lost, run swarm volume restore"
         raise NotFoundError("volume", name, message)
     used = [(node, facts) for node, facts in known if list_slots(view, node.id, facts)]
     others = [] if named else _list_silent_holders(view, rights, name, found, is_used=bool(used))
@@ -188,7 +190,12 @@ def _find_obstacle(
     if node.id not in found:
         return "does not respond"
     taken = [facts.name for facts in found[node.id] if facts.name in names]
-    return f"has a volume named {taken[0]} already" if taken else ""
+    if not taken:
+        return ""
+    return (
+        f"has a volume named {taken[0]} already: move that one away with swarm volume migrate "
+        f"--from {node.name}, or keep it with swarm volume backup --node {node.name} and remove it"
+    )
 
 
 def _choose_destination(

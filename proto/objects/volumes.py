@@ -31,6 +31,7 @@ class VolumeBinding(Stored, frozen=True):
         template: the mount's source, if that is a template.
         has_run: False while only a deployment has chosen the volume.
         constraints: those of a removed service. Only others make its successor leave the data.
+        idle_slots: those that a scale-down had removed when the service was stopped or removed.
     """
 
     service_id: ServiceID
@@ -40,6 +41,7 @@ class VolumeBinding(Stored, frozen=True):
     template: str = ""
     has_run: bool = True
     constraints: tuple[str, ...] = ()
+    idle_slots: tuple[int, ...] = ()
 
 
 class LocalVolume(Stored, frozen=True):

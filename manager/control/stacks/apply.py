@@ -147,11 +147,23 @@ class _Application:
         # Only now, since a route may move from one service of the stack to another.
         for spec, former in self._routed:
             self._attempt("service", spec.name, self._check_routes, spec, former)
+        self._check_leftovers([] if deployment.prunes else others)
         followers = self._update_other_users(names)
         refuse(self._stack, self._problems, is_denied=self._is_denied)
         for service in sorted(tx.services.find("stack", self._stack), key=lambda s: s.spec.name):
             self._warnings += warn_of_no_failover(tx, service) if tx.shows(service) else []
         return Applied(followers, self._warnings + self._warn_of_volumes(own, pruned))
+
+    def _check_leftovers(self, omitted: list[Service]) -> None:
+        """Refuse a rename without --prune, which would give a volume two writers."""
+        tx = self._tx
+        for old in (row for row in omitted if row.spec.task.container.mounts and tx.shows(row)):
+            from manager.control.volumes import judge_leftover  # noqa: PLC0415 -- only then
+
+            for spec in (spec for spec, former in self._routed if former is None):
+                text, is_renamed = judge_leftover(old.spec, spec)
+                if text:
+                    (self._problems if is_renamed else self._warnings).append(text)
 
     def _warn_of_volumes(self, before: list[Service], pruned: list[Service]) -> list[str]:
         tx, former = self._tx, {service.id: service for service in before}

@@ -64,8 +64,11 @@ def _scale(draft: Draft, replicas: int) -> None:
     for slot, tasks in slots.vacant.items():
         if slot in kept:
             succeed(draft, slot, tasks)
+    # A service that starts again gets the slots that it had last, and so their data.
+    last = draft.volumes.slots if draft.volumes is not None and replicas and not count else []
+    numbers = itertools.chain(last, itertools.count(1))
     # Most numbers are those of quiet slots, which are skipped without a line of Python for each.
-    numbered = zip(itertools.count(1), itertools.repeat(NO_NODE))
+    numbered = zip(numbers, itertools.repeat(NO_NODE))
     unquiet = itertools.filterfalse(draft.quiet.__contains__, numbered)
     others = itertools.filterfalse(draft.deferred.__contains__, unquiet)
     free = (slot for slot in others if slot not in kept and not draft.has_slot(slot))

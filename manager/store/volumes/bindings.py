@@ -141,10 +141,20 @@ def store_implied(tx: Transaction, service: Service) -> None:
         bind_slot(tx, service, bound)
 
 
+def mark_idle_slots(tx: Transaction, service: Service) -> None:
+    """Remember which slots a service has before it loses all, so that these come back first."""
+    for found, binding in list(rows.list_bindings(tx, service)):
+        row = rows.get_volume(tx, found.node_id, found.name)
+        idle = set(binding.slots).difference(rows.list_active_slots(tx, row, binding))
+        new = replace(binding, idle_slots=tuple(sorted(idle)))
+        tx.update(replace(row, bindings=tuple(new if b == binding else b for b in row.bindings)))
+
+
 def keep_bindings(tx: Transaction, service: Service) -> None:
     """Prepare the bindings of a service that is being removed for its successor."""
     tx.allow_parts()
     store_implied(tx, service)
+    mark_idle_slots(tx, service)
     tasks = tx.tasks.find("service_id", service.id)
     running = {task.slot for task in tasks if task.status.state is TaskState.RUNNING} - {0}
     constraints = homing_for(service.spec.task).constraints

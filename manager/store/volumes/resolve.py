@@ -17,6 +17,7 @@ from manager.store.volume_homes import follow_constraints, homing_for, is_exclud
 from manager.store.volumes import rows
 from manager.store.volumes.candidates import Candidate, is_starting_or_running, rank_candidates
 from manager.store.volumes.slots import BoundVolume, list_bound_nodes, list_task_volumes, read_bound
+from proto.fixed_addresses import has_fixed_address
 from proto.ids import NodeID
 from proto.objects import (
     BackupJob,
@@ -98,8 +99,20 @@ class ServiceVolumes:
         tasks = self.view.tasks.find("service_id", self.service.id)
         present = {task.slot for task in tasks if task.desired_state is not TaskState.REMOVE}
         missing = (mode.replicas if isinstance(mode, ReplicatedMode) else 1) - len(present)
+        if not present and isinstance(mode, ReplicatedMode):
+            present.update(self._list_last_slots()[:missing])
+            missing -= len(present)
         added = islice((slot for slot in count(1) if slot not in present), max(missing, 0))
         return sorted({*present, *added})
+
+    def _list_last_slots(self) -> list[int]:
+        """Return the slots from before a stop or a removal, unless they were the first ones."""
+        bindings = [b for row, b in rows.list_bindings(self.view, self.service) if not row.target]
+        idle = {slot for binding in bindings for slot in binding.idle_slots}
+        networks = self.service.spec.task.networks
+        if not idle or any(has_fixed_address(network.driver_options) for network in networks):
+            return []
+        return sorted({slot for binding in bindings for slot in binding.slots} - idle - {0})
 
     @property
     def has_replicas(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from functools import lru_cache
 
 from typing_extensions import override
@@ -24,9 +24,11 @@ from proto.objects import (
     Task,
     TaskSpec,
     VolumeBinding,
+    is_job,
     ownership_of,
     spec_version_id,
 )
+from proto.states import TaskState
 from proto.volumeaccess import VolumeAccess
 from scheduler import volumes_on_nodes
 
@@ -141,11 +143,39 @@ def list_bindings(view: View, service: Service) -> Iterator[tuple[LocalVolume, V
                 yield row, binding
 
 
+def list_templates(view: View, service: Service) -> Iterator[TaskSpec]:
+    """Yield a service's template, and the former ones that an unfinished update has not ended."""
+    yield service.spec.task
+    status, previous = service.update_status, service.previous_spec
+    if previous and status and (status.state.is_active or status.state.is_paused):
+        yield previous.task
+    for version in view.spec_versions.find("service_id", service.id):
+        tasks = view.tasks.find("spec_version", version.id)
+        if any(task.desired_state <= TaskState.RUNNING for task in tasks):
+            yield version.spec.task
+
+
+def list_active_slots(view: View, row: LocalVolume, binding: VolumeBinding) -> list[int]:
+    """Return the slots of a binding, without those that a scale-down has removed."""
+
+    def has_task(index: str, key: Hashable) -> bool:
+        return any(t.desired_state is not TaskState.REMOVE for t in view.tasks.find(index, key))
+
+    service = find_user(view, row, binding)
+    if service is not None and not is_job(service.spec.mode) and has_task("service_id", service.id):
+        return [slot for slot in binding.slots if has_task("slot", (service.id, slot))]
+    return sorted(set(binding.slots) - set(binding.idle_slots))
+
+
 def find_user(view: View, row: LocalVolume, binding: VolumeBinding) -> Service | None:
     """Return the service of a binding, if it exists and still has this volume."""
     for service in view.services.find("name", binding.service_name) if binding.slots else ():
         sources = (row.name, binding.template)
-        is_mounted = row.target or any(find_mount(view, service.spec.task, s) for s in sources)
+        is_mounted = row.target or any(
+            find_mount(view, task, source)
+            for task in list_templates(view, service)
+            for source in sources
+        )
         if is_mounted and is_binding_of(service, row, binding):
             return service
     return None

@@ -48,7 +48,8 @@ def _list_users(view: View, row: LocalVolume | ReplicatedVolume) -> list[Service
     if isinstance(row, ReplicatedVolume):
         return list_users(view, row.name)
     if row.content is not VolumeContent.REMOTE:
-        return rows.list_volume_users(view, row)
+        active = tuple(b for b in row.bindings if rows.list_active_slots(view, row, b))
+        return rows.list_volume_users(view, msgspec.structs.replace(row, bindings=active))
     return [
         s for s in list_users(view, row.name) if rows.belongs_to(row, ownership_of(s.spec.task))
     ]

@@ -53,10 +53,10 @@ class VolumeWorld(World):
 
     monotonic = wall
 
-    async def deploy(self, *specs, by=""):
+    async def deploy(self, *specs, by="", prunes=True):
         """Replace the stack's services, let the cluster settle, and return the warnings."""
         self.now += 10
-        wanted = Deployment(stack="shop", services=tuple(map(WantedService, specs)), prunes=True)
+        wanted = Deployment(stack="shop", services=tuple(map(WantedService, specs)), prunes=prunes)
         control = self.as_(by) if by else self.control
         outcome = await control.stacks.deploy(wanted, Origin())
         await self.settle()
@@ -95,7 +95,8 @@ class VolumeWorld(World):
             is_due = task.desired_state > TaskState.READY and task.id not in self.slow
             if is_alive and is_due and is_up(tx, task.node_id):
                 state = min(task.desired_state, TaskState.SHUTDOWN)
-                state = TaskState.REJECTED if task.node_id in self.rejecting else state
+                if task.node_id in self.rejecting and not task.status.running_at:
+                    state = TaskState.REJECTED
                 status = TaskStatus(state=state, timestamp=self.now)
                 assert not write_status(tx, task.node_id, StatusUpdate(task.id, status))
 

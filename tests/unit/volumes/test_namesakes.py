@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from manager.access.rights import ADMINISTRATOR
 from manager.backups import settings
+from manager.backups.coverage import list_included
 from manager.backups.placement import adopt_volume
 from manager.backups.recovery import plan_recovery
 from manager.backups.requests import plan_restore
@@ -123,3 +124,14 @@ async def test_move_takes_the_bound_volume_and_never_its_namesake(world):
     del found["w1"]
     with pytest.raises(InvalidError, match=r"on m1, w1 \(which does not respond\)"):
         find_source(world.view, ADMINISTRATOR, "rows", found, None)
+
+
+async def test_volume_is_backed_up_while_an_update_that_drops_it_is_paused(world):
+    """A rollback needs it, and an old task may still write to it."""
+    await world.deploy(service("db", "rows"))
+    await back_up(world, "m1")
+    world.rejecting = {"m1"}
+    await world.deploy(service("db", "other"))
+    assert world.service("db").update_status.state.is_paused
+    assert "volume rows on m1 (pause)" in list_included(world.view)
+    assert world.read_use("m1", "rows") == ("in use", "db")

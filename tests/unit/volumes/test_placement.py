@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from manager.store.left_data import move_homes
 from manager.store.volumes import rows
+from proto.errors import InvalidError
 from proto.objects import (
     BackupJob,
     GlobalMode,
@@ -201,6 +202,41 @@ async def test_constraint_against_either_node_of_a_waiting_service_warns(world, 
     await world.deploy(service("db", "rows", "wal"))
     said = await world.deploy(service("db", "rows", "wal", on=f"!{node}"))
     assert f"the new constraints exclude node {node}" in said
+
+
+async def test_rename_without_prune_is_refused(world):
+    """Another program on the volume only gets a warning."""
+    await world.deploy(service("db", "rows"))
+    with pytest.raises(
+        InvalidError, match="db is not in the file, and still writes to volume rows"
+    ):
+        await world.deploy(service("postgres", "rows"), prunes=False)
+    assert "--prune" in await world.deploy(service("tool", "rows", version=1), prunes=False)
+
+
+async def test_service_starts_again_with_the_slot_that_a_scale_down_has_kept(world):
+    """The first slot's node was down then."""
+    await world.deploy(service("db", "rows", replicas=2))
+    await world.change_node("m1", NodeState.DOWN)
+    await world.settle()
+    assert "without the volumes of replica 1" in await world.deploy(service("db", "rows"))
+    await world.change_node("m1", NodeState.READY)
+    for stop in (lambda: world.deploy(service("db", "rows", replicas=0)), world.remove_stack):
+        await stop()
+        await world.deploy(service("db", "rows"))
+        assert (world.locate("db"), world.read_use("m1", "rows")) == (["w1"], ("left behind", "db"))
+    await world.deploy(service("db", "rows", replicas=2))
+    assert world.locate("db") == ["m1", "w1"]
+
+
+async def test_node_rm_names_orphans_and_older_volumes(world):
+    """A later deployment could not know of the first."""
+    await world.fill("m1", "rows")
+    await world.deploy(service("db", "rows", on="w1"))
+    await world.remove_stack()
+    orphans, older = await world.control.nodes.remove("w1", force=True)
+    assert "the volumes rows of removed services" in orphans
+    assert "older volumes named rows" in older
 
 
 async def test_rollback_returns_to_the_former_volume(world):
