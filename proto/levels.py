@@ -215,6 +215,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Replicated volumes.
             *("VolumeStandby.keeps_head", "VolumeOperation.accepts_risks"),
             *("VolumeOrigin.left_copy", "NodeDescription.left_copies"),
+            "ReplicatedVolume.pending_restore",
         ),
         worker_level_min=1,
     ),

@@ -298,7 +298,12 @@ def request_update_snapshots(
             for s in row.snapshots
             if s.id != snapshot_id
         ]
-        if row.origin is not None or row.restoring or not is_up(tx, row.owner):
+        if (
+            row.origin is not None
+            or row.restoring
+            or row.pending_restore
+            or not is_up(tx, row.owner)
+        ):
             store_volume(tx, replace(row, snapshots=tuple(others)))
             continue
         name = snapshots.name_snapshot(snapshot_id, frozenset(other.name for other in others))
@@ -335,7 +340,8 @@ def begin_restore(
         if not is_up(tx, row.owner):
             raise PreconditionError(f"the owner of volume {row.name} is down: promote a copy first")
         changes = {"restoring": snapshot_id, "replaced": replaced, "operation_id": operation_id}
-        serials[row.id] = store_volume(tx, replace(row, is_closed=True, **changes)).serial
+        closed = replace(row, is_closed=True, pending_restore="", **changes)
+        serials[row.id] = store_volume(tx, closed).serial
     operation = VolumeOperation(
         id=operation_id,
         kind=RESTORE,

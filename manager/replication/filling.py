@@ -11,13 +11,16 @@ from msgspec.structs import replace
 from manager.replication import operations
 from manager.replication.groups import name_node
 from manager.replication.observations import Observations
+from manager.replication.promotions import find_copy
 from manager.store import Transaction
-from manager.store.replicated import is_up
+from manager.store.replicated import is_up, store_volume
+from proto.levels import VOLUMES_LEVEL
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
 from proto.replication.reports import NO_SPACE
 
 COPYING, SWITCHING, ADOPTING = "copying", "switching", "adopting"
+_SENDING_SECONDS_MAX = 15.0
 
 
 def begin_fill(tx: Transaction, row: ReplicatedVolume, operation_id: str) -> VolumeOperation:
@@ -60,11 +63,23 @@ def advance_fill(tx: Transaction, operation: VolumeOperation, seen: Observations
 
 def advance_restore(tx: Transaction, operation: VolumeOperation, seen: Observations) -> None:
     """End a restore when all owners have done it, or one cannot."""
-    kept = []
-    for row in operations.list_rows(tx, operation):
+    kept, rows, is_sent = [], operations.list_rows(tx, operation), True
+    lost = [row.owner for row in rows if not is_up(tx, row.owner)]
+    if lost and tx.feature_level >= VOLUMES_LEVEL:
+        for row in rows:
+            store_volume(tx, replace(row, pending_restore=row.restoring))
+        message = (
+            f"node {name_node(tx, lost[0])} is down; the tasks wait, and the restore is repeated "
+            "when it returns or a copy is promoted"
+        )
+        operations.end_operation(tx, operation, message, is_failed=True)
+        return
+    for row in rows:
         report = seen.find_owner_report(row, operation.serials[row.id])
         if report is not None and report.replaced == row.replaced and report.final:
             kept += [snapshot.name for snapshot in row.snapshots if snapshot.id == row.replaced]
+            copies = (find_copy(row, s.node_id, seen) for s in row.standbys if is_up(tx, s.node_id))
+            is_sent &= all(copy.head == report.final for copy in copies if copy is not None)
         elif not is_up(tx, row.owner) or (report is not None and report.error):
             reason = report.error if report is not None and report.error else "it is down"
             message = (
@@ -76,6 +91,9 @@ def advance_restore(tx: Transaction, operation: VolumeOperation, seen: Observati
                 message += f"; then run swarm volume snapshot restore VOLUME {name} for the rest"
             operations.end_operation(tx, operation, message, is_failed=True)
             return
-    if len(kept) == len(operation.names):
+    # A fail-over to a copy from before the restore would undo it.
+    is_restored = len(kept) == len(operation.names)
+    waited = seen.measure_condition(operation.id, "sending", holds=is_restored)
+    if is_restored and (is_sent or waited > _SENDING_SECONDS_MAX):
         message = f"restored; the former state is the snapshot {kept[0]}"
         operations.end_operation(tx, operation, message)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from manager.control.replicated import derive_id
+from manager.control.replicated import begin_restore, derive_id
 from manager.replication import facts, filling, moves, operations, placement, promotions
 from manager.replication.groups import Group, choose_node
 from manager.replication.observations import Observations
@@ -26,7 +26,11 @@ def reconcile_group(tx: Transaction, group: Group, seen: Observations) -> None:
         _advance_operation(tx, operation_id, group, seen)
     rows = [row for row in group.read_rows(tx) if not row.is_removed]
     if rows and not any(row.operation_id or row.origin is not None for row in rows):
-        _begin_needed(tx, rows, group, seen)
+        pending = [(row, row.pending_restore) for row in rows if row.pending_restore]
+        if pending and all(row.is_ready and is_up(tx, row.owner) for row in rows):
+            begin_restore(tx, pending, derive_id(tx, rows[0].id))
+        else:
+            _begin_needed(tx, rows, group, seen)
     for row in group.read_rows(tx):
         if row.is_removed and not row.former:
             tx.delete(ReplicatedVolume, row.id)

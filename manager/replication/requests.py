@@ -287,7 +287,7 @@ def remove_snapshot(tx: Transaction, rights: Rights, change: VolumeChange) -> No
     is_cloned = any(
         other.origin and other.origin.snapshot == gone.id for other in _list_present(tx)
     )
-    if is_cloned or gone.id == row.restoring or row.operation_id:
+    if is_cloned or gone.id in {row.restoring, row.pending_restore} or row.operation_id:
         raise ConflictError(f"volume {row.name} is busy: see swarm volume inspect {row.name}")
     kept = (replace(found, state=REMOVED) if found == gone else found for found in row.snapshots)
     store_volume(tx, replace(row, snapshots=tuple(kept)))

@@ -176,7 +176,7 @@ def find_pin(view: View, service: Service) -> VolumePin | None:
 
 
 def _describe_hold(row: ReplicatedVolume) -> str:
-    if row.restoring:
+    if row.restoring or row.pending_restore:
         return f"waiting for volume {row.name} to be restored from a snapshot"
     if any(s.state == WANTED and s.id.startswith("update.") for s in row.snapshots):
         return f"waiting for a snapshot of volume {row.name}"

@@ -107,6 +107,7 @@ class ReplicatedVolume(Stored, frozen=True):
         former: the nodes that still have to delete their copies.
         is_removed: whether only that is left to do.
         move_failed_at: when the last move has failed.
+        pending_restore: the snapshot of a restore that lost its owner; the next one repeats it.
     """
 
     id: str
@@ -138,6 +139,7 @@ class ReplicatedVolume(Stored, frozen=True):
     operation_id: str = ""
     move_failed_at: float = 0.0
     problems: tuple[VolumeProblem, ...] = ()
+    pending_restore: str = ""
 
     @property
     def members(self) -> tuple[NodeID, ...]:

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from manager.access.rights import ADMINISTRATOR
 from manager.control.evictions import warn_of_removal
-from manager.control.replicated import convert_restored, request_update_snapshots
+from manager.control.replicated import begin_restore, convert_restored, request_update_snapshots
 from manager.replication import requests
 from manager.replication.observations import Observations
 from manager.replication.operations import add_standby
@@ -317,3 +317,26 @@ def test_removal_of_the_node_with_the_last_copy_warns(story):
     story.run(lambda tx: tx.delete(Node, "w1"))
     warnings = warn_of_removal(story.view, story.view.nodes.get("w2"))
     assert "the replicated volume db has no other copy, and is lost" in warnings
+
+
+def test_next_owner_repeats_an_interrupted_restore(story):
+    """Tasks wait throughout, and until a standby has the restored state."""
+    start(story, copies="3", **{"max-loss": "60s"})
+    story.run(lambda tx: request_update_snapshots(tx, [story.find("db")], ""))
+    story.settle()
+    (snapshot,) = story.find("db").snapshots
+    story.run(lambda tx: begin_restore(tx, [(story.find("db"), snapshot.id)], "restore"))
+    kill(story, "w1")
+    for _ in range(30):
+        story.settle(1)
+        assert "to be restored" in find_pin(story.view, story.view.services.get("db")).reason
+    row = story.find("db")
+    assert (row.owner, row.restoring) == ("w2", snapshot.id)
+    snapshots = (snapshot.id, row.replaced)
+    story.reports["w2", "db"] = {"replaced": row.replaced, "snapshots": snapshots}
+    story.reports["w3", "db"] = {"head": "sync.0.a"}
+    story.settle()
+    assert story.last_operation.state == "running"
+    del story.reports["w3", "db"]
+    story.settle(1)
+    assert find_pin(story.view, story.view.services.get("db")).reason == ""
