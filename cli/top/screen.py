@@ -218,8 +218,8 @@ class TopScreen(App[None]):
 
     @property
     def _is_ending(self) -> bool:
-        """Whether the tables are gone already; messages and timers can still come then."""
-        return not self.screen_stack
+        """Whether the tables are being removed; messages and timers can still come then."""
+        return not self.is_running or not self.screen_stack
 
     def _table(self, name: str) -> Table:
         return self.screen_stack[0].query_one(f"#{name}", Table)
