@@ -110,6 +110,9 @@ REPLICATION_LEVEL = 13
 VOLUMES_LEVEL = 14
 """From this level on nodes report their volumes, and a cluster binds each mount to one of them."""
 
+SERVING_LEVEL = 15
+"""From this level on a cluster knows which version served, and checks before it stops a task."""
+
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
     2: FeatureLevel(additions=("Cluster.feature_level",), worker_level_min=1),
@@ -216,6 +219,18 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("VolumeStandby.keeps_head", "VolumeOperation.accepts_risks"),
             *("VolumeOrigin.left_copy", "NodeDescription.left_copies"),
             "ReplicatedVolume.pending_restore",
+        ),
+        worker_level_min=1,
+    ),
+    15: FeatureLevel(
+        additions=(
+            # Versions and updates.
+            #
+            # Interruptions and moves.
+            #
+            # Stacks from git, and previews.
+            #
+            # Alerts.
         ),
         worker_level_min=1,
     ),
