@@ -227,6 +227,9 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Versions and updates.
             #
             # Interruptions and moves.
+            *("Interruption", "InterruptedTask", "BackupJob.interruption"),
+            *("VolumeOperation.interruption", "VolumeOperation.unchecked"),
+            *("VolumeOperation.undoes", "ReplicatedVolume.move_error"),
             #
             # Stacks from git, and previews.
             #

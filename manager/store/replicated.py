@@ -149,6 +149,14 @@ def list_migrations(view: View) -> Iterator[VolumeOperation]:
     return (operation for operation in running if operation.kind == MIGRATE)
 
 
+def list_arriving_versions(view: View, node_id: NodeID) -> list[str]:
+    """Return the spec versions whose images a node fetches because their volumes move to it."""
+    running = view.table(VolumeOperation).find("state", RUNNING)
+    return sorted(
+        key for found in running if found.destination == node_id for key in found.unchecked
+    )
+
+
 def find_pin(view: View, service: Service) -> VolumePin | None:
     """Return what replicated or moving volumes demand of a service; None if nothing."""
     for operation in list_migrations(view):

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from typing_extensions import override
 
-from proto.ids import NodeID, ServiceID
+from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects.spec import Stored
 from proto.objects.storage import Bucket
 
@@ -92,6 +92,29 @@ class VolumeUser(Stored, frozen=True):
     service_id: ServiceID
     slot: int = 0
     target: str = ""
+
+
+class InterruptedTask(Stored, frozen=True):
+    """A task that is stopped for a while. `node_id` stands for the slot of a global service."""
+
+    task_id: TaskID
+    service_id: ServiceID
+    slot: int = 0
+    node_id: NodeID = NodeID("")
+
+
+class Interruption(Stored, frozen=True):
+    """The tasks that a backup, a restore or a move stops, and whether they have returned.
+
+    Attributes:
+        released_at: when the work ended, so that they could start again; 0 before.
+        is_over: whether they run again, or `error` says why not.
+    """
+
+    tasks: tuple[InterruptedTask, ...] = ()
+    released_at: float = 0.0
+    is_over: bool = False
+    error: str = ""
 
 
 class BackupSet(Stored, frozen=True):
@@ -189,6 +212,7 @@ class BackupJob(Stored, frozen=True):
     message: str = ""
     done_bytes: int = 0
     total_bytes: int = 0
+    interruption: Interruption | None = None
 
     @property
     def is_open(self) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from proto.ids import NodeID
-from proto.objects.backups import VolumeUser
+from proto.objects.backups import Interruption, VolumeUser
 from proto.objects.spec import Ownership, Stored
 
 REPLICATED_DRIVER = "replicated"
@@ -108,6 +108,7 @@ class ReplicatedVolume(Stored, frozen=True):
         is_removed: whether only that is left to do.
         move_failed_at: when the last move has failed.
         pending_restore: the snapshot of a restore that lost its owner; the next one repeats it.
+        move_error: why it has failed to leave its owner; its tasks run there despite a drain.
     """
 
     id: str
@@ -140,6 +141,7 @@ class ReplicatedVolume(Stored, frozen=True):
     move_failed_at: float = 0.0
     problems: tuple[VolumeProblem, ...] = ()
     pending_restore: str = ""
+    move_error: str = ""
 
     @property
     def members(self) -> tuple[NodeID, ...]:
@@ -165,6 +167,8 @@ class VolumeOperation(Stored, frozen=True):
         message: the present step in words, or the result.
         collections: that of each local volume.
         accepts_risks: whether a person has chosen the destination's copies despite their risks.
+        unchecked: the IDs of the spec versions that the destination checks before tasks stop.
+        undoes: the move whose tasks did not start, and whose volumes this one takes back.
     """
 
     id: str
@@ -186,3 +190,6 @@ class VolumeOperation(Stored, frozen=True):
     message: str = ""
     collections: Mapping[str, str] = {}
     accepts_risks: bool = False
+    interruption: Interruption | None = None
+    unchecked: tuple[str, ...] = ()
+    undoes: str = ""

@@ -14,6 +14,7 @@ import msgspec
 from manager.store import Transaction, View
 from manager.store.bucket import images_with
 from manager.store.imagecopies import is_available, managers_of
+from manager.store.replicated import list_arriving_versions
 from manager.store.repositories import is_own_registry
 from proto.errors import InvalidError, NotFoundError, PreconditionError, ResourceExhaustedError
 from proto.ids import NodeID
@@ -227,6 +228,7 @@ def _pulls_of(view: View, node_id: NodeID) -> Iterator[tuple[Reference, ImageAcc
         for task in view.tasks.find("node_id", node_id)
         if task.desired_state <= TaskState.COMPLETE and task.status.state <= TaskState.RUNNING
     }
+    versions.update(list_arriving_versions(view, node_id))
     for row in filter(None, map(view.spec_versions.get, sorted(versions))):
         if (reference := outside_reference(row.spec.task)) is not None:
             yield reference, task_access(row.spec.task.ownership)
