@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from proto.choices import STOPPED
 from proto.errors import SwarmError
-from proto.updates import UPDATE_IN_PROGRESS, UPDATE_PAUSED_AS_ASKED
+from proto.updates import UPDATE_IN_PROGRESS, UPDATE_LEFT_PENDING, UPDATE_PAUSED_AS_ASKED
 
 SECOND = 1_000_000_000
 MONITOR_SECONDS_DEFAULT = 5.0
@@ -99,10 +99,10 @@ class Convergence:
         """
         lines: list[Line] = []
         update = view.service.get("UpdateStatus") or {}
+        if note := _explain_early_end(view):
+            return ProgressStep([Line("", note)], is_done=True)
         if self._follow_update(update, lines):
             return ProgressStep(lines, is_done=True)
-        if (due := _next_run(view.service)) is not None:
-            return ProgressStep([*lines, Line("", f"the job runs next at {due}")], is_done=True)
         monitor = self._monitor(view.service)
         if self._converged_at is not None and now - self._converged_at >= monitor:
             lines.append(Line("verify", f"Service {self._reference} converged"))
@@ -214,6 +214,21 @@ class Convergence:
     def _overall(self, done: int, wanted: int, name: str) -> Line:
         prefix = "rolling back update: " if self._rolling_back else ""
         return Line(name or "overall progress", f"{prefix}{done} out of {wanted} tasks")
+
+
+def _explain_early_end(view: ServiceSnapshot) -> str:
+    """Return why a service has no more tasks to wait for; "" if it has."""
+    message = str((view.service.get("UpdateStatus") or {}).get("Message", ""))
+    if UPDATE_LEFT_PENDING in message and any(map(_is_pending, view.tasks)):
+        return message
+    if view.service.get("RunSkipped"):
+        return "the service does not run again before the next deployment that needs it"
+    due = _next_run(view.service)
+    return "" if due is None else f"the job runs next at {due}"
+
+
+def _is_pending(task: Mapping[str, Any]) -> bool:
+    return task["Status"].get("State") in {"new", "pending"} and task["DesiredState"] == "running"
 
 
 def _asked_pause(state: str, message: str) -> Line:

@@ -225,6 +225,8 @@ LEVELS: Mapping[int, FeatureLevel] = {
     15: FeatureLevel(
         additions=(
             # Versions and updates.
+            *("Service.served_version", "Service.is_one_off", "Service.skipped_version"),
+            "Task.is_tentative",
             #
             # Interruptions and moves.
             *("Interruption", "InterruptedTask", "BackupJob.interruption"),
@@ -236,6 +238,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Alerts.
         ),
         worker_level_min=1,
+        unneeded_by_workers=("Task.is_tentative",),
     ),
 }
 

@@ -104,7 +104,7 @@ def _warn_of_no_node(view: View, service: Service, former: Service | None) -> li
         return []
     warning = (
         f"service {service.spec.name}: no available node fits its new constraints, platform or "
-        "volume plugins, so tasks that the update stops are not replaced until one does"
+        "volume plugins, so no task of the new version starts until one does"
     )
     return [warning]
 

@@ -31,6 +31,7 @@ from manager.store import (
     Store,
     Transaction,
 )
+from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
 from proto.choices import VERSIONS_KEPT
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
@@ -274,7 +275,11 @@ class FileControl(Generic[F]):
 
         def change(tx: Transaction) -> None:
             row = find_file(tx, self._row, ref)
-            using = {user.id: user for user in tx.services if row.id in contents_of(user.spec)}
+            using = {
+                user.id: user
+                for user in tx.services
+                if any(row.id in contents_of(spec) for spec in list_needed_specs(tx, user))
+            }
             using |= {user.id: user for user, _ in routes_using(tx, row)}
             users = names_of(tx, using.values())
             if users:

@@ -17,6 +17,7 @@ from manager.control.admission import placed
 from manager.control.fields import NETWORK_FIELDS
 from manager.control.references import find_network, names_of
 from manager.store import View
+from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
 from overlay.parents import MODES
 from proto.errors import (
@@ -275,7 +276,13 @@ def addresses_on(view: View, network_id: NetworkID) -> frozenset[str]:
 
 def _refuse_used(view: View, network: Network) -> None:
     """Refuse to remove a network that a service uses; the ingress network is used by ports."""
-    services = names_of(view, users_of(view, network))
+    paused = (
+        service
+        for service in view.services
+        for spec in list_needed_specs(view, service)[1:]
+        if any(place.target == network.id for place in spec.task.networks)
+    )
+    services = names_of(view, users_of(view, network) or paused)
     if network.spec.is_ingress:
         services += names_of(
             view,

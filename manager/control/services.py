@@ -26,12 +26,14 @@ from manager.control.support import refuse_unsupported
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.control.validation import check_service_spec, check_version
 from manager.store import Store, Transaction, View
+from manager.store.history import find_served_version
 from manager.store.left_data import has_volumes, leave_data
 from manager.store.privileges import refuse_disallowed
 from manager.store.revisions import forget_removed_stack
 from proto.collections import ROOT
 from proto.errors import InvalidError
 from proto.ids import ServiceID, new_id
+from proto.levels import SERVING_LEVEL
 from proto.objects import (
     Node,
     Ownership,
@@ -39,6 +41,7 @@ from proto.objects import (
     ReplicatedVolume,
     Service,
     ServiceSpec,
+    is_job,
     spec_version_id,
     with_ownership,
 )
@@ -63,11 +66,20 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     assert former is not None
     warnings = check_disruption(tx, service, former)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
-    service = tx.update(service, is_asked_for=True)
+    service = tx.update(_note_versions(tx, service, former), is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
     warnings += _bind_volumes(tx, service, former, is_deployment=is_deployment)
     return warnings if is_deployment else warnings + warn_of_no_failover(tx, service)
+
+
+def _note_versions(tx: Transaction, service: Service, former: Service) -> Service:
+    """Return a changed service with the version that has served until now."""
+    if tx.feature_level < SERVING_LEVEL or service.spec_version == former.spec_version:
+        return service
+    if service.is_one_off or is_job(service.spec.mode):
+        return service
+    return msgspec.structs.replace(service, served_version=find_served_version(tx, former, tx.now))
 
 
 def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:

@@ -70,7 +70,8 @@ def _is_rival(other: Task, task: Task) -> bool:
     """Tell whether another task of the slot is to run, or came after this one."""
     if other.id == task.id or other.desired_state is TaskState.REMOVE:
         return False
-    return other.desired_state <= TaskState.RUNNING or _number(other) > _number(task)
+    is_later = _number(other) > _number(task) and (task.is_tentative or not other.is_tentative)
+    return other.desired_state <= TaskState.RUNNING or is_later
 
 
 def _number(task: Task) -> int:

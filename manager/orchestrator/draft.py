@@ -94,6 +94,8 @@ class Draft:
             kept: the same tasks as those of `state`, as earlier passes have divided them.
         """
         self.is_partial = False
+        # Whether the cluster's feature level has tentative tasks (`serving.py`).
+        self.keeps_serving = False
         self.pin: VolumePin | None = None
         # The service's local volumes, if the cluster stores bindings; why tasks wait for them.
         self.volumes: ServiceVolumes | None = None
@@ -175,6 +177,16 @@ class Draft:
         """The rules of the service's mode."""
         assert self._rules is not None
         return self._rules
+
+    @property
+    def has_new_verdict(self) -> bool:
+        """Whether this pass has paused the update, or rolled it back."""
+        new, old = self.service, self.state.service
+        assert new is not None
+        assert old is not None
+        is_paused = new.update_status is not None and new.update_status.state.is_paused
+        is_new_pause = is_paused and new.update_status != old.update_status
+        return is_new_pause or new.spec_version != old.spec_version
 
     def tasks(self) -> Iterator[Task]:
         """Iterate over the tasks of open slots, in no particular order."""
@@ -287,6 +299,7 @@ class Draft:
         spec_version: int = 0,
         node_id: NodeID = NO_NODE,
         moved_from: NodeID = NO_NODE,
+        is_tentative: bool = False,
     ) -> Task:
         """Add a task in state NEW.
 
@@ -299,6 +312,7 @@ class Draft:
             spec_version: the version of the service's spec; 0 means the present one.
             node_id: the only node on which it may be placed; "" for any, or for that of the slot.
             moved_from: the node whose task runs on until this one runs, if the slot is moved.
+            is_tentative: whether the slot keeps its version until this task takes it over.
         """
         assert self.service is not None
         version = spec_version or self.service.spec_version
@@ -318,6 +332,7 @@ class Draft:
             slot=slot[0],
             node_id=node_id or slot[1],
             moved_from=moved_from,
+            is_tentative=is_tentative,
             desired_state=desired,
             not_before=not_before,
             attempts=attempts,
@@ -346,6 +361,12 @@ class Draft:
             self._put(
                 msgspec.structs.replace(current, desired_state=desired, drain_seconds=drain_seconds)
             )
+
+    def set_tentative(self, task: Task, *, is_tentative: bool) -> None:
+        """Record whether a task has yet to take its slot over."""
+        current = self._tasks[task.id]
+        if current.is_tentative != is_tentative:
+            self._put(msgspec.structs.replace(current, is_tentative=is_tentative))
 
     def release(self, task: Task) -> None:
         """Let a READY task start.

@@ -14,6 +14,7 @@ import msgspec
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.homes import is_bound
 from manager.orchestrator.plan import is_wanted, slot_of
+from manager.orchestrator.serving import is_preflight
 from proto.objects import Task
 from proto.states import TaskState
 from scheduler import NodeChoice, TaskGroup, Usage, confirm, needs_of
@@ -25,13 +26,18 @@ _GIVEN_WAY_ERRORS = frozenset(
 """Includes the text that managers of older versions store in the task."""
 
 
+def has_given_way(task: Task) -> bool:
+    """Tell whether a task was stopped first although its service starts new tasks first."""
+    return task.status.err in _GIVEN_WAY_ERRORS
+
+
 def is_awaiting_way(draft: Draft, task: Task) -> bool:
     """Tell whether the task that has given way to this one has yet to end.
 
     The limit of tasks on a node counts only those that are wanted, and would let both run.
     """
     rows = draft.former(slot_of(task))
-    return any(old.status.err in _GIVEN_WAY_ERRORS and not draft.is_gone(old) for old in rows)
+    return any(has_given_way(old) and not draft.is_gone(old) for old in rows)
 
 
 def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
@@ -43,6 +49,8 @@ def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
         group: the waiting tasks to which it belongs.
         usage: what is taken of the nodes, in a trial.
     """
+    if is_preflight(task):
+        return  # The old task was not counted.
     if task.moved_from:
         return  # The old task only moves, and stays where it is if that is not possible.
     for old in draft.rows(slot_of(task)):
@@ -56,6 +64,9 @@ def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
         alone = msgspec.structs.replace(group, task_ids=(task.id,))
         (decision,) = confirm(alone, [old.node_id], draft.nodes.by_id, usage)
         usage.apply(None, old)
-        if isinstance(decision, NodeChoice):
+        if isinstance(decision, NodeChoice) and task.is_tentative:
+            draft.want(task, TaskState.REMOVE)
+            draft.create(slot_of(task), after=task, desired=TaskState.READY, is_tentative=True)
+        elif isinstance(decision, NodeChoice):
             draft.explain(old, GIVEN_WAY)
             draft.want(old, TaskState.SHUTDOWN)

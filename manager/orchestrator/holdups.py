@@ -19,6 +19,7 @@ from math import inf
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
+from manager.orchestrator.serving import is_preflight
 from proto.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
 from proto.objects import NANOSECONDS, Task
 from proto.spread import return_seconds
@@ -26,6 +27,7 @@ from proto.states import TaskState
 
 REPORTS_SECONDS = 30.0
 """How long a new leader gives nodes to report the tasks that have started while none was there."""
+_SLOW_SECONDS = 15.0
 STOP_LAG_SECONDS_MAX = 30.0
 """How long after it was due the stop of an old task is taken to have been stored, at most."""
 
@@ -60,14 +62,17 @@ def _due(draft: Draft, task: Task) -> float:
     """Return from when on a task that does not run yet is late."""
     begin, rows = draft.times.begin, draft.former(slot_of(task))
     ending = [one for one in rows if not is_wanted(one) and not draft.is_gone(one)]
-    is_released = task.desired_state is TaskState.RUNNING
+    is_preparing = task.is_tentative and task.status.state < TaskState.READY and not ending
+    is_released = task.desired_state is TaskState.RUNNING or is_preparing
     if is_released and task.status.state >= TaskState.ASSIGNED:
         return begin(max(task.created_at, task.not_before, task.status.timestamp))
     if not is_released and not ending:
         return inf  # It starts when its restart delay is over.
     # The row of a waiting task changes with each node that comes or goes, which is no progress.
     ends = [begin(one.status.timestamp) for one in rows if one.status.state.is_terminal]
-    ends += [begin(task.created_at) + _stop_seconds(draft, one) for one in ending]
+    is_prepared = is_preflight(task) and task.status.state is TaskState.READY
+    stopped_at = task.status.timestamp if is_prepared else task.created_at
+    ends += [begin(stopped_at) + _stop_seconds(draft, one) for one in ending]
     return max(draft.times.end(task.created_at, task.not_before), begin(task.created_at), *ends)
 
 
@@ -102,3 +107,28 @@ def _stopped_at(draft: Draft, task: Task, monitor_seconds: float) -> float:
     started_at = begin(newest.status.running_at or newest.created_at)
     due = max(started_at + monitor_seconds, _nodes_back_at(draft))
     return min(begin(draft.changed_at(task)), due + STOP_LAG_SECONDS_MAX)
+
+
+def describe_holdup(draft: Draft, starting: Iterable[Task], failed: Iterable[Task]) -> str:
+    """Return what an update waits for, given its new tasks; "" if they get on as usual."""
+    tasks = sorted(starting, key=slot_of)
+    for task in tasks:
+        if task.status.err:
+            return f"task {task.id}: {task.status.err}"
+    for task in tasks:
+        if task.status.state is TaskState.NEW:
+            continue
+        slow_at = draft.times.begin(task.created_at) + _SLOW_SECONDS
+        if slow_at <= draft.now:
+            return f"task {task.id} {_describe_next_step(task)}"
+        draft.wake(slow_at)
+    attempts = (task for task in failed if task.is_tentative and not tasks)
+    return next((f"another attempt after task {t.id}: {t.status.err}" for t in attempts), "")
+
+
+def _describe_next_step(task: Task) -> str:
+    if task.status.state < TaskState.READY:
+        return "to get its image and mounts"
+    if is_preflight(task):
+        return "to start, once the previous task has stopped"
+    return "to start and become healthy"

@@ -568,7 +568,8 @@ def _matters(event: Change) -> bool:
         return _traits(old) != _traits(new)
     if isinstance(old, Cluster) and isinstance(new, Cluster):
         limits = [cluster.spec.task_history_retention_limit for cluster in (old, new)]
-        return limits[0] != limits[1] or old.spec.labels != new.spec.labels
+        has_risen = old.feature_level != new.feature_level
+        return has_risen or limits[0] != limits[1] or old.spec.labels != new.spec.labels
     return True
 
 

@@ -153,7 +153,7 @@ def partition(  # noqa: C901 -- one loop, for speed
             continue
         number = task.slot
         slot = (number, NO_NODE) if number else (0, task.node_id)
-        if desired is _RUNNING and slot not in quiet and slot not in stale:
+        if desired is _RUNNING and not (slot in quiet or slot in stale or task.is_tentative):
             status, version = task.status, task.spec_version
             kind = kinds.get(version)
             if kind is None:

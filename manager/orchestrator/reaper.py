@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_over, is_wanted
 from manager.orchestrator.runs import Window, windows_of
+from manager.orchestrator.serving import find_incumbent
 from manager.orchestrator.update import is_active, is_failure
 from proto.objects import Task, is_job
 from proto.states import TaskState
@@ -38,6 +39,7 @@ def reap(draft: Draft, *, history_limit: int) -> None:
             continue
         kept = (
             tasks[-1],
+            find_incumbent(tasks),
             _newest_attempt(draft, tasks),
             _newest_failure(draft, tasks),
             _completion(tasks, windows),

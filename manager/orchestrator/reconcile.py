@@ -6,7 +6,8 @@ The parts come in this order:
 2. `retire` gives up tasks that have ended or may not stay on their node.
 3. The mode's strategy adds, fills and removes slots.
 4. `swap` gives running tasks new contents of their secrets and configs, if the service wants that.
-5. `update` replaces tasks that were created from an older spec.
+5. `update` replaces tasks that were created from an older spec; `handover` has the steps by
+   which a new task takes the place of a working one.
 6. `release` starts tasks that waited for a delay, or for the task before them to end.
 7. `reap` deletes rows that are not needed any more.
 
@@ -17,6 +18,7 @@ other code for the start of a leader.
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.handover import hand_over, mark_failed_attempts, review_tentative
 from manager.orchestrator.modes import Mode
 from manager.orchestrator.reaper import reap
 from manager.orchestrator.retire import orphan, retire
@@ -36,10 +38,13 @@ def reconcile(draft: Draft, mode: Mode | None, *, history_limit: int) -> None:
         for task in draft.tasks():
             draft.want(task, TaskState.REMOVE)
     else:
+        mark_failed_attempts(draft)
         retire(draft)
+        review_tentative(draft)
         mode.fill(draft)
         if not mode.is_job:
             swap(draft)
             update(draft)
+            hand_over(draft)
         release(draft)
     reap(draft, history_limit=history_limit)

@@ -31,6 +31,7 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.pins import foresee_pin
 from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
 from manager.orchestrator.scheduled import has_due_run, write_runs
+from manager.orchestrator.serving import is_preflight
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import history_limit_of, split, state_of, write
 from manager.store.left_data import note_volume_use
@@ -288,6 +289,8 @@ class Simulation:
         elif state is not TaskState.RUNNING:
             if task.desired_state is TaskState.RUNNING:
                 self._later(self._now + pace.start_seconds, task.id)
+            elif is_preflight(task):
+                self._later(self._now, task.id)
         elif pace.run_seconds is not None and task.id not in self._completes_at:
             self._completes_at[task.id] = task.status.running_at + pace.run_seconds
             self._later(self._completes_at[task.id], task.id)
@@ -299,7 +302,9 @@ class Simulation:
         state = TaskState.RUNNING if is_wanted(task) else TaskState.SHUTDOWN
         if self._completes_at.get(task.id, inf) <= self._now:
             state = TaskState.COMPLETE
-        if state is task.status.state or task.desired_state is TaskState.READY:
+        if task.desired_state is TaskState.READY:
+            state = TaskState.READY if task.is_tentative else task.status.state
+        if state is task.status.state:
             return
         is_running = state is TaskState.RUNNING
         status = TaskStatus(

@@ -13,8 +13,16 @@ import msgspec
 
 from manager.orchestrator.canary import keeps_versions
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.giving_way import has_given_way
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
-from manager.orchestrator.update import has_lone_volume, is_dirty, is_start_first
+from manager.orchestrator.serving import find_incumbent, find_predecessor, needs_tentative_successor
+from manager.orchestrator.update import (
+    has_lone_volume,
+    is_active,
+    is_dirty,
+    is_paused,
+    is_start_first,
+)
 from proto.objects import Task
 from proto.restarts import is_ended_by_itself, is_replaced, restart_delay_seconds
 from proto.states import TaskState
@@ -33,7 +41,7 @@ def sort_slots(draft: Draft) -> Slots:
     """Return the open slots of a service by their state."""
     slots = Slots(runnable={}, finished={}, vacant={})
     for slot, tasks in draft.slots().items():
-        newest = tasks[-1]
+        newest = _find_last(draft, tasks)
         if any(map(is_wanted, tasks)):
             slots.runnable[slot] = tasks
         elif _is_renewed(draft, newest) or is_replaced(newest, draft.policy_of(newest)):
@@ -41,6 +49,15 @@ def sort_slots(draft: Draft) -> Slots:
         else:
             slots.finished[slot] = tasks
     return slots
+
+
+def _find_last(draft: Draft, tasks: list[Task]) -> Task:
+    """Return the task that a vacant slot's next one follows."""
+    assert draft.service is not None
+    newest = tasks[-1]
+    if newest.is_tentative and (is_paused(draft.service) or is_dirty(draft, newest)):
+        return find_incumbent(tasks)
+    return newest
 
 
 def _is_renewed(draft: Draft, newest: Task) -> bool:
@@ -92,10 +109,11 @@ def succeed(draft: Draft, slot: Slot, tasks: list[Task]) -> None:
     during the delay. If it never ran, the next one is created after the delay, because its
     preparation is likely to fail at once as well.
     """
+    assert draft.service is not None
     if not draft.has_room():
         draft.waiting.add(slot)
         return
-    newest = tasks[-1]
+    newest = _find_last(draft, tasks)
     not_before = 0.0
     is_renewed = _is_renewed(draft, newest)
     if is_renewed:
@@ -117,6 +135,9 @@ def succeed(draft: Draft, slot: Slot, tasks: list[Task]) -> None:
         desired=TaskState.READY,
         not_before=not_before,
         spec_version=version_after(draft, newest),
+        is_tentative=(is_renewed or newest.is_tentative)
+        and is_active(draft.service)
+        and needs_tentative_successor(draft, newest),
     )
 
 
@@ -150,8 +171,23 @@ def release(draft: Draft) -> None:
             is_free = slot not in leaving and not any(
                 _is_awaited(draft, t) for t in tasks[:position]
             )
-            if start_first or is_free:
+            if task.is_tentative:
+                _release_preflight(draft, task, is_free=is_free)
+            elif start_first or is_free:
                 draft.release(task)
+
+
+def _release_preflight(draft: Draft, task: Task, *, is_free: bool) -> None:
+    """Start a prepared task. Unless versions may overlap, its slot has no way back from then on."""
+    assert draft.service is not None
+    is_prepared = task.status.state is TaskState.READY
+    if not is_prepared or draft.has_new_verdict or find_predecessor(draft, task):
+        return
+    incumbent = find_incumbent(draft.rows(slot_of(task)))
+    may_overlap = is_start_first(draft.service) and not has_given_way(incumbent)
+    if is_free or may_overlap:
+        draft.set_tentative(task, is_tentative=may_overlap)
+        draft.release(task)
 
 
 def _is_awaited(draft: Draft, task: Task) -> bool:

@@ -20,6 +20,11 @@ import msgspec
 from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.draft import PLACED_MAX, Draft
 from manager.orchestrator.giving_way import give_way, is_awaiting_way
+from manager.orchestrator.handover import (
+    can_prepare_beside,
+    discount_predecessors,
+    stop_predecessor,
+)
 from manager.orchestrator.homes import home_of, is_bound, remember_homes, stay
 from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
@@ -29,6 +34,7 @@ from manager.orchestrator.pins import avoid_closed_node, follow_owner
 from manager.orchestrator.plan import ServicePlan, ServiceState, is_over, is_wanted, slot_of
 from manager.orchestrator.preemption import is_waiting_for_others, preempt
 from manager.orchestrator.reconcile import reconcile
+from manager.orchestrator.serving import find_predecessor, is_preflight
 from manager.orchestrator.times import Times
 from manager.store import View
 from manager.store.left_data import has_volumes
@@ -36,12 +42,13 @@ from manager.store.replicated import PLUGIN, VolumePin
 from proto.choices import is_packed
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
-from proto.levels import FEATURE_LEVEL
+from proto.levels import SERVING_LEVEL, VOLUMES_LEVEL
 from proto.objects import NetworkAddresses, Node, ServiceSpec, Task
 from proto.routes import route_labels
 from proto.states import Actor, TaskState
 from scheduler import (
     Decision,
+    Needs,
     NodeChoice,
     Refusal,
     Residents,
@@ -94,7 +101,7 @@ def step(
     is_thorough: bool = False,
     times: Times | None = None,
     kept: KeptSlots | None = None,
-    feature_level: int = FEATURE_LEVEL,
+    feature_level: int = VOLUMES_LEVEL,
     pin: VolumePin | None = None,
     view: View | None = None,
 ) -> ServicePlan:
@@ -117,7 +124,8 @@ def step(
         is_thorough: whether to look at each task; the plan is the same (see `quiet`).
         times: what is known about the clock; None if nobody has set it.
         kept: the tasks of a large service as earlier passes have divided them; the same plan.
-        feature_level: that of the cluster, which limits what a plan may store.
+        feature_level: that of the cluster, which limits what a plan may store. A caller that
+            names none gets no tentative tasks, which wait for nodes to report READY.
         pin: what replicated or moving volumes demand of the tasks.
         view: the state that has the cluster's volumes; without it, slots keep their homes.
     """
@@ -135,6 +143,7 @@ def step(
         kept=kept,
     )
     draft.residents = residents
+    draft.keeps_serving = feature_level >= SERVING_LEVEL
     draft.pin = pin
     if pin is not None and pin.reason:
         obstacle = obstacle or Obstacle((), pin.reason)
@@ -152,7 +161,7 @@ def step(
     reconcile(draft, mode, history_limit=history_limit)
     move(draft, usage)
     locate(draft)
-    _allocate(draft, addresses)
+    _allocate(draft, addresses, usage)
     _schedule(draft, nodes, usage)
     return draft.plan()
 
@@ -163,7 +172,7 @@ def _follows_bindings(draft: Draft, view: View) -> bool:
     return any(has_volumes(view, spec) for spec in draft.state.specs.values())
 
 
-def _allocate(draft: Draft, addresses: AddressSource) -> None:
+def _allocate(draft: Draft, addresses: AddressSource, usage: Usage) -> None:
     """Allocate the addresses of NEW tasks, which are then PENDING.
 
     A task for which no address is free stays NEW, with the reason in its status.
@@ -172,16 +181,38 @@ def _allocate(draft: Draft, addresses: AddressSource) -> None:
         if task.status.state is not TaskState.NEW or not is_wanted(task):
             continue
         spec = draft.spec_of(task)
-        if spec.task.networks and not task.networks:
-            try:
-                draft.connect(task, addresses(spec, task))
-            except _NO_ADDRESS as error:
-                draft.is_short = True
-                if isinstance(error, ConflictError):
-                    _release_lost(draft, task)
+        old = find_predecessor(draft, task) if is_preflight(task) else None
+        try:
+            places = task.networks or (addresses(spec, task) if spec.task.networks else ())
+        except _NO_ADDRESS as error:
+            draft.is_short = True
+            frees_address = old and draft.spec_of(old).task.networks == spec.task.networks
+            if isinstance(error, ConflictError):
+                _release_lost(draft, task)
+                frees_address = old is not None
+            if not frees_address or _stop_if_placeable(draft, task, usage):
                 draft.explain(task, error.message)
-                continue
-        draft.advance(task, Actor.ALLOCATOR, TaskState.PENDING, "pending task scheduling")
+            continue
+        if not old or can_prepare_beside(spec, places) or _stop_if_placeable(draft, task, usage):
+            draft.connect(task, places)
+            draft.advance(task, Actor.ALLOCATOR, TaskState.PENDING, "pending task scheduling")
+
+
+def _stop_if_placeable(draft: Draft, task: Task, usage: Usage) -> bool:
+    """Stop the predecessor of a task that cannot be prepared beside it, if a node fits the task."""
+    reason = draft.volume_waits.get(task.id) or (draft.obstacle and draft.obstacle.reason)
+    if not reason:
+        with usage.trial(), discount_predecessors(draft, [task], usage):
+            group = _group_of(draft, task.spec_version, [task], usage)
+            (decision,) = _decide(draft, group, [task], draft.nodes, usage)
+        reason = decision.reason if isinstance(decision, Refusal) else ""
+    if reason:
+        draft.is_short = True
+        draft.explain(task, reason)
+    elif not draft.has_new_verdict:
+        stop_predecessor(draft, task)
+        return True
+    return False
 
 
 def _release_lost(draft: Draft, task: Task) -> None:
@@ -221,7 +252,8 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
             _discount_replaced(draft, usage)
         room = PLACED_MAX
         for (spec_version, _), tasks in sorted(waiting.items()):
-            room -= _place(draft, spec_version, tasks, nodes, usage, room)
+            with discount_predecessors(draft, tasks, usage):
+                room -= _place(draft, spec_version, tasks, nodes, usage, room)
 
 
 def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], list[Task]]:
@@ -234,8 +266,14 @@ def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], li
         # A task that is moved to one node is decided on alone, since the others are not like it.
         # Those with data on the same node are alike.
         own = task.id if (task.slot and task.node_id) or task.has_claim else task.home
+        if is_preflight(task) and _takes_room(draft.spec_of(task)):
+            own = task.id  # It may count on what its own predecessor frees, and no other's.
         waiting.setdefault((task.spec_version, own), []).append(task)
     return waiting
+
+
+def _takes_room(spec: ServiceSpec) -> bool:
+    return needs_of(spec) != Needs() or bool(spec.task.placement.max_replicas_per_node)
 
 
 def _discount_replaced(draft: Draft, usage: Usage) -> None:

@@ -32,8 +32,9 @@ import msgspec
 
 from manager.orchestrator.canary import keeps_versions, present_step, room_in_step
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.holdups import draining_slots, stuck_tasks
+from manager.orchestrator.holdups import describe_holdup, draining_slots, stuck_tasks
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
+from manager.orchestrator.serving import is_preflight, is_spare, needs_tentative_successor
 from manager.proxy.overlap import starts_first
 from proto.choices import UPDATE_TIMEOUT, VOLUME_WRITERS, has_canary
 from proto.objects import (
@@ -47,12 +48,18 @@ from proto.objects import (
 )
 from proto.restarts import is_replaced, restart_delay_seconds
 from proto.states import TaskState
-from proto.updates import UPDATE_HELD_TOO_LONG, UPDATE_IN_PROGRESS, UPDATE_RESUMED
+from proto.updates import (
+    UPDATE_HELD_TOO_LONG,
+    UPDATE_IN_PROGRESS,
+    UPDATE_LEFT_PENDING,
+    UPDATE_RESUMED,
+)
 from scheduler import must_be_replaced
 from scheduler.filters import names_replicated_driver
 
 _FAILURES = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
 _HELD = "; it "
+_WAITING = "; waiting for "
 _OBSERVED = "; monitoring the canary until "
 _OBSERVED_LEGACY = "; first batch under observation until "
 """The same marker in a status that a manager of an older version has stored."""
@@ -134,9 +141,23 @@ def update(draft: Draft) -> None:
     if draft.rules.is_bound_to_nodes:
         newest |= draft.stale  # Only here are some of them not dirty.
     fresh = draft.quiet | {slot: task for slot, task in newest.items() if slot not in dirty}
-    if dirty and _is_held(draft, fresh.values()):
-        return
-    _proceed(draft, fresh, dirty)
+    before = draft.service
+    _show_holdup(draft, "")
+    if not (dirty and _is_held(draft, fresh.values())):
+        _show_holdup(draft, _proceed(draft, fresh, dirty))
+    if draft.service == before:
+        draft.service = before
+
+
+def _show_holdup(draft: Draft, holdup: str) -> None:
+    service = draft.service
+    assert service is not None
+    assert service.update_status is not None
+    if is_active(service) and not draft.has_new_verdict:
+        message = service.update_status.message.partition(_WAITING)[0]
+        message += holdup and f"{_WAITING}{holdup}"
+        status = msgspec.structs.replace(service.update_status, message=message)
+        draft.service = msgspec.structs.replace(service, update_status=status)
 
 
 def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
@@ -174,8 +195,8 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
     return is_held
 
 
-def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> None:
-    """Replace the next tasks, or end the update.
+def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> str:
+    """Replace the next tasks, or end the update; return what holds it up.
 
     Args:
         draft: the service's tasks.
@@ -183,16 +204,22 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
         dirty: that of each other slot, which must be replaced.
     """
     assert draft.service is not None
-    slot_count = len(fresh) + len(dirty) + len(draft.waiting)
     running = TaskState.RUNNING
     starting = draft.starting(draft.quiet) | {
         slot: fresh[slot]
         for slot in filterfalse(draft.quiet.__contains__, fresh)
         if fresh[slot].status.state < running
     }
+    spare = [starting[slot] for slot in sorted(starting) if is_spare(draft, starting[slot])]
+    if len(spare) == len(fresh) + len(dirty):
+        spare = []  # An update of which no task runs has not succeeded.
+    for slot in map(slot_of, spare):
+        del fresh[slot], starting[slot]
+    slot_count = len(fresh) + len(dirty) + len(draft.waiting)
     failed, stuck = _failures(draft), stuck_tasks(draft, starting.values())
     if _has_failed(draft, failed, stuck, slot_count):
-        return
+        return ""
+    holdup = describe_holdup(draft, starting.values(), (t for t in failed if slot_of(t) in dirty))
     # A slot whose failure the spec tolerates does not count, so the update goes on without it.
     failed_slots = set(map(slot_of, (*failed, *stuck)))
     in_flight = draft.waiting | starting.keys() | _in_their_delay(draft, fresh)
@@ -209,15 +236,16 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
         unproven = in_flight | fresh.keys()
     if not dirty:
         if not in_flight - set(map(slot_of, stuck)):
-            _complete(draft, fresh.values())
-        return
+            _complete(draft, fresh.values(), spare)
+        return holdup
     parallelism = config.parallelism or slot_count
     room = parallelism - len(in_flight - failed_slots)
     room_for_running = parallelism - len(unproven - failed_slots)
     if has_steps:
         left = room_in_step(draft, fresh, slot_count, failed_slots, monitor_seconds=monitor)
         room, room_for_running = min(room, left), min(room_for_running, left)
-    _switch(draft, dirty, room=room, room_for_running=room_for_running)
+    _switch(draft, dirty, failed_slots, room=room, room_for_running=room_for_running)
+    return holdup
 
 
 def is_first_batch_observed(service: Service) -> bool:
@@ -298,8 +326,10 @@ def _end_pair(draft: Draft, wanted: list[Task]) -> Task:  # noqa: C901 -- one br
         if is_first_batch_observed(service) and _proven_at(draft, newest) > draft.now:
             draft.wake(_proven_at(draft, newest))
             return newest
-    elif newest.moved_from or is_start_first(service) or is_paused(service):
+    elif newest.moved_from or is_preflight(newest) or is_start_first(service) or is_paused(service):
         return newest
+    if not is_dirty(draft, newest):
+        draft.set_tentative(newest, is_tentative=False)
     for task in tasks:
         if task is not newest:
             draft.want(task, TaskState.SHUTDOWN)
@@ -324,7 +354,9 @@ def _in_their_delay(draft: Draft, fresh: dict[Slot, Task]) -> set[Slot]:
     return found
 
 
-def _switch(draft: Draft, dirty: dict[Slot, Task], *, room: int, room_for_running: int) -> None:
+def _switch(
+    draft: Draft, dirty: dict[Slot, Task], failed: set[Slot], *, room: int, room_for_running: int
+) -> None:
     """Replace the tasks of dirty slots by tasks of the present spec.
 
     Tasks that do not run are replaced first. They do not wait for the observation of the first
@@ -333,6 +365,7 @@ def _switch(draft: Draft, dirty: dict[Slot, Task], *, room: int, room_for_runnin
     Args:
         draft: the service's tasks.
         dirty: the dirty slots, each with its task.
+        failed: the slots with a failure that the spec tolerates.
         room: how many slots may be switched now.
         room_for_running: how many of these may have a task that runs.
     """
@@ -348,12 +381,17 @@ def _switch(draft: Draft, dirty: dict[Slot, Task], *, room: int, room_for_runnin
         old, *moving = filter(is_wanted, rows)
         for task in moving:
             draft.want(task, TaskState.SHUTDOWN)
-        if start_first:
-            taken = int(_start_beside(draft, slot, old, rows))
+        is_tentative = needs_tentative_successor(draft, old)
+        if start_first and (old.status.state >= TaskState.ASSIGNED or not draft.keeps_serving):
+            taken = int(_start_beside(draft, slot, old, rows, TaskState.RUNNING))
+        elif is_tentative and is_running:
+            taken = int(
+                _start_beside(draft, slot, old, rows, TaskState.READY) and slot not in failed
+            )
         else:
             taken = 1
             draft.want(old, TaskState.SHUTDOWN)
-            draft.create(slot, desired=TaskState.READY)
+            draft.create(slot, desired=TaskState.READY, is_tentative=is_tentative)
         room -= taken
         room_for_running -= taken
 
@@ -382,8 +420,10 @@ def _in_order(draft: Draft, dirty: dict[Slot, Task]) -> Iterator[Slot]:
         yield from sorted(rank, key=itemgetter(1 if draft.rules.is_bound_to_nodes else 0))
 
 
-def _start_beside(draft: Draft, slot: Slot, old: Task, rows: list[Task]) -> bool:
-    """Start a task of the present spec while the old one still runs (start-first).
+def _start_beside(
+    draft: Draft, slot: Slot, old: Task, rows: list[Task], desired: TaskState
+) -> bool:
+    """Start a task of the present spec while the old one still runs, or only prepare it.
 
     If an earlier task of the present spec ended before it ran, the old one stays, and another
     attempt follows according to the restart policy. If the policy allows none, the slot keeps the
@@ -403,6 +443,7 @@ def _start_beside(draft: Draft, slot: Slot, old: Task, rows: list[Task]) -> bool
         if newest.status.running_at and (is_proven or not is_first_batch_observed(service)):
             # The new task ran and has ended since the last pass. If that pass had seen it run, it
             # would have stopped the old task, so that is done now.
+            draft.set_tentative(newest, is_tentative=False)
             draft.want(old, TaskState.SHUTDOWN)
             return True
         policy = draft.spec_of(newest).task.restart
@@ -413,7 +454,8 @@ def _start_beside(draft: Draft, slot: Slot, old: Task, rows: list[Task]) -> bool
         if until > draft.now:
             draft.wake(until)
             return True
-    draft.create(slot, after=newest)
+    is_tentative = needs_tentative_successor(draft, old)
+    draft.create(slot, after=newest, desired=desired, is_tentative=is_tentative)
     return True
 
 
@@ -451,10 +493,13 @@ def _has_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_count:
         cause = f"because {failure}"
     elif failed:
         cause = f"due to failure or early termination of task {failed[0].id}"
+        if failed[0].status.state is TaskState.REJECTED and failed[0].status.err:
+            cause += f": {failed[0].status.err}"
     else:
         first = min(stuck, key=lambda task: (task.created_at, task.id))
         reason = first.status.err or f"it is {first.status.state.name.lower()}"
-        if first.desired_state is TaskState.READY:
+        is_unprepared = is_preflight(first) and first.status.state < TaskState.READY
+        if first.desired_state is TaskState.READY and not is_unprepared:
             reason = "the previous task has not stopped"
         seconds = UPDATE_TIMEOUT.of(service.spec.labels)
         cause = f"because task {first.id} did not start within {seconds:g} s: {reason}"
@@ -514,7 +559,7 @@ def rollback_refused(service: Service, reason: str) -> Service:
     return msgspec.structs.replace(service, update_status=status)
 
 
-def _complete(draft: Draft, newest: Iterable[Task]) -> None:
+def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
     """End the update if all tasks have run for the monitoring time."""
     service = draft.service
     assert service is not None
@@ -524,10 +569,15 @@ def _complete(draft: Draft, newest: Iterable[Task]) -> None:
     if due > draft.now:
         draft.wake(due)
         return
+    if draft.keeps_serving and not _failures(draft):
+        draft.service = msgspec.structs.replace(service, served_version=service.spec_version)
+    for task in (task for task in spare if task.is_tentative):
+        draft.set_tentative(task, is_tentative=False)
+    note = f"{UPDATE_LEFT_PENDING}{len(spare)} of its tasks: {spare[0].status.err}" if spare else ""
     if _state(service) is UpdateState.ROLLBACK_STARTED:
-        _set_status(draft, UpdateState.ROLLBACK_COMPLETED, "rollback completed")
+        _set_status(draft, UpdateState.ROLLBACK_COMPLETED, f"rollback completed{note}")
     else:
-        _set_status(draft, UpdateState.COMPLETED, "update completed")
+        _set_status(draft, UpdateState.COMPLETED, f"update completed{note}")
 
 
 def _set_status(draft: Draft, state: UpdateState, message: str, rollback_cause: str = "") -> None:

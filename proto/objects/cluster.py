@@ -457,6 +457,12 @@ class Service(Stored, frozen=True):
     deployed_contents: Mapping[str, int] = {}
     # Of a service with local volumes, once a leader has seen it.
     homing: Homing | None = None
+    # The last version of the spec that was seen to serve; 0 if none is known.
+    served_version: int = 0
+    # Whether another service of its stack awaits its completion, as with a migration.
+    is_one_off: bool = False
+    # The version of a one-off service that counts as completed without a run.
+    skipped_version: int = 0
 
 
 class ServiceSpecVersion(Stored, frozen=True):
@@ -554,6 +560,8 @@ class Task(Stored, frozen=True):
     has_claim: bool = False
     # The node with the data of its volumes, if a task of its slot has run before.
     home: NodeID = NodeID("")
+    # Whether it is to replace a working task of another version, and has not taken the slot over.
+    is_tentative: bool = False
 
 
 class JoinTokens(Stored, frozen=True):

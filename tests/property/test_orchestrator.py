@@ -21,6 +21,7 @@ from manager.orchestrator import step as step_module
 from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.modes import replicated as replicated_module
 from manager.orchestrator.nodes import Nodes
+from manager.orchestrator.serving import is_preflight
 from proto.choices import DRAIN_ORDER, FILE_UPDATE
 from proto.errors import PreconditionError
 from proto.objects import (
@@ -204,7 +205,9 @@ def _check_step(world, plan, *, wanted_max=1):
     if plan.is_empty and not plan.is_partial:
         assert plan.wake_at is None or plan.wake_at > world.now, "the leader would not come to rest"
     wanted = world.wanted()
-    assert max(_slots(wanted).values(), default=0) <= wanted_max
+    started = [task for task in wanted if not is_preflight(task)]
+    assert max(_slots(started).values(), default=0) <= wanted_max
+    assert max(_slots(wanted).values(), default=0) <= 2
     nodes = Nodes(world.nodes)
     keeping = nodes.keeping | nodes.vacating
     assert [task for task in wanted if task.node_id and task.node_id not in keeping] == []

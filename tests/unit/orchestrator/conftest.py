@@ -18,6 +18,7 @@ from manager.orchestrator.step import AddressSource, step
 from manager.orchestrator.times import Times
 from manager.store import View
 from proto.ids import NodeID, SecretID, ServiceID, TaskID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     GlobalMode,
     NetworkAttachmentConfig,
@@ -74,6 +75,7 @@ class World:
         self.now = 1000.0
         self.leads_since = 0.0
         self.history_limit = 5
+        self.feature_level = FEATURE_LEVEL
         self.addresses: AddressSource = lambda _spec, _task: ()
         # What an update waits for.
         self.obstacle: Obstacle | None = None
@@ -93,7 +95,7 @@ class World:
         """Return what a step is given."""
         used = {task.spec_version for task in self.tasks.values()}
         if self.service is not None:
-            used.add(self.service.spec_version)
+            used |= {self.service.spec_version, self.service.served_version} - {0}
         specs = {number: self.specs[number] for number in sorted(used)}
         return ServiceState("svc", self.service, tuple(self.tasks.values()), specs)
 
@@ -114,6 +116,7 @@ class World:
             is_thorough=is_thorough,
             update_obstacle=self.obstacle,
             kept=kept,
+            feature_level=self.feature_level,
         )
 
     def step(self) -> ServicePlan:
@@ -167,6 +170,15 @@ class World:
                 self.report(task, max(task.status.state, TaskState.READY))
             elif task.status.state is not TaskState.RUNNING:
                 self.report(task, TaskState.RUNNING)
+
+    def prepare(self) -> None:
+        """Begin a batch, let nodes prepare its tasks, and run the step that stops the old ones."""
+        self.step()
+        self.step()
+        for task in self.wanted():
+            if task.desired_state is TaskState.READY and task.status.state is TaskState.ASSIGNED:
+                self.report(task, TaskState.READY)
+        self.step()
 
     def settle(self, rounds: int = 50) -> None:
         """Step and obey until a step changes nothing, jumping to wake-ups (at most 5 minutes)."""

@@ -144,7 +144,7 @@ def test_a_service_of_one_batch_is_replaced_at_once(make_world):
         world.now += 100
         world.change(image="web:2", update=UpdateConfig(parallelism=parallelism))
 
-        world.step()
+        world.prepare()
 
         assert {"web:2"} == {world.image(task) for task in world.wanted()}
 

@@ -306,7 +306,7 @@ def test_a_node_that_dies_does_not_block_an_update(settled):
 def test_a_failing_update_pauses(settled):
     """Failures are counted over the nodes."""
     settled.change(image="bad")
-    settled.step()
+    settled.prepare()
     settled.obey()
     settled.step()
     (new,) = [task for task in settled.wanted() if task.spec_version == 2]

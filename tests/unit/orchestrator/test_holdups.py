@@ -9,8 +9,10 @@ from manager.orchestrator.times import ClockWatch, Times
 from manager.store import Transaction, View
 from proto.assignments import StatusUpdate
 from proto.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT, VOLUME_WRITERS
+from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     NANOSECONDS,
+    Cluster,
     EndpointSpec,
     Mount,
     NodeState,
@@ -48,7 +50,7 @@ def test_a_port_of_the_node_is_handed_over(make_world, is_global):
     world.now += 100
     world.change(image="web:2", update=START_FIRST)
 
-    world.step()
+    world.prepare()
     assert len([task for task in world.running() if task.status.err == GIVEN_WAY]) == 1
     world.obey()
 
@@ -77,13 +79,13 @@ def test_a_full_node_says_why_a_task_was_stopped_first(make_world):
     world.settle()
     world.now += 100
     world.change(image="web:2", update=START_FIRST)
-    world.step()
+    world.prepare()
 
     (old,) = [task for task in world.tasks.values() if task.desired_state is TaskState.SHUTDOWN]
     assert old.status.err == GIVEN_WAY
     world.step()
-    assert [task.status.state for task in world.wanted() if task.slot == old.slot] == [
-        TaskState.PENDING
+    assert [task.desired_state for task in world.wanted() if task.slot == old.slot] == [
+        TaskState.READY
     ]
     world.settle()
     assert _images(world) == ["web:2"] * 2
@@ -155,7 +157,7 @@ def test_a_task_that_never_ends_does_not_hold_its_successor_up_for_ever(make_wor
     world = make_world(replicas=1)
     world.settle()
     world.change(image="web:2", labels={"swarm.drain.delay": "1h"})
-    world.step()
+    world.prepare()
     world.now += 3600 + 599
     assert world.step().wake_at == world.now + 1
 
@@ -182,6 +184,7 @@ def test_a_new_leader_hears_the_nodes_before_a_task_has_timed_out(make_world, no
 def test_a_tolerated_one_lets_the_others_pass(make_world):
     """With the action continue, the update ends without the task that no node takes."""
     world = make_world(replicas=3, nodes=3)
+    world.feature_level = VOLUMES_LEVEL
     world.settle()
     world.now += 100
     placement = Placement(max_replicas_per_node=1)
@@ -280,6 +283,7 @@ def _says(world, task, state, *, clock_error=0.0):
     """Let a node report a status with a new text, and store it as the dispatcher does."""
     stored = world.tasks[task.id]
     made = Transaction(View.empty(), stored.created_at)
+    made.create(Cluster(id="c", feature_level=FEATURE_LEVEL))
     row = made.create(stored)
     tx = Transaction(made.to_view(), world.now)
     status = TaskStatus(state=state, timestamp=world.now + clock_error, message=f"{world.now}")
@@ -327,6 +331,7 @@ def test_a_task_that_has_waited_for_long_has_the_whole_time_to_start(make_world)
     world.change(image="web:2", labels={"swarm.drain.delay": "1h"})
     (new,) = world.step().created
     _says(world, new, TaskState.READY)
+    world.step()
     world.now += 3600
     _says(world, old, TaskState.SHUTDOWN)
     world.step()

@@ -270,7 +270,9 @@ def test_what_a_stopping_task_reserves_is_not_given_away(make_world):
     world = make_world(replicas=1, nodes=1)
     world.change(resources=Resources(nano_cpus=3 * NANOSECONDS))
     world.settle()
-    world.change(image="web:2")
+    world.scale(0)
+    world.step()
+    world.scale(1)
     world.step()
     (new,) = world.wanted()
 

@@ -5,6 +5,7 @@ import pytest
 
 from proto.errors import InvalidError
 from proto.fixed_addresses import IPV4_OPTION
+from proto.levels import VOLUMES_LEVEL
 from proto.objects import (
     NANOSECONDS,
     Attempts,
@@ -452,6 +453,7 @@ def test_start_first_updates_keep_one_replica_on_each_node(make_world, before, a
 def test_two_versions_that_wait_do_not_get_the_same_cores(make_world):
     """Tasks of an old and of a new spec are placed in one step, each beside the other's."""
     world = make_world(replicas=1)
+    world.feature_level = VOLUMES_LEVEL  # Later levels drop the old task, which has no node.
     world.nodes[0] = msgspec.structs.replace(
         world.nodes[0], status=NodeStatus(state=NodeState.DOWN)
     )
@@ -568,8 +570,6 @@ def test_a_failing_update_pauses_and_names_the_task(make_world):
     world.settle()
     world.change(image="broken")
     world.step()
-    world.obey()
-    world.step()
     (new,) = [t for t in world.wanted() if t.spec_version == 2]
     world.report(new, TaskState.REJECTED, err="No such image: broken")
 
@@ -577,7 +577,7 @@ def test_a_failing_update_pauses_and_names_the_task(make_world):
 
     assert world.service.update_status.state == "paused"
     assert new.id in world.service.update_status.message
-    assert [t.spec_version for t in world.running()] == [1, 1]
+    assert [t.spec_version for t in world.running()] == [1, 1, 1]
 
 
 def test_a_failing_update_rolls_back_when_asked(make_world):

@@ -136,7 +136,7 @@ def test_frequent_contents_do_not_put_off_a_rollback(make_world):
     former = world.service.spec
     limits = UpdateConfig(parallelism=2, failure_action="rollback", max_failure_ratio=0.3)
     world.change(image="web:2", update=limits)
-    world.step()
+    world.prepare()
     for index, secret in enumerate((2, 3)):
         world.obey()
         world.step()

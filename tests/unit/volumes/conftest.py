@@ -92,7 +92,7 @@ class VolumeWorld(World):
     def _report_tasks(self, tx):
         for task in sorted(tx.tasks, key=lambda task: task.id):
             is_alive = TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-            is_due = task.desired_state > TaskState.READY and task.id not in self.slow
+            is_due = task.id not in self.slow
             if is_alive and is_due and is_up(tx, task.node_id):
                 state = min(task.desired_state, TaskState.SHUTDOWN)
                 if task.node_id in self.rejecting and not task.status.running_at:

@@ -1,0 +1,121 @@
+"""Lets tentative tasks take their slots over, or withdraws them. Pure.
+
+`serving.py` has the terms. With start-first, `update.py` stops the old task once the new one runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from manager.orchestrator.draft import Draft
+from manager.orchestrator.giving_way import GIVEN_WAY
+from manager.orchestrator.plan import is_wanted, number_of, slot_of
+from manager.orchestrator.serving import find_incumbent, find_predecessor, is_preflight
+from manager.orchestrator.update import config_of, is_dirty, is_paused, is_start_first
+from proto.objects import NANOSECONDS, NODE_NETWORKS, NetworkAddresses, ServiceSpec, Task
+from proto.objects.replication import is_replicated_driver
+from proto.states import TaskState
+from proto.updates import UPDATE_FAILED
+from scheduler import Usage
+
+
+def mark_failed_attempts(draft: Draft) -> None:
+    """Mark the attempts of an update that was paused before tasks could be tentative."""
+    assert draft.service is not None
+    if not draft.keeps_serving or not is_paused(draft.service):
+        return
+    for task in (*draft.tasks(), *draft.troubled()):
+        is_stopped = task.desired_state is TaskState.SHUTDOWN
+        if task.is_tentative or not is_stopped or task.status.state is TaskState.SHUTDOWN:
+            continue
+        old = draft.stale.get(slot_of(task)) or find_predecessor(draft, task)
+        if old is None or number_of(old) > number_of(task) or not old.status.running_at:
+            continue
+        if draft.versions.is_stale(old.spec_version) and old.spec_version != task.spec_version:
+            draft.open(slot_of(task))
+            draft.set_tentative(task, is_tentative=True)
+
+
+def review_tentative(draft: Draft) -> None:
+    """Withdraw the tentative tasks of a paused or former update, and accept proven ones."""
+    assert draft.service is not None
+    for task in _list_tentative(draft):
+        is_alone = find_predecessor(draft, task) is None
+        if _must_withdraw(draft, task, is_alone=is_alone):
+            is_unknown = task.status.state < TaskState.ASSIGNED
+            draft.want(task, TaskState.REMOVE if is_unknown else TaskState.SHUTDOWN)
+        elif is_alone and task.status.state is TaskState.RUNNING:
+            monitor = config_of(draft.service).monitor_ns / NANOSECONDS
+            proven_at = draft.times.begin(task.status.running_at) + monitor
+            if proven_at <= draft.now:
+                draft.set_tentative(task, is_tentative=False)
+            else:
+                draft.wake(proven_at)
+
+
+def _list_tentative(draft: Draft) -> list[Task]:
+    tasks = (task for task in draft.tasks() if task.is_tentative and is_wanted(task))
+    return sorted(tasks, key=lambda task: (number_of(task), task.id))
+
+
+def _must_withdraw(draft: Draft, task: Task, *, is_alone: bool) -> bool:
+    assert draft.service is not None
+    if is_preflight(task) and is_dirty(draft, task):
+        return True
+    status = draft.service.update_status
+    if status is None or not status.state.is_paused:
+        # The order has changed to stop-first, so a preflight takes the place of a waiting task.
+        is_waiting = task.status.state < TaskState.ASSIGNED and not is_preflight(task)
+        return is_waiting and not is_alone and not is_start_first(draft.service)
+    if find_incumbent(draft.rows(slot_of(task))).is_tentative:
+        return False
+    if is_preflight(task):
+        # A user's pause lets a handover finish that has begun.
+        has_begun = is_alone and task.status.state is TaskState.READY
+        return not has_begun or status.message.startswith(UPDATE_FAILED)
+    return is_alone and (task.status.state < TaskState.RUNNING or bool(status.failure))
+
+
+def hand_over(draft: Draft) -> None:
+    """Stop the old tasks whose successors are prepared."""
+    if not draft.has_new_verdict:
+        for task in _list_tentative(draft):
+            if is_preflight(task) and task.status.state is TaskState.READY:
+                stop_predecessor(draft, task)
+
+
+def stop_predecessor(draft: Draft, task: Task) -> None:
+    """Stop the task whose place a preflight takes."""
+    assert draft.service is not None
+    if (old := find_predecessor(draft, task)) is not None:
+        if is_start_first(draft.service):
+            draft.explain(old, GIVEN_WAY)
+        draft.want(old, TaskState.SHUTDOWN)
+
+
+def can_prepare_beside(spec: ServiceSpec, places: Sequence[NetworkAddresses]) -> bool:
+    """Tell whether a task's container can be created while its predecessor runs.
+
+    A plugin may attach a volume to one node only, and a macvlan network may have one address.
+    """
+    drivers = (mount.volume_driver for mount in spec.task.container.mounts)
+    return all(place.addresses or place.network_id in NODE_NETWORKS for place in places) and all(
+        driver.name in {"", "local"} or is_replicated_driver(driver.name, driver.options)
+        for driver in drivers
+    )
+
+
+@contextmanager
+def discount_predecessors(draft: Draft, tasks: Sequence[Task], usage: Usage) -> Iterator[None]:
+    """Count what the predecessors of preflights hold as free, within a trial of `usage`."""
+    found = (find_predecessor(draft, task) for task in tasks if is_preflight(task))
+    olds = [old for old in found if old is not None]
+    for old in olds:
+        usage.apply(old, None)
+    yield
+    for old in olds:
+        is_limited = draft.spec_of(tasks[0]).task.placement.max_replicas_per_node
+        usage.apply(None, old if is_limited else replace(old, desired_state=TaskState.SHUTDOWN))
