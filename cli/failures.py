@@ -35,6 +35,8 @@ class Failures:
         That is so when one slot has had `FAILURES_MAX` tasks that failed, or as many as the restart
         policy allows, since the first look.
         """
+        if view.service.get("RunSkipped"):
+            return ""
         ends = _FAILED if may_complete(view.service) else _FAILED | {"complete"}
         failed = [task for task in view.tasks if task["Status"].get("State") in ends]
         if self._earlier is None:

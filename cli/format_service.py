@@ -209,6 +209,8 @@ def _update_status(status: Mapping[str, Any], now: float) -> list[str]:
     completed = parse_instant(status.get("CompletedAt", ""))
     if completed is not None and status["State"] == "completed":
         lines.append(f" Completed:\t{human_duration(now - completed)} ago")
+    if "ServedVersion" in status:
+        lines.append(f" Last served:\tversion {status['ServedVersion']}")
     return [*lines, f" Message:\t{status.get('Message', '')}"]
 
 

@@ -118,12 +118,17 @@ async def plan_of(outcome: Outcome) -> WirePlan:
     return WirePlan(outcome.revision, outcome.restores, changes, services, list(outcome.warnings))
 
 
+def _has_new_run(old: Service, new: Service) -> bool:
+    runs_once = is_job(new.spec.mode) or new.is_one_off
+    return runs_once and old.spec_version != new.spec_version and not new.is_skipped
+
+
 def _unseen_changes(old: Service, new: Service) -> Iterable[WireChange]:
     """Yield the change of a service whose spec is the same, if it has one."""
     if old.registry_auth != new.registry_auth:
         details = ["registry credentials: changed"]
         yield WireChange("service", new.spec.name, "update", is_job(new.spec.mode), details=details)
-    elif is_job(new.spec.mode) and old.spec_version != new.spec_version:
+    elif _has_new_run(old, new):
         yield WireChange("service", new.spec.name, "run")
 
 
@@ -137,7 +142,11 @@ async def described(
             found.append(WireChange(change.kind, change.name, change.action))
             continue
         if isinstance(change.old, ServiceSpec) and isinstance(change.new, ServiceSpec):
-            found += _service_change(change.old, change.new)
+            service = service_named(new_view, change.name)
+            # A one-off service is forced to run again, which is no change of its spec.
+            is_one_off = service is not None and service.is_one_off
+            updates = _service_change(change.old, change.new)
+            found += (u for u in updates if u.details or u.new_contents or not is_one_off)
         else:
             details = _details(change, old_view, new_view)
             found.append(WireChange(change.kind, change.name, "update", details=details))

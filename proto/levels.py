@@ -226,7 +226,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
         additions=(
             # Versions and updates.
             *("Service.served_version", "Service.is_one_off", "Service.skipped_version"),
-            "Task.is_tentative",
+            *("Task.is_tentative", "RetiringService"),
             #
             # Interruptions and moves.
             *("Interruption", "InterruptedTask", "BackupJob.interruption"),

@@ -8,6 +8,8 @@ UPDATE_PAUSED_AS_ASKED = "update paused as asked for"
 """How the message begins after a step of an update that ends with a pause."""
 UPDATE_HELD_TOO_LONG = "update paused while still"
 """How the message begins when an update has waited in vain for another service."""
+UPDATE_GATE_FAILED = "update paused because service"
+"""How the message begins when an awaited service has failed; that service's name follows."""
 UPDATE_LEFT_PENDING = ", but no node could take "
 """What follows in the message of a completed update if replicas are still pending."""
 UPDATE_FAILED = tuple(

@@ -21,7 +21,7 @@ from proto.references import parse_reference, with_tag
 from proto.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
 from proto.text import whole_number
 from stack.capabilities import effective_capabilities
-from stack.dependencies import dependencies_label, in_order
+from stack.dependencies import apply_one_off_policies, dependencies_label, in_order
 from stack.duplicates import duplicated, file_target
 from stack.hostaccess import host_labels
 from stack.keys import CHOICE_KEYS
@@ -141,7 +141,7 @@ class Conversion:
             InvalidError: a service is not valid; the message names it and the key.
         """
         found = {}
-        services = self._manifest["services"]
+        services = apply_one_off_policies(self._manifest["services"])
         for name in in_order(services):
             service = services[name]
             try:

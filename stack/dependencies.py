@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
-from proto.dependencies import Condition, dependencies_text
+from proto.choices import SCHEDULE
+from proto.dependencies import DEPENDS_ON, Condition, dependencies_of, dependencies_text
 from proto.text import did_you_mean
 from stack.reading import Spot, is_false
 
@@ -16,6 +17,9 @@ CONDITIONS = {
     "service_healthy": Condition.HEALTHY,
     "service_completed_successfully": Condition.COMPLETED,
 }
+
+ONE_OFF_RESTARTS = 2
+"""How often a failed one-off service is restarted, unless its file has a policy."""
 
 Services = dict[str, dict[str, Any]]
 
@@ -129,3 +133,30 @@ def dependencies_label(dependencies: Mapping[str, str]) -> str:
     return dependencies_text(
         {name: CONDITIONS.get(word, Condition.ORDER) for name, word in dependencies.items()}
     )
+
+
+def _list_one_offs(services: Mapping[str, dict[str, Any]]) -> set[str]:
+    """Return the services whose completion another awaits, apart from cron jobs."""
+    labels = {name: s.get("deploy", {}).get("labels", {}) for name, s in services.items()}
+    found = set()
+    for name, service in services.items():
+        label = labels[name].get(DEPENDS_ON, dependencies_label(service.get("depends_on", {})))
+        conditions = dependencies_of({DEPENDS_ON: label}).items()
+        found |= {other for other, condition in conditions if condition is Condition.COMPLETED}
+    return {name for name in found & services.keys() if SCHEDULE not in labels[name]}
+
+
+def apply_one_off_policies(services: Mapping[str, dict[str, Any]]) -> Services:
+    """Give one-off services a restart policy that ends, where the file names none."""
+    found = dict(services)
+    for name in _list_one_offs(services):
+        service = dict(services[name])
+        deploy = service.get("deploy", {})
+        policy = deploy.get("restart_policy", {})
+        if "condition" in policy or service.get("restart", "") not in {"", "no"}:
+            continue
+        is_single = service.pop("restart", "") == "no" and not policy
+        retries = {"condition": "on-failure", "max_attempts": ONE_OFF_RESTARTS}
+        policy = {"condition": "none"} if is_single else retries | policy
+        found[name] = service | {"deploy": deploy | {"restart_policy": policy}}
+    return found

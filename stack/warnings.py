@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from stack.containerkeys import IGNORED
+from stack.dependencies import apply_one_off_policies
 from stack.duplicates import duplicated
 from stack.hostaccess import RESERVED_DEVICES, allowable, hint, is_honoured, keys_of
 from stack.loading import Manifest
@@ -35,7 +36,7 @@ def warnings_of(manifest: Manifest, allowed: Collection[str] = ()) -> Iterator[s
 
     `allowed` is what the cluster lets services have of its nodes.
     """
-    services = manifest["services"]
+    services = apply_one_off_policies(manifest["services"])
     used = {key for service in services.values() for key in service}
     ignored = {
         key

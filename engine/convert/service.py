@@ -105,6 +105,11 @@ def service_to_json(
     members["Endpoint"] = _endpoint_state(service, members["Spec"].get("EndpointSpec", {}))
     if service.update_status is not None:
         members["UpdateStatus"] = _update_status_to_json(service.update_status)
+    # These two are not in Docker's API.
+    if service.served_version and service.update_status and service.update_status.state.is_paused:
+        members["UpdateStatus"]["ServedVersion"] = service.served_version
+    if service.is_skipped:
+        members["RunSkipped"] = True
     if service.rebalance is not None:
         members["Rebalance"] = to_json(service.rebalance)
     if status is not None:

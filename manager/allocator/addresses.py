@@ -20,7 +20,7 @@ from manager.store import View
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.fixed_addresses import IPAddress
 from proto.ids import NetworkID, ServiceID
-from proto.objects import Network, NetworkAddresses, SubnetConfig
+from proto.objects import Network, NetworkAddresses, RetiringService, SubnetConfig
 
 _HASH_BYTES = 8
 
@@ -198,15 +198,18 @@ class AddressAllocator:
         count = addresses.last - addresses.first + 1
         digest = hashlib.blake2b(owner.encode(), digest_size=_HASH_BYTES).digest()
         start = int.from_bytes(digest, "big") % count
-        kept = self._kept_on(network)
+        kept, retiring = self._kept_on(network), self._view.table(RetiringService)
+        last_resort = ""
         for step in range(count):
             number = addresses.first + (start + step) % count
             if number in addresses.reserved or (kept and addresses.address(number) in kept):
                 continue
             text = addresses.text(number)
             if (network.id, text) not in self._given and not self._is_taken(network, text):
-                return text
-        return ""
+                if not retiring.count("address", (network.id, text)):
+                    return text
+                last_resort = text  # The retiring service ends if its VIP is taken.
+        return last_resort
 
     def _is_taken(self, network: Network, address: str) -> bool:
         key = (network.id, address)

@@ -20,6 +20,7 @@ from manager.control.balance import PlannedMove, begun, obstacle_of, planned, re
 from manager.control.disruption import check_disruption, warn_of_left_data
 from manager.control.history import KeptVersion, kept_versions, returned_to
 from manager.control.images.pinning import pinned
+from manager.control.oneoffs import skip_needless_run
 from manager.control.placement import explain_service
 from manager.control.references import find_service
 from manager.control.support import refuse_unsupported
@@ -29,6 +30,7 @@ from manager.store import Store, Transaction, View
 from manager.store.history import find_served_version
 from manager.store.left_data import has_volumes, leave_data
 from manager.store.privileges import refuse_disallowed
+from manager.store.retiring import end_conflicting
 from manager.store.revisions import forget_removed_stack
 from proto.collections import ROOT
 from proto.errors import InvalidError
@@ -66,6 +68,7 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     assert former is not None
     warnings = check_disruption(tx, service, former)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
+    end_conflicting(tx, service, former)
     service = tx.update(_note_versions(tx, service, former), is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
@@ -74,10 +77,12 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
 
 
 def _note_versions(tx: Transaction, service: Service, former: Service) -> Service:
-    """Return a changed service with the version that has served until now."""
+    """Return a changed service with the version that has served, or whose run is skipped."""
     if tx.feature_level < SERVING_LEVEL or service.spec_version == former.spec_version:
         return service
-    if service.is_one_off or is_job(service.spec.mode):
+    if service.is_one_off:
+        return skip_needless_run(tx, service, former)
+    if is_job(service.spec.mode):
         return service
     return msgspec.structs.replace(service, served_version=find_served_version(tx, former, tx.now))
 
@@ -86,6 +91,7 @@ def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = F
     """Store a new service with its first spec version; the rest is as in `write_update`."""
     warnings = check_disruption(tx, service, None)
     _admit_volumes(tx, service, None, is_deployment=is_deployment)
+    end_conflicting(tx, service, None)
     service = tx.create(service)
     tx.create(changes.spec_version_of(service))
     return warnings + _bind_volumes(tx, service, None, is_deployment=is_deployment)

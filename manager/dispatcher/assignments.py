@@ -16,6 +16,7 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
+from manager.store.retiring import find_reachable
 from manager.store.tables import View
 from manager.store.watch import Change
 from proto.assignments import Assignment, AssignmentChanges, CompleteAssignments
@@ -193,7 +194,7 @@ class PendingChanges:
 def _assignment(view: View, task: Task) -> Assignment:
     row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
     assert row is not None, "a spec version is kept while a task names it"
-    service = view.services.get(task.service_id)
+    service = find_reachable(view, task.service_id)
     allocated = service.endpoint.ports if service is not None else ()
     is_present = service is not None and service.spec_version == task.spec_version
     if service and is_present and not (service.spec.endpoint and service.spec.endpoint.ports):

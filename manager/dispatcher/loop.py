@@ -94,6 +94,7 @@ from proto.objects import (
     Network,
     Node,
     NodeDescription,
+    RetiringService,
     Service,
     Task,
 )
@@ -105,7 +106,7 @@ from proto.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-WATCHED_KINDS = (Task, Node, Cluster, Service, Network, *PROXY_KINDS)
+WATCHED_KINDS = (Task, Node, Cluster, Service, RetiringService, Network, *PROXY_KINDS)
 """The objects whose changes can concern a node."""
 
 START_SECONDS_MAX = 2.0

@@ -95,6 +95,7 @@ from manager.dispatcher.subscriptions import (
     obstacle_to,
 )
 from manager.store.imagecopies import cached_registries
+from manager.store.retiring import find_reachable
 from manager.store.tables import View
 from manager.store.watch import Change, Resync
 from nodeport.allowance import Allowance, Rate
@@ -803,7 +804,7 @@ class DispatcherMachine:
         proxies = {node_id: s.confirmed if s else None for node_id, s in sessions.items()}
         for task in routed:
             service, node = (
-                self._view.services.get(task.service_id),
+                find_reachable(self._view, task.service_id),
                 self._view.nodes.get(task.node_id),
             )
             # A task of a failed node has no requests, and another one runs in its place.

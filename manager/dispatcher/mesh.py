@@ -17,6 +17,7 @@ from operator import attrgetter
 import msgspec
 
 from manager.dispatcher.versioned_map import VersionedMap
+from manager.store.retiring import find_reachable, list_reachable
 from manager.store.tables import View
 from proto.choices import PUBLISH_ADDRESS, client_source
 from proto.ids import NodeID, ServiceID, TaskID
@@ -51,7 +52,7 @@ class MeshPorts:
         self._weights: dict[ServiceID, VersionedMap[NodeID, int]] = {}
         self._defined: dict[PortKey, int] = {}
         self._outdated = {node.id for node in view.nodes if _is_outdated(node)}
-        for service in view.services:
+        for service in list_reachable(view):
             checkpoint()
             self.put_service(view, service)
         self.settle(version)
@@ -80,7 +81,7 @@ class MeshPorts:
         if not is_gone and _is_outdated(node):
             self._outdated.add(node.id)
         for service_id in sorted(self._published) if had_outdated != bool(self._outdated) else ():
-            if (service := view.services.get(service_id)) is not None:
+            if (service := find_reachable(view, service_id)) is not None:
                 self.put_service(view, service)
 
     def put_task(self, view: View, task: Task, *, is_gone: bool = False) -> None:

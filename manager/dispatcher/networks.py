@@ -26,6 +26,7 @@ from manager.dispatcher.mesh import MeshPorts, is_serving
 from manager.dispatcher.shortening import BucketCache
 from manager.dispatcher.versioned_map import VersionedMap
 from manager.proxy.reach import is_proxy_node
+from manager.store.retiring import as_service, list_reachable
 from manager.store.tables import View
 from manager.store.watch import Change
 from proto.choices import has_affinity
@@ -53,6 +54,7 @@ from proto.objects import (
     NodeState,
     ProxySettings,
     ProxyTargets,
+    RetiringService,
     Secret,
     Service,
     StackSource,
@@ -146,7 +148,7 @@ class NetworkDirectory:
         for network in view.networks:
             self._put_network(network, is_gone=False)
         self._mesh = MeshPorts(view, self.version, checkpoint)
-        for service in view.services:
+        for service in list_reachable(view):
             self._put_service(service)
         for task in view.tasks:
             checkpoint()
@@ -213,9 +215,11 @@ class NetworkDirectory:
             case Task():
                 self._mesh.put_task(self._view, row, is_gone=is_gone)
                 return self._put_task(row, is_gone=is_gone)
-            case Service():
-                self._mesh.put_service(self._view, row, is_gone=is_gone)
-                return self._put_service(row, is_gone=is_gone)
+            case Service() | RetiringService():
+                service = row if isinstance(row, Service) else as_service(row)
+                is_gone = is_gone and row.id not in self._view.table(RetiringService)
+                self._mesh.put_service(self._view, service, is_gone=is_gone)
+                return self._put_service(service, is_gone=is_gone)
             case Node():
                 self._mesh.put_node(self._view, row, is_gone=is_gone)
                 tasks = self._view.tasks.find("node_id", row.id)

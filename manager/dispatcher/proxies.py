@@ -22,6 +22,7 @@ from manager.dispatcher.versioned_map import VersionedMap
 from manager.proxy import reach
 from manager.proxy.table import (
     RouteTable,
+    add_retiring_routes,
     affects_table,
     container_port,
     proxy_settings,
@@ -36,6 +37,7 @@ from proto.objects import (
     Node,
     ProxySettings,
     ProxyTargets,
+    RetiringService,
     Service,
     StackSource,
     Task,
@@ -112,6 +114,7 @@ class ProxyDirectory:
             row = change.old if change.new is None else change.new
             if not isinstance(row, Task):
                 are_routes_stale = are_routes_stale or affects_table(change)
+                are_routes_stale |= isinstance(row, RetiringService)
                 are_certificates_stale |= isinstance(row, (*certificates.KINDS, WebSettings))
                 if isinstance(row, StackSource):
                     are_certificates_stale |= change.old is None or change.new is None
@@ -212,7 +215,7 @@ class ProxyDirectory:
         self._access.pop(node_id, None)
 
     def _read_routes(self) -> None:
-        self._table = route_table(self._view)
+        self._table = add_retiring_routes(self._view, route_table(self._view))
         self._replace(self._routes, self._table.routes)
         former, self._ports = self._ports, {}
         for name, route in self._table.routes.items():

@@ -8,7 +8,8 @@ has to have a condition, and not only comes first:
   until the other service runs, for `ORDER_SECONDS_MAX` at most. The store still has the tasks of
   nodes that have not come back as running, so only those count whose nodes have reported.
 - An update is about to begin. It waits until that of the other service has ended, or until a job
-  has completed; `update` pauses it if that takes too long.
+  has completed; `update` pauses it if that takes too long, or at once if the job has failed. The
+  next run of a one-off service waits in the same way.
 
 A service that takes over the volumes of a removed one waits for the end of that one's tasks.
 After a restore from a backup target, a service waits for the restore of its volumes.
@@ -30,7 +31,12 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from manager.orchestrator.plan import is_over, is_wanted, slot_of
+from manager.orchestrator.completion import (
+    find_final_failure,
+    has_completed,
+    list_present_versions,
+)
+from manager.orchestrator.plan import is_over, is_wanted
 from manager.store import View
 from manager.store.backups import find_awaited_volume
 from proto.collections import ROOT
@@ -43,15 +49,14 @@ from proto.objects import (
     ReplicatedJobMode,
     ReplicatedMode,
     RestartCondition,
-    RunOutcome,
     Service,
     ServiceMode,
     Task,
     is_job,
     ownership_of,
 )
-from proto.restarts import is_ended_by_itself
 from proto.states import TaskState
+from scheduler import has_eligible
 
 _VERBS = {Condition.HEALTHY: "be healthy", Condition.COMPLETED: "complete"}
 
@@ -67,11 +72,15 @@ class Obstacle(msgspec.Struct, frozen=True):
         reason: what is waited for, for the status of tasks.
         until: when the wait may end though no task changes, in seconds since the epoch; None if it
             does not.
+        is_gate: whether no task of the waiting service's new version may start meanwhile.
+        failure: the name of an awaited service that will not complete, and why; "" if none.
     """
 
     names: tuple[str, ...]
     reason: str
     until: float | None = None
+    is_gate: bool = False
+    failure: str = ""
 
 
 class HeardNodes:
@@ -133,6 +142,8 @@ def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None
             continue
         else:
             reason = f"waiting for service {name} to {_VERBS.get(condition, 'start')}"
+            if condition is Condition.COMPLETED and (failure := _describe_failure(view, other)):
+                reason += f", but service {failure}"
             is_strict = condition is not Condition.ORDER
             is_limited = (
                 not is_strict
@@ -173,7 +184,7 @@ def _restart_obstacle(
     if not since <= now < until:
         return None
     for name, other, condition in _conditions(view, service):
-        if not _is_up(view, other, condition, is_heard):
+        if condition is not Condition.COMPLETED and not _is_up(view, other, condition, is_heard):
             reason = f"waiting for service {name} to run, for at most {ORDER_SECONDS_MAX:.0f} s"
             if _is_up(view, other, condition):
                 # No task changes if the node comes back and still has it.
@@ -185,18 +196,83 @@ def _restart_obstacle(
 def update_obstacle_of(view: View, service_id: ServiceID) -> Obstacle | None:
     """Return what an update of a service has to wait for before it replaces the first task."""
     service = view.services.get(service_id)
-    if service is None or is_job(service.spec.mode):
+    if service is None:
         return None
-    for name, other, condition in _conditions(view, service):
-        if _is_in_cycle(view, other, service_id):
-            continue  # Both updates would wait for each other.
-        names, status = _names(service, name), other.update_status
-        if status is not None and (status.state.is_active or status.state.is_paused):
-            return Obstacle(names, f"waiting for the update of service {name} to finish")
-        if not _is_up(view, other, condition):
-            verb = "complete" if condition is Condition.COMPLETED else "run"
-            return Obstacle(names, f"waiting for service {name} to {verb}")
-    return None
+    found = (
+        _find_update_obstacle(view, service, name, other, condition)
+        for name, other, condition in _list_update_conditions(view, service)
+        # In a cycle both updates would wait for each other.
+        if not _is_in_cycle(view, other, service_id)
+    )
+    obstacles = sorted(filter(None, found), key=lambda o: (not o.failure, not o.is_gate))
+    if not obstacles:
+        return None
+    # Any of them may fail first.
+    return msgspec.structs.replace(obstacles[0], names=tuple(n for o in obstacles for n in o.names))
+
+
+def _list_update_conditions(view: View, service: Service) -> list[tuple[str, Service, Condition]]:
+    if service.is_one_off or not is_job(service.spec.mode):
+        return list(_conditions(view, service))
+    found = _conditions(view, service) if service.job_schedule is None else ()
+    return [(name, other, condition) for name, other, condition in found if other.is_one_off]
+
+
+def _find_update_obstacle(
+    view: View, service: Service, name: str, other: Service, condition: Condition
+) -> Obstacle | None:
+    is_run = condition is Condition.COMPLETED
+    failure = ""
+    if is_run:
+        failure = _describe_rollback(service, other) or _describe_failure(view, other)
+    if _is_being_updated(view, other):
+        reason = f"waiting for the update of service {name} to finish"
+    elif failure or not _is_up(view, other, condition):
+        reason = f"waiting for service {name} to {'complete' if is_run else 'run'}"
+    else:
+        return None
+    reason += failure and f", but service {failure}"
+    is_gate = is_run or service.is_one_off
+    return Obstacle(_names(service, name), reason, is_gate=is_gate, failure=failure)
+
+
+def _is_being_updated(view: View, service: Service) -> bool:
+    """Tell whether a service has an unfinished update, perhaps one that its next pass begins."""
+    if (status := service.update_status) is not None:
+        return status.state.is_active or status.state.is_paused
+    if service.previous_spec is None or service.is_one_off or is_job(service.spec.mode):
+        return False
+    versions, tasks = (
+        list_present_versions(view, service),
+        view.tasks.find("service_id", service.id),
+    )
+    return any(is_wanted(task) and task.spec_version not in versions for task in tasks)
+
+
+def _describe_rollback(service: Service, other: Service) -> str:
+    """Say so if an awaited service has gone back since an update began to wait for it."""
+    own, status = service.update_status, other.update_status
+    if own is None or status is None or not status.state.is_rollback:
+        return ""
+    is_later = (status.started_at or 0.0) >= (own.started_at or 0.0)
+    return f"{other.spec.name} was rolled back" if is_later else ""
+
+
+def _describe_failure(view: View, start: Service) -> str:
+    """Name a service that has failed for good: this one, or one whose completion it awaits."""
+    seen, rest = {start.id}, [start]
+    while rest:
+        service = rest.pop()
+        if (task := find_final_failure(view, service)) is not None:
+            cause = task.status.err or "it was stopped before it completed"
+            return f"{service.spec.name} has failed (task {task.id}): {cause}"
+        for _, other, condition in (
+            () if has_completed(view, service) else _conditions(view, service)
+        ):
+            if condition is Condition.COMPLETED and other.id not in seen:
+                seen.add(other.id)
+                rest.append(other)
+    return ""
 
 
 def _conditions(view: View, service: Service) -> Iterator[tuple[str, Service, Condition]]:
@@ -214,11 +290,13 @@ def _is_up(
     is_heard: Callable[[NodeID], bool] = lambda _: True,
 ) -> bool:
     """Tell whether a service runs now, or has done its work."""
-    if _is_empty(other.spec.mode) or _is_nowhere(view, other):
+    if _is_empty(other.spec.mode) or other.is_skipped:
         return True
+    if _is_nowhere(view, other):
+        return not (other.is_one_off and has_eligible(other.spec.task, view.nodes))
     tasks = list(view.tasks.find("service_id", other.id))
     if condition is Condition.COMPLETED or is_job(other.spec.mode):
-        return _has_completed(other, tasks)
+        return has_completed(view, other)
     return any(_is_healthy(task, is_for_ever=False) and is_heard(task.node_id) for task in tasks)
 
 
@@ -244,39 +322,17 @@ def _has_begun(view: View, service_id: ServiceID) -> bool:
 
 
 def _is_met(view: View, other: Service, condition: Condition) -> bool:
-    if _is_empty(other.spec.mode):
+    if _is_empty(other.spec.mode) or other.is_skipped:
         return True
     tasks = view.tasks.find("service_id", other.id)
     if condition is Condition.COMPLETED:
-        return _has_completed(other, tasks)
+        return has_completed(view, other)
     if condition is not Condition.HEALTHY:
         return any(task.status.pid or task.status.running_at for task in tasks)
     is_for_ever = (
         not is_job(other.spec.mode) and other.spec.task.restart.condition is RestartCondition.ANY
     )
     return any(_is_healthy(task, is_for_ever=is_for_ever) for task in tasks)
-
-
-def _has_completed(other: Service, tasks: Iterable[Task]) -> bool:
-    """Tell whether each slot of a service has done its work once.
-
-    A job has to do it again for each version of its spec; one with a schedule, at its own time.
-    Other services may be started again and again after they have, as compose files say nothing of
-    jobs.
-    """
-    if other.job_schedule is not None:
-        return any(run.outcome is RunOutcome.COMPLETE for run in other.job_schedule.runs)
-    mode, rows = other.spec.mode, list(tasks)
-    if is_job(mode):
-        rows = [task for task in rows if task.spec_version == other.spec_version]
-    done = {slot_of(task) for task in rows if task.status.state is TaskState.COMPLETE}
-    match mode:
-        case ReplicatedMode(replicas=count) | ReplicatedJobMode(total_completions=count):
-            return len(done) >= count
-        case _:
-            # A node that was drained or lost before its task had ended gets no other.
-            asked = {slot_of(task) for task in rows if is_wanted(task) or is_ended_by_itself(task)}
-            return bool(done) and done >= asked
 
 
 def _is_empty(mode: ServiceMode) -> bool:
@@ -321,12 +377,11 @@ def _is_waiting_for(view: View, start: Service, service_id: ServiceID) -> bool:
 def _is_in_cycle(view: View, start: Service, service_id: ServiceID) -> bool:
     """Tell whether an update of `start` waits for one of another service, perhaps through others.
 
-    Jobs run again without waiting for anybody.
+    Jobs wait only for completions, unless they are one-off.
     """
 
     def awaited(service: Service) -> Iterator[Service]:
-        if not is_job(service.spec.mode):
-            yield from (other for _, other, _ in _conditions(view, service))
+        return (other for _, other, _ in _list_update_conditions(view, service))
 
     return _leads_to(start, service_id, awaited)
 
@@ -375,3 +430,10 @@ class Dependents:
     def of(self, name: str) -> tuple[ServiceID, ...]:
         """Return the services that wait for the one with this name."""
         return tuple(self._services.get(name.lower(), ()))
+
+
+def join_names(first: Obstacle | None, second: Obstacle | None) -> Obstacle | None:
+    """Return an obstacle with the names of both, for `Dependents`."""
+    if first is None or second is None:
+        return first or second
+    return msgspec.structs.replace(first, names=first.names + second.names)

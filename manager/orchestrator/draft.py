@@ -65,7 +65,7 @@ LEFTOVERS_MAX = 1000
 class Draft:
     """The tasks of one service, by slot, with the changes that the pass has made so far."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 -- a statement for each attribute
         self,
         state: ServiceState,
         nodes: Nodes,
@@ -148,6 +148,10 @@ class Draft:
         self.waiting: set[Slot] = set()
         # What the service's update has to wait for before it replaces a task; "" if nothing.
         self.update_waits = ""
+        # What all tasks of the present version wait for (`oneoff.py`); None if nothing.
+        self.gate: Obstacle | None = None
+        # The tasks of a removed service that are not stopped yet (`retiring.py`).
+        self.serving_on: set[TaskID] = set()
         # What tasks wait for before they are placed or restarted; None if nothing.
         self.obstacle: Obstacle | None = None
         # Whether there is an update, or something to update; None until somebody asks (`slots`).

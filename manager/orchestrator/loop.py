@@ -29,6 +29,7 @@ from manager.allocator.growth import grow
 from manager.orchestrator.dependencies import (
     Dependents,
     HeardNodes,
+    join_names,
     obstacle_of,
     update_obstacle_of,
 )
@@ -439,7 +440,7 @@ class Orchestrator:
         view = self._store.head()
         obstacle = obstacle_of(view, service_id, times.now, partial(self._heard.has, now=began))
         update_obstacle = update_obstacle_of(view, service_id)
-        self._dependents.set(service_id, obstacle or update_obstacle)
+        self._dependents.set(service_id, join_names(obstacle, update_obstacle))
         nodes, addresses = self._nodes_of(view), AddressAllocator(view)
         service = view.services.get(service_id)
         plan = step(

@@ -20,6 +20,7 @@ from __future__ import annotations
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.handover import hand_over, mark_failed_attempts, review_tentative
 from manager.orchestrator.modes import Mode
+from manager.orchestrator.oneoff import run_one_off
 from manager.orchestrator.reaper import reap
 from manager.orchestrator.retire import orphan, retire
 from manager.orchestrator.slots import release
@@ -36,7 +37,12 @@ def reconcile(draft: Draft, mode: Mode | None, *, history_limit: int) -> None:
     orphan(draft)
     if mode is None:
         for task in draft.tasks():
-            draft.want(task, TaskState.REMOVE)
+            if task.id not in draft.serving_on:
+                draft.want(task, TaskState.REMOVE)
+    elif draft.service is not None and draft.service.is_one_off:
+        retire(draft)
+        run_one_off(draft, mode)
+        release(draft)
     else:
         mark_failed_attempts(draft)
         retire(draft)

@@ -26,7 +26,12 @@ import msgspec
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
 from manager.allocator.growth import grow
-from manager.orchestrator.dependencies import Dependents, obstacle_of, update_obstacle_of
+from manager.orchestrator.dependencies import (
+    Dependents,
+    join_names,
+    obstacle_of,
+    update_obstacle_of,
+)
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.pins import foresee_pin
 from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
@@ -208,7 +213,7 @@ class Simulation:
         view = self.view
         obstacle = obstacle_of(view, service_id, self._now)
         update_obstacle = update_obstacle_of(view, service_id)
-        self._dependents.set(service_id, obstacle or update_obstacle)
+        self._dependents.set(service_id, join_names(obstacle, update_obstacle))
         addresses = AddressAllocator(view)
         plan = step(
             state_of(view, service_id),

@@ -64,14 +64,20 @@ def _is_renewed(draft: Draft, newest: Task) -> bool:
     """Tell whether a slot's next task has another version of the spec than its newest one.
 
     While an update is paused, or tries the new version on a few tasks, the others keep theirs.
+    So do all while it waits for a migration.
     """
     assert draft.service is not None
     if not is_dirty(draft, newest):
         return False
-    is_kept = keeps_versions(draft.service) and not draft.rules.is_job
+    is_kept = (keeps_versions(draft.service) or draft.gate) and not _runs_once(draft)
     if not is_kept or draft.difference(newest.spec_version) is not Difference.TEMPLATE:
         return True
     return not _has_update(draft)
+
+
+def _runs_once(draft: Draft) -> bool:
+    assert draft.service is not None
+    return draft.rules.is_job or draft.service.is_one_off
 
 
 def _has_update(draft: Draft) -> bool:
@@ -149,7 +155,7 @@ def release(draft: Draft) -> None:
     that this one needs (`dependencies.py`).
     """
     assert draft.service is not None
-    start_first = not draft.rules.is_job and is_start_first(draft.service)
+    start_first = not _runs_once(draft) and is_start_first(draft.service)
     leaving = {
         slot_of(task)
         for task in draft.tasks()
@@ -199,5 +205,5 @@ def _is_awaited(draft: Draft, task: Task) -> bool:
     assert draft.service is not None
     if draft.is_gone(task):
         return False
-    is_exclusive = draft.rules.is_job or has_lone_volume(draft.service)
+    is_exclusive = _runs_once(draft) or has_lone_volume(draft.service)
     return is_exclusive or task.node_id not in draft.nodes.departing

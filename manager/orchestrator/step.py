@@ -30,6 +30,7 @@ from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.moving import move
 from manager.orchestrator.nodes import Nodes
+from manager.orchestrator.oneoff import find_gate
 from manager.orchestrator.pins import avoid_closed_node, follow_owner
 from manager.orchestrator.plan import ServicePlan, ServiceState, is_over, is_wanted, slot_of
 from manager.orchestrator.preemption import is_waiting_for_others, preempt
@@ -43,7 +44,7 @@ from proto.choices import is_packed
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
 from proto.levels import SERVING_LEVEL, VOLUMES_LEVEL
-from proto.objects import NetworkAddresses, Node, ServiceSpec, Task
+from proto.objects import NetworkAddresses, Node, RetiringService, ServiceSpec, Task
 from proto.routes import route_labels
 from proto.states import Actor, TaskState
 from scheduler import (
@@ -144,6 +145,11 @@ def step(
     )
     draft.residents = residents
     draft.keeps_serving = feature_level >= SERVING_LEVEL
+    draft.gate = find_gate(draft, update_obstacle)
+    if view is not None and (row := view.table(RetiringService).get(state.service_id)):
+        from manager.orchestrator.retiring import list_serving_on  # noqa: PLC0415 -- only then
+
+        draft.serving_on = list_serving_on(draft, view, row, usage)
     draft.pin = pin
     if pin is not None and pin.reason:
         obstacle = obstacle or Obstacle((), pin.reason)
@@ -257,10 +263,11 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
 
 
 def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], list[Task]]:
-    """Group the tasks that are alike, without those that wait for their volumes."""
+    """Group the tasks that are alike, without those that wait for a gate or their volumes."""
     waiting: dict[tuple[int, str], list[Task]] = {}
     for task in sorted(pending, key=attrgetter("slot", "node_id", "created_at", "id")):
-        if reason := draft.volume_waits.get(task.id):
+        gate = draft.gate if draft.gate and draft.is_present(task) else None
+        if reason := gate.reason if gate else draft.volume_waits.get(task.id):
             _explain(draft, task, reason)
             continue
         # A task that is moved to one node is decided on alone, since the others are not like it.

@@ -20,8 +20,10 @@ from manager.orchestrator.update import rollback_refused
 from manager.store.history import is_in_use, present_version, unused_specs
 from manager.store.missing_images import refuse_missing_image
 from manager.store.privileges import refuse_disallowed
+from manager.store.retiring import end_conflicting, forget_retired
 from manager.store.tables import View
 from manager.store.transaction import Transaction
+from proto.dependencies import DEPENDS_ON
 from proto.errors import (
     ConflictError,
     InvalidError,
@@ -31,7 +33,13 @@ from proto.errors import (
 )
 from proto.ids import NodeID, ServiceID
 from proto.levels import ALERTS_LEVEL
-from proto.objects import NodeState, Service, ServiceSpecVersion, Task, spec_version_id
+from proto.objects import (
+    NodeState,
+    Service,
+    ServiceSpecVersion,
+    Task,
+    spec_version_id,
+)
 
 T = TypeVar("T")
 
@@ -101,6 +109,7 @@ def write(tx: Transaction, plan: ServicePlan, down: Iterable[NodeID] = ()) -> bo
         tx.update(new)
     for task in plan.created:
         tx.create(task)
+    forget_retired(tx)
     if plan.service is not None:
         _write_service(tx, _with_endpoint(tx, plan.service))
     return True
@@ -148,7 +157,7 @@ def _has_its_version(tx: Transaction, task: Task) -> bool:
     if service is None or service.spec_version == task.spec_version:
         return service is not None
     is_stored = spec_version_id(service.id, task.spec_version) in tx.spec_versions
-    return is_stored and keeps_versions(service)
+    return is_stored and (keeps_versions(service) or DEPENDS_ON in service.spec.labels)
 
 
 def _has_own_addresses(tx: Transaction, task: Task) -> bool:
@@ -190,6 +199,7 @@ def _write_service(tx: Transaction, service: Service) -> None:
     if status is not None and status.rollback_cause and tx.feature_level < ALERTS_LEVEL:
         status = msgspec.structs.replace(status, rollback_cause="")
         service = msgspec.structs.replace(service, update_status=status)
+    end_conflicting(tx, service, tx.services.get(service.id))
     tx.update(service)
     row_id = spec_version_id(service.id, service.spec_version)
     if tx.spec_versions.get(row_id) is None:

@@ -49,6 +49,7 @@ from proto.objects import (
 from proto.restarts import is_replaced, restart_delay_seconds
 from proto.states import TaskState
 from proto.updates import (
+    UPDATE_GATE_FAILED,
     UPDATE_HELD_TOO_LONG,
     UPDATE_IN_PROGRESS,
     UPDATE_LEFT_PENDING,
@@ -143,7 +144,7 @@ def update(draft: Draft) -> None:
     fresh = draft.quiet | {slot: task for slot, task in newest.items() if slot not in dirty}
     before = draft.service
     _show_holdup(draft, "")
-    if not (dirty and _is_held(draft, fresh.values())):
+    if not ((dirty or draft.gate) and _is_held(draft, fresh.values())):
         _show_holdup(draft, _proceed(draft, fresh, dirty))
     if draft.service == before:
         draft.service = before
@@ -174,13 +175,18 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
         return False
     message = status.message.partition(_HELD)[0]
     # A new replica, or the successor of a lost task, does not end a wait.
-    is_begun = _HELD not in status.message and any(
-        _is_of_this_update(draft, t) and not is_dirty(draft, t) for t in newest
+    is_begun = (
+        not draft.gate
+        and _HELD not in status.message
+        and any(_is_of_this_update(draft, t) and not is_dirty(draft, t) for t in newest)
     )
     seconds = UPDATE_TIMEOUT.of(service.spec.labels) or inf
     until = draft.times.begin(status.started_at or 0.0) + seconds
     is_held = bool(draft.update_waits) and status.state is UpdateState.UPDATING
     is_held = is_held and not is_begun and message != UPDATE_RESUMED
+    if is_held and draft.gate and draft.gate.failure:
+        _set_status(draft, UpdateState.PAUSED, f"{UPDATE_GATE_FAILED} {draft.gate.failure}")
+        return True
     if is_held and until <= draft.now:
         reason = f"{UPDATE_HELD_TOO_LONG} {draft.update_waits}"
         _set_status(draft, UpdateState.PAUSED, reason)

@@ -22,6 +22,7 @@ from proto.objects import (
     Config,
     DomainAssignment,
     ProxySettings,
+    RetiringService,
     Secret,
     Service,
     ServiceSpec,
@@ -115,6 +116,30 @@ def route_table(view: View) -> RouteTable:
     for route in (claim.route for claim in claims if claim.route and claim.is_closed):
         routes[route.name] = ProxyRoute(host=route.host, path=route.path)
     return RouteTable(claims=tuple(claims), routes=routes)
+
+
+def add_retiring_routes(view: View, table: RouteTable) -> RouteTable:
+    """Return a table in which the services that a deployment has removed still get requests.
+
+    One shares a route with its successor only if that protects the route as it did.
+    """
+    routes = dict(table.routes)
+    for row in sorted(view.table(RetiringService), key=lambda row: row.id):
+        claims = claims_of(view, ServiceID(row.id), row.spec)
+        is_trusting = any(claim.route and claim.route.options.forward_auth for claim in claims)
+        for claim in claims:
+            if claim.route is None or claim.error:
+                continue
+            old = _served([claim], {claim.service_id} if is_trusting else ())
+            new = routes.setdefault(claim.route.name, old)
+            guards = [
+                (r.users, r.authenticator, r.options.allowed, r.removes_identity)
+                for r in (old, new)
+            ]
+            if new is not old and new.backends and (guards[0] == guards[1] or not any(guards[0])):
+                backends = new.backends + old.backends
+                routes[claim.route.name] = msgspec.structs.replace(new, backends=backends)
+    return msgspec.structs.replace(table, routes=routes)
 
 
 def affects_table(change: Change) -> bool:

@@ -76,6 +76,7 @@ from proto.objects import (
     ReplicatedVolume,
     Repository,
     RepositoryManifest,
+    RetiringService,
     Role,
     ScanReport,
     Secret,
@@ -334,6 +335,13 @@ SPEC_VERSIONS: TableSpec[ServiceSpecVersion] = TableSpec(
         Index("volume", _volume_names),
     ),
 )
+RETIRING_SERVICES: TableSpec[RetiringService] = TableSpec(
+    70,
+    "retiring_services",
+    "retiring service",
+    RetiringService,
+    (Index("address", lambda row: _address_keys(row.endpoint.virtual)),),
+)
 TASKS = TableSpec(
     5,
     "tasks",
@@ -574,6 +582,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(BACKUP_TARGETS, BACKUP_KEYS, BACKUP_SETS, BACKUP_JOBS),
     *(STACK_VARIABLES, STACK_SOURCES, GIT_DEPLOYMENTS, POLLED_TAGS),
     *(REPLICATED_VOLUMES, VOLUME_OPERATIONS, LOCAL_VOLUMES),
+    RETIRING_SERVICES,
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

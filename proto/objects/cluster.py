@@ -464,6 +464,22 @@ class Service(Stored, frozen=True):
     # The version of a one-off service that counts as completed without a run.
     skipped_version: int = 0
 
+    @property
+    def is_skipped(self) -> bool:
+        """Whether it is one-off and counts as completed without a run, as after a rollback."""
+        return self.is_one_off and self.skipped_version == self.spec_version
+
+
+class RetiringService(Stored, frozen=True):
+    """A service that a deployment has removed, while its tasks serve on. `id` was the service's."""
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    spec: ServiceSpec = ServiceSpec()
+    endpoint: ServiceEndpoint = ServiceEndpoint()
+
 
 class ServiceSpecVersion(Stored, frozen=True):
     """One version of a service's spec, which tasks refer to, and to which users can go back.
@@ -665,6 +681,7 @@ Object = (
     | Node
     | Service
     | ServiceSpecVersion
+    | RetiringService
     | Task
     | Network
     | Secret

@@ -15,7 +15,7 @@ import msgspec
 
 from manager.allocator.growth import check_capacity
 from manager.allocator.networks import create_network
-from manager.control import service_changes
+from manager.control import oneoffs, service_changes
 from manager.control.admission import placed, require_on_named, with_spec
 from manager.control.advice import warnings_about
 from manager.control.authoring import authored, shown_network
@@ -40,11 +40,13 @@ from manager.control.services import (
 from manager.control.stacks import obstacles
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
+from manager.orchestrator.completion import find_final_failure
 from manager.proxy.traefik import traefik_warnings
 from manager.store import Transaction, View
 from manager.store.left_data import has_volumes
 from manager.store.privileges import refuse_disallowed
 from manager.store.replicated import find_volume
+from manager.store.retiring import retire_service
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -52,6 +54,7 @@ from proto.errors import (
     SwarmError,
 )
 from proto.ids import NetworkID, ServiceID, new_id
+from proto.levels import SERVING_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Config, File, FileSpec, NetworkSpec, Secret, Service, ServiceSpec, is_job
 from proto.schedules import schedule_of
@@ -118,6 +121,10 @@ class _Application:
         self._changed_files: list[File] = []
         self._routed: list[tuple[ServiceSpec, ServiceSpec | None]] = []
         self._is_denied = False
+        # The services that await each one-off service, and the names of all that have changed.
+        self._one_offs: dict[str, set[str]] = {}
+        self._changed: set[str] = set()
+        self._one_off_updates: list[tuple[Service, ServiceSpec, WantedService]] = []
 
     def run(self) -> Applied:
         tx, deployment = self._tx, self._deployment
@@ -141,9 +148,9 @@ class _Application:
         self._check_capacity(specs, {service.spec.name for service in pruned})
         for service in pruned:
             delete_service(tx, service)
+            retire_service(tx, service)
         self._release_moving_ports(specs)
-        for wanted in sorted(deployment.services, key=_has_dynamic_port):
-            self._attempt("service", wanted.spec.name, self._put_service, wanted)
+        self._put_services([] if deployment.prunes else others)
         # Only now, since a route may move from one service of the stack to another.
         for spec, former in self._routed:
             self._attempt("service", spec.name, self._check_routes, spec, former)
@@ -153,6 +160,16 @@ class _Application:
         for service in sorted(tx.services.find("stack", self._stack), key=lambda s: s.spec.name):
             self._warnings += warn_of_no_failover(tx, service) if tx.shows(service) else []
         return Applied(followers, self._warnings + self._warn_of_volumes(own, pruned))
+
+    def _put_services(self, omitted: list[Service]) -> None:
+        services = self._deployment.services
+        specs = (*(row.spec for row in omitted), *(wanted.spec for wanted in services))
+        self._one_offs = oneoffs.find_one_offs(self._stack, specs)
+        for wanted in sorted(services, key=_has_dynamic_port):
+            self._attempt("service", wanted.spec.name, self._put_service, wanted)
+        # Only now is it known which of the services that await them have changed.
+        for service, spec, wanted in self._one_off_updates:
+            self._attempt("service", spec.name, self._update_one_off, service, spec, wanted)
 
     def _check_leftovers(self, omitted: list[Service]) -> None:
         """Refuse a rename without --prune, which would give a volume two writers."""
@@ -333,22 +350,55 @@ class _Application:
         service = service_changes.created(
             tx, service_id, spec, version=tx.version, registry_auth=auth
         )
-        self._warnings += write_creation(tx, service, is_deployment=True)
+        self._changed.add(spec.name)
+        self._warnings += write_creation(tx, self._plan_run(service), is_deployment=True)
+
+    def _mark_one_off(self, service: Service) -> Service:
+        is_storable = self._tx.feature_level >= SERVING_LEVEL
+        return replace(service, is_one_off=is_storable and service.spec.name in self._one_offs)
+
+    def _plan_run(self, service: Service) -> Service:
+        service = self._mark_one_off(service)
+        return oneoffs.skip_run(service) if self._deployment.skips_one_offs else service
 
     def _update_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:
         tx, auth = self._tx, wanted.registry_auth
         spec = service_changes.completed_spec(tx, spec, service.spec)
         is_same = replace(spec, left_out=service.spec.left_out) == service.spec
         is_same = is_same and (isinstance(auth, AuthSource) or auth == service.registry_auth)
-        # As in Docker, each deployment runs its jobs again.
-        runs_again = is_job(spec.mode) and schedule_of(spec.labels) is None
-        if is_same and (self._deployment.restores or not runs_again):
-            return
+        if not is_same:
+            self._changed.add(spec.name)
+        if (marked := self._mark_one_off(service)) != service:
+            service = tx.update(marked)
+        if spec.name in self._one_offs:
+            self._one_off_updates.append((service, spec, wanted))
+        elif not is_same or self._runs_again(spec):
+            self._write_service(service, spec, wanted)
+
+    def _runs_again(self, spec: ServiceSpec) -> bool:
+        """Tell whether a spec is that of a job, which each deployment runs again, as in Docker."""
+        is_plain_job = is_job(spec.mode) and schedule_of(spec.labels) is None
+        return is_plain_job and not self._deployment.restores
+
+    def _update_one_off(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> str:
+        is_due = not self._changed.isdisjoint({spec.name, *self._one_offs[spec.name]})
+        if self._deployment.skips_one_offs:
+            # Below the level that can skip a run, a rollback at least forces none.
+            is_due = is_due and (service.is_one_off or spec.name in self._changed)
+        elif self._runs_again(spec) or find_final_failure(self._tx, service):
+            is_due = True
+        if is_due:
+            self._write_service(service, oneoffs.force_run(spec), wanted)
+            oneoffs.retry_gated_updates(self._tx, self._stack)
+        return ""
+
+    def _write_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:
+        tx, auth = self._tx, wanted.registry_auth
+        service = tx.services.get(service.id) or service
         refuse_disallowed(tx, spec, service.spec)
         changed = service_changes.updated(tx, service, spec, version=tx.version, registry_auth=auth)
-        self._warnings += write_update(
-            tx, service_changes.deployed(service, changed), is_deployment=True
-        )
+        changed = self._plan_run(service_changes.deployed(service, changed))
+        self._warnings += write_update(tx, changed, is_deployment=True)
 
     def _update_other_users(self, deployed_names: set[str]) -> list[ServiceID]:
         """Give new contents to services outside the deployment; return those of other stacks."""

@@ -45,6 +45,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
         warnings: what is to be said to the user in any case.
         variables: the names of the variables for which the compose files had values.
         secret_variables: the stack's secret variables, by the names of the secrets that get them.
+        skips_one_offs: whether migrations count as done, as they do for a revision that has worked.
     """
 
     stack: str
@@ -59,6 +60,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
     secret_variables: Mapping[str, str] = {}
+    skips_one_offs: bool = False
 
 
 class Steps(Protocol):

@@ -214,6 +214,7 @@ def restoring(
         compose_files=state.compose_files,
         prunes=True,
         restores=revision.number,
+        skips_one_offs=not revision.has_failed,
         warnings=tuple(warnings),
         variables=revision.variables,
     )

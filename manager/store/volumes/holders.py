@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from manager.store.volumes import rows
@@ -13,6 +15,11 @@ from proto.states import TaskState
 
 def is_held_by_removed(view: View, service: Service) -> bool:
     """Tell whether a service has to wait for a removed one's task that still has its volume."""
+    return any(list_removed_holders(view, service))
+
+
+def list_removed_holders(view: View, service: Service) -> Iterator[str]:
+    """Yield the IDs of the removed services for whose tasks a service has to wait."""
     own = ownership_of(service.spec.task)
     for version_id, sources in _list_removed_versions(view, service).items():
         version = view.spec_versions.get(version_id)
@@ -27,8 +34,7 @@ def is_held_by_removed(view: View, service: Service) -> bool:
             if is_up(view, task.node_id)
         ]
         if started and not sources <= _list_shared(view, service, min(started)):
-            return True
-    return False
+            yield version.service_id
 
 
 def _list_removed_versions(view: View, service: Service) -> dict[str, set[str]]:

@@ -1,13 +1,17 @@
 """A cluster in memory whose nodes run what they are told, and report volumes on request."""
 
+from functools import partial
+
 import pytest
 from msgspec.structs import replace
 
+from manager.allocator.addresses import AddressAllocator
+from manager.allocator.endpoints import allocate_places
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.dispatcher.statuses import write_status
 from manager.doctor.volumes import check_local_volumes
-from manager.orchestrator.dependencies import obstacle_of
+from manager.orchestrator.dependencies import obstacle_of, update_obstacle_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import state_of, write
@@ -83,6 +87,8 @@ class VolumeWorld(World):
                     now=self.now,
                     rng=self.rng,
                     obstacle=obstacle_of(view, service_id, self.now),
+                    update_obstacle=update_obstacle_of(view, service_id),
+                    addresses=partial(allocate_places, view, AddressAllocator(view)),
                     feature_level=view.feature_level,
                     view=view,
                 )

@@ -1,0 +1,58 @@
+"""Tells whether the present run of a service has completed, or has failed for good. Pure."""
+
+from __future__ import annotations
+
+from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
+from manager.store import View
+from proto.objects import ReplicatedJobMode, ReplicatedMode, RunOutcome, Service, Task
+from proto.restarts import is_ended_by_itself, is_replaced
+from proto.states import TaskState
+from scheduler import Difference, difference_of
+
+
+def list_present_versions(view: View, service: Service) -> set[int]:
+    """Return the versions of a service's spec that have its present template."""
+    rows = view.spec_versions.find("service_id", service.id)
+    alike = (r for r in rows if difference_of(r.spec, service.spec) is not Difference.TEMPLATE)
+    return {service.spec_version, *(row.spec_version for row in alike)}
+
+
+def _list_run(view: View, service: Service) -> list[Task]:
+    versions = list_present_versions(view, service)
+    tasks = (t for t in view.tasks.find("service_id", service.id) if t.spec_version in versions)
+    return sorted(tasks, key=lambda task: (number_of(task), task.id))
+
+
+def has_completed(view: View, service: Service) -> bool:
+    """Tell whether each slot has done its work with the present template; a cron job, ever."""
+    if service.job_schedule is not None:
+        return any(run.outcome is RunOutcome.COMPLETE for run in service.job_schedule.runs)
+    if service.is_skipped:
+        return True
+    tasks = _list_run(view, service)
+    done = {slot_of(task) for task in tasks if task.status.state is TaskState.COMPLETE}
+    match service.spec.mode:
+        case ReplicatedMode(replicas=count) | ReplicatedJobMode(total_completions=count):
+            return len(done) >= count
+        case _:
+            # A node that was drained or lost before its task had ended gets no other.
+            asked = {slot_of(task) for task in tasks if is_wanted(task) or is_ended_by_itself(task)}
+            return bool(done) and done >= asked
+
+
+def find_final_failure(view: View, service: Service) -> Task | None:
+    """Return a task of the present run that has not completed, and that no other follows."""
+    if service.job_schedule is not None or has_completed(view, service):
+        return None
+    slots: dict[Slot, list[Task]] = {}
+    for task in _list_run(view, service):
+        if task.desired_state is not TaskState.REMOVE:
+            slots.setdefault(slot_of(task), []).append(task)
+    for _, tasks in sorted(slots.items()):
+        last = tasks[-1]
+        if any(is_wanted(task) or task.status.state is TaskState.COMPLETE for task in tasks):
+            continue
+        is_needed = last.slot or is_ended_by_itself(last)
+        if is_needed and not is_replaced(last, service.spec.task.restart):
+            return last
+    return None

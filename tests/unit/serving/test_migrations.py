@@ -1,0 +1,140 @@
+"""A service whose completion another awaits runs once for each deployment, and gates it."""
+
+import pytest
+
+from proto.dependencies import DEPENDS_ON
+from proto.objects import (
+    GlobalMode,
+    ReplicatedJobMode,
+    RestartCondition,
+    RestartPolicy,
+    UpdateConfig,
+)
+from proto.states import TaskState
+from stack.dependencies import apply_one_off_policies
+from tests.unit.serving.conftest import app
+
+POLICY = RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=2)
+modes = pytest.mark.parametrize("mode", [None, GlobalMode(), ReplicatedJobMode()])
+
+
+def _migrate(version, **rest):
+    return app("migrate", version, restart=POLICY, on="w1", **rest)
+
+
+def _web(version, **rest):
+    return app("web", version, labels={DEPENDS_ON: "migrate=completed"}, **rest)
+
+
+@modes
+async def test_runs_before_each_update_and_not_for_rollback_or_reboot(world, mode):
+    """A change of either service runs it."""
+    await world.deploy(_migrate("exits", mode=mode), _web("1"))
+    assert world.take_events() == ["start migrate exits", "start web 1"]
+    await world.deploy(_migrate("exits", mode=mode), _web("2"))
+    assert world.take_events() == ["start migrate exits", "stop web 1", "start web 2"]
+    await world.deploy(_migrate("exits-2", mode=mode), _web("2"))
+    assert world.take_events() == ["start migrate exits-2"]
+    await world.lose_tasks("down")
+    await world.roll_back(1)
+    await world.lose_tasks()
+    assert world.list_running("web") == ["1"]
+    assert not [event for event in world.take_events() if "migrate" in event]
+    await world.deploy(_migrate("exits", mode=mode), _web("3"))
+    assert world.take_events() == ["start migrate exits", "stop web 1", "start web 3"]
+
+
+async def test_unrelated_deployment_and_service_rollback_run_nothing(world):
+    """Only the other service starts."""
+    await world.deploy(_migrate("exits"), _web("1"))
+    await world.deploy(_migrate("exits-2"), _web("1"))
+    world.take_events()
+    await world.deploy(_migrate("exits-2"), _web("1"), app("other", "1"))
+    row = world.service("migrate")
+    await world.control.services.update(row.id, row.version, row.spec, rollback=True)
+    await world.settle()
+    assert world.events == ["start other 1"]
+
+
+@modes
+async def test_failure_pauses_and_the_old_version_serves_on(world, mode):
+    """New replicas do not start either, and the fix of the migration alone continues."""
+    await world.deploy(_migrate("exits", mode=mode), _web("1"))
+    world.take_events()
+    await world.deploy(_migrate("crashes", mode=mode), _web("2", replicas=2))
+    assert world.take_events() == ["start migrate crashes"] * 3
+    assert world.read_status("web").startswith("update paused because service migrate has failed")
+    await world.lose_tasks()
+    assert world.take_events() == ["start web 1"]
+    await world.deploy(_migrate("exits-2", mode=mode), _web("2", replicas=2))
+    assert world.list_running("web") == ["2", "2"]
+
+
+async def test_same_deployment_retries_a_failed_run(world):
+    """The migration's own update settings do not roll it back to a version that succeeds."""
+    update = UpdateConfig(failure_action="rollback")
+    await world.deploy(_migrate("exits", update=update), _web("1"))
+    await world.deploy(_migrate("hangs", update=update), _web("2"))
+    await world.deploy(_migrate("crashes", update=update), _web("2"))
+    assert world.list_running("web") == ["1"]
+    world.ends["crashes"] = TaskState.COMPLETE
+    await world.deploy(_migrate("crashes", update=update), _web("2"))
+    assert world.list_running("web") == ["2"]
+
+
+@pytest.mark.parametrize("how", ["crash", "down"])
+async def test_reboot_during_a_migration_starts_the_old_version(world, how):
+    """The new one needs the migration."""
+    await world.deploy(_migrate("exits"), _web("1"))
+    await world.deploy(_migrate("hangs"), _web("2"))
+    await world.lose_tasks(how)
+    assert world.list_running("web") == ["1"]
+    assert "start web 2" not in world.events
+
+
+async def test_rollback_to_a_failed_revision_is_gated(world):
+    """Its migration has never completed."""
+    await world.deploy(_migrate("exits"), _web("1"))
+    await world.deploy(_migrate("crashes"), _web("2"))
+    world.take_events()
+    await world.roll_back()
+    assert (world.events, world.service("web").update_status) == ([], None)
+    await world.roll_back(2)
+    assert world.events == ["start migrate crashes"] * 3
+
+
+async def test_run_waits_for_its_own_dependencies(world):
+    """The database is updated first, and a failure reaches the end of a chain."""
+
+    def build(version, schema):
+        first = app("a_schema", schema, restart=POLICY, labels={DEPENDS_ON: "db=healthy"})
+        second = _migrate("exits", labels={DEPENDS_ON: "a_schema=completed"})
+        return app("db", version), first, second, _web(version)
+
+    await world.deploy(*build("1", "exits"))
+    world.take_events()
+    await world.deploy(*build("2", "crashes"))
+    await world.settle()
+    assert world.events == ["stop db 1", "start db 2", *["start a_schema crashes"] * 3]
+    assert "paused because service a_schema has failed" in world.read_status("web")
+
+
+@pytest.mark.parametrize(
+    ("given", "policy"),
+    [
+        ({}, {"condition": "on-failure", "max_attempts": 2}),
+        ({"restart": "no"}, {"condition": "none"}),
+        ({"restart": "always"}, None),
+        (
+            {"deploy": {"restart_policy": {"max_attempts": 9}}},
+            {"condition": "on-failure", "max_attempts": 9},
+        ),
+        ({"deploy": {"restart_policy": {"condition": "any"}}}, {"condition": "any"}),
+    ],
+)
+def test_file_decides_the_restart_policy(given, policy):
+    """Other services keep theirs."""
+    web = {"depends_on": {"migrate": "service_completed_successfully"}}
+    found = apply_one_off_policies({"migrate": given, "web": web})
+    assert found["migrate"].get("deploy", {}).get("restart_policy") == policy
+    assert found["web"] == web
