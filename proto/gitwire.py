@@ -27,6 +27,8 @@ FAILED, CANCELLED = "failed", "cancelled"
 """The states of a deployment."""
 PUSH, RETRY, FOLLOW, REDEPLOY = "push", "retry", "follow", "redeploy"
 """Its causes. The last two are a user's, and deploy even what has not changed."""
+FORCE = "force"
+"""The cause of a `REDEPLOY` that accepts a missing compose file or variable."""
 
 
 class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -94,7 +96,10 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
 
 class WireGitDeployment(_Wire, frozen=True, kw_only=True):
-    """A deployment of a commit: `running`, `deployed`, `unchanged`, `failed` or `cancelled`."""
+    """A deployment of a commit: `running`, `deployed`, `unchanged`, `failed` or `cancelled`.
+
+    `LeftVolumes` are those that the stack no longer mounts; they keep their data.
+    """
 
     id: int = msgspec.field(name="ID")
     commit: str
@@ -107,6 +112,10 @@ class WireGitDeployment(_Wire, frozen=True, kw_only=True):
     rollout_failed: bool
     started_at: str
     finished_at: str
+    warnings: tuple[str, ...] = ()
+    removed_services: tuple[str, ...] = ()
+    left_volumes: tuple[str, ...] = ()
+    opened_ports: tuple[str, ...] = ()
 
 
 class WireGitLog(WireGitDeployment, frozen=True, kw_only=True):
@@ -184,6 +193,9 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
         adds_route: whether `host` is routed if the files have no route.
         production_hosts: for a preview, those of its parent, the main one first.
         last: the result of the last deployment; empty if everything is to be deployed again.
+        last_files: the compose files from which the stack was deployed, by name.
+        last_variables: the names of the variables that had values then.
+        is_forced: whether the commit is deployed even if it lacks those.
     """
 
     stack: str
@@ -201,6 +213,9 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
     is_preview: bool = False
     production_hosts: tuple[str, ...] = ()
     last: CommitResult = CommitResult()
+    last_files: dict[str, str] = {}
+    last_variables: tuple[str, ...] = ()
+    is_forced: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -213,3 +228,4 @@ class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
 
     error: str = ""
     unchanged: CommitResult | None = None
+    warnings: tuple[str, ...] = ()

@@ -234,6 +234,8 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("VolumeOperation.undoes", "ReplicatedVolume.move_error"),
             #
             # Stacks from git, and previews.
+            *("GitDeployment.warnings", "GitDeployment.removed_services"),
+            *("GitDeployment.left_volumes", "GitDeployment.opened_ports"),
             #
             # Alerts.
         ),

@@ -34,6 +34,18 @@ def write_compose_file(job: CommitJob) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
+def is_generated_file(text: str) -> bool:
+    """Tell whether `write_compose_file` has written a text."""
+    job = CommitJob(
+        stack="",
+        collection="",
+        socket="",
+        values=dict.fromkeys(re.findall(r"\$\{(\w+)\}", text), ""),
+        secrets=dict.fromkeys(re.findall(r'\{environment: "(\w+)"\}', text), ""),
+    )
+    return text == write_compose_file(job)
+
+
 def name_images(manifest: Manifest, job: CommitJob) -> None:
     """Name the built images, apart from those that `swarm stack deploy` may have in the store.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
@@ -18,7 +18,7 @@ from cli.commands.stack_request import ALWAYS, CHANGED, deployment_request, unre
 from cli.contentfile import read_content
 from cli.errors import CommandError
 from cli.flags import Flags
-from cli.git import adapt
+from cli.git import adapt, losses
 from cli.git.checkout import Checkout
 from cli.git.images import build_changed
 from cli.program import Console
@@ -35,7 +35,15 @@ from stack.variables import Variables
 from stack.warnings import warnings_of
 
 
-def _read_files(job: CommitJob, checkout: Checkout) -> tuple[Path, list[tuple[str, str]]]:
+def _warn(console: Console, warnings: list[str] | None, message: str) -> None:
+    console.warn(f"warning: {message}")
+    if warnings is not None:
+        warnings.append(message)
+
+
+def _read_files(
+    job: CommitJob, checkout: Checkout, warn: Callable[[str], None]
+) -> tuple[Path, list[tuple[str, str]]]:
     """Return the directory to which relative paths refer, and the names and texts of the files."""
     directory = Path(job.root, job.directory)
     checkout.check("the directory", str(directory))
@@ -48,6 +56,13 @@ def _read_files(job: CommitJob, checkout: Checkout) -> tuple[Path, list[tuple[st
                 f"{job.directory or 'the repository'} has neither a {DEFAULT_FILES[0]} nor a "
                 "Dockerfile: name the stack's place with --directory or --compose-file"
             )
+        if former := losses.list_former_files(job):
+            problem = (
+                f"the stack was deployed from {', '.join(former)}, but this commit has no compose "
+                "file, so its Dockerfile replaces all services"
+            )
+            remedy = f"name the file with `swarm stack follow {job.stack} --compose-file FILE`"
+            losses.refuse_unless_forced(job, problem, remedy, warn)
         return directory, [(DEFAULT_FILES[0], adapt.write_compose_file(job))]
     files = []
     for name in names:
@@ -67,24 +82,41 @@ def _read_dockerfile(checkout: Checkout, directory: Path, build: Any) -> str:
         return ""
 
 
-def load_commit(console: Console, job: CommitJob) -> tuple[LoadedStack, Mapping[str, ServiceBuild]]:
+def _check_losses(
+    job: CommitJob, loaded: LoadedStack, references: set[str], warn: Callable[[str], None]
+) -> None:
+    if lost := losses.find_lost_variables(job, loaded.manifest, loaded.variables, references):
+        problem = f"these variables are still used, but have lost their values: {', '.join(lost)}"
+        remedy = f"set them with `swarm stack env set {job.stack}`, give them defaults"
+        losses.refuse_unless_forced(job, problem, remedy, warn)
+    for name in losses.list_former_files(job):
+        if name not in loaded.texts and not Path(name).is_absolute():
+            warn(f"the compose file {name} is no longer read")
+
+
+def load_commit(
+    console: Console, job: CommitJob, warnings: list[str] | None = None
+) -> tuple[LoadedStack, Mapping[str, ServiceBuild]]:
     """Return the stack of a checkout and its builds, all of whose files are inside the checkout.
 
     Raises:
-        SwarmError: a file is invalid, missing or outside.
+        SwarmError: a file is invalid, missing or outside, or a variable has lost its value.
     """
     checkout, texts = Checkout(job.root), dict[str, str]()
-    directory, files = _read_files(job, checkout)
-    warn = cache(lambda message: console.warn(f"warning: {message}"))
+    warn, contents = cache(partial(_warn, console, warnings)), set[str]()
+
+    def read(path: str) -> str:
+        contents.add(text := checkout.read(path))
+        return text
+
+    directory, files = _read_files(job, checkout, warn)
     host = {HOST_VARIABLE: job.host} if job.host else {}
     stored, dotenv = StoredVariables(job.values | host, job.secrets), str(directory / DOT_ENV)
     settings = LoadSettings(
         directory=str(directory),
         home="/nonexistent",
-        variables=Variables(
-            stored, OptionalDotenv(partial(checkout.read, dotenv), stored, dotenv, warn)
-        ),
-        read=checkout.read,
+        variables=Variables(stored, OptionalDotenv(partial(read, dotenv), stored, dotenv, warn)),
+        read=read,
         note_compose_file=texts.__setitem__,
         warn=warn,
         builds_all=True,
@@ -99,26 +131,34 @@ def load_commit(console: Console, job: CommitJob) -> tuple[LoadedStack, Mapping[
     for note in adapt.adapt_preview(manifest, job) if job.is_preview else ():
         console.line(note)
     loaded = LoadedStack(manifest, settings.variables, texts, settings)
-    loaded, builds = with_builds(job.stack, loaded)
+    built, builds = with_builds(job.stack, loaded)
     for name, build in builds.items():
         checkout.check_build(name, build)
-    return loaded, builds
+    references = losses.find_references(contents.difference(texts.values()))
+    settings.variables.found.update(references.intersection(stored))
+    _check_losses(job, loaded, references, warn)
+    return built, builds
 
 
-def deploy_commit(console: Console, job: CommitJob) -> CommitResult | None:
+def deploy_commit(
+    console: Console, job: CommitJob, warnings: list[str] | None = None
+) -> CommitResult | None:
     """Build and deploy a checkout; return the result only if it is that of the last deployment.
+
+    Each warning is printed, and added to `warnings`.
 
     Raises:
         SwarmError: the files are invalid, a build has failed, or the leader has refused it.
     """
-    loaded, builds = load_commit(console, job)
+    loaded, builds = load_commit(console, job, warnings)
+    warn = partial(_warn, console, warnings)
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
         cluster = console.engine.get("/swarm")["Spec"]
         allowed = (cluster.get("Orchestration") or {}).get("Allowed") or []
     conversion = Conversion(job.stack, loaded.manifest, allowed)
     for warning in warnings_of(loaded.manifest, allowed):
-        console.warn(warning)
+        warn(warning)
     objects, specs = objects_of(conversion, loaded.variables, read_content)
     digests, images = build_changed(console, job, builds)
     secrets = [job.secrets[name] for name in objects.get("SecretVariables", {}).values()]
@@ -136,7 +176,9 @@ def deploy_commit(console: Console, job: CommitJob) -> CommitResult | None:
     plan = console.engine.post(stack_path(job.stack, "deploy"), body)
     for service in plan["Services"]:
         if (name := service["Name"]) in unresolved:
-            console.warn(unresolved_warning(name, unresolved[name], service["Image"]))
+            warn(unresolved_warning(name, unresolved[name], service["Image"]))
+    for warning in plan.pop("Warnings", None) or ():
+        warn(warning)
     report_plan(console, flags, job.stack, plan)
     console.line(f"Deployed as revision {plan['Revision']}")
     return None

@@ -26,15 +26,18 @@ def main() -> None:
     os.chdir(socket.parent)  # The whole path may be too long for a socket's address.
     console = Console.at(f"unix://{socket.name}")
     console.engine.common_query = {COLLECTION_PARAMETER: job.collection}
+    warnings: list[str] = []
     try:
         if job.root:
-            outcome = JobOutcome(unchanged=deploy_commit(console, job))
+            outcome = JobOutcome(unchanged=deploy_commit(console, job, warnings))
         else:
             remove_stack(console, job.stack)
             outcome = JobOutcome()
     except (SwarmError, OSError) as error:
         text = reason_of(error).replace("Error response from daemon: ", "")
         outcome = JobOutcome(error=text.encode(errors="replace").decode())
+    valid = tuple(text.encode(errors="replace").decode() for text in warnings)
+    outcome = msgspec.structs.replace(outcome, warnings=valid)
     output.write(msgspec.json.encode(outcome))
     output.flush()
     sys.stderr.flush()

@@ -30,6 +30,10 @@ def convert_deployment(row: GitDeployment, failed: frozenset[int]) -> WireGitDep
         rollout_failed=row.state == DEPLOYED and row.revision in failed,
         started_at=format_time(row.created_at),
         finished_at=format_time(row.finished_at),
+        warnings=row.warnings,
+        removed_services=row.removed_services,
+        left_volumes=row.left_volumes,
+        opened_ports=row.opened_ports,
     )
 
 

@@ -17,6 +17,7 @@ from engine.requests import (
     backend_of,
     body_bytes,
     body_decoder,
+    flag,
     json_response,
 )
 from engine.stackplan import described
@@ -109,8 +110,8 @@ async def unfollow(request: web.Request) -> web.StreamResponse:
 
 async def redeploy(request: web.Request) -> web.StreamResponse:
     """Ask for a deployment of the newest commit."""
-    stack = get_stack_name(request)
-    await transact(request, lambda tx: settings.redeploy(tx, stack))
+    stack, is_forced = get_stack_name(request), flag(request, "force")
+    await transact(request, lambda tx: settings.redeploy(tx, stack, is_forced=is_forced))
     return await _describe(request, "stack.deploy")
 
 

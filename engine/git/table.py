@@ -12,7 +12,7 @@ from engine.attempts import Kind
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.state import view_of
 from engine.gate.targets import listed
-from engine.requests import body_decoder, json_response
+from engine.requests import body_decoder, flag, json_response
 from engine.routes.stacks import ANY_STACK
 from manager.store.sources import create_unfollowed_error
 from proto.gitwire import (
@@ -142,8 +142,14 @@ ROUTES = (
         *("stack.deploy", ANY_STACK),
         place=Place.LEADER,
         retry=Kind.ONCE,
-        audit_details=lambda _request, _body: {"git": "redeploy"},
-        doc=Doc("Have the newest commit built and deployed again.", response=WireSource),
+        audit_details=lambda request, _body: {
+            "git": "redeploy --force" if flag(request, "force") else "redeploy"
+        },
+        doc=Doc(
+            "Have the newest commit built and deployed again.",
+            query={"force": "With 1, even if its compose file or a variable is missing."},
+            response=WireSource,
+        ),
     ),
     Route(
         *("GET", f"{_STACK}/deployments"),

@@ -7,12 +7,14 @@ import msgspec
 from manager.control.stacks.request import Deployment, refuse
 from manager.git.accounts import assign_free_hosts
 from manager.git.confinement import find_preview_problems
+from manager.git.results import add_changes
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover
 from manager.store.sources import get_source
 from proto.errors import DeniedError, PreconditionError
 from proto.gitwire import DEPLOYED, RUNNING, CommitResult
-from proto.objects import GitDeployment, StackSource
+from proto.levels import SERVING_LEVEL
+from proto.objects import GitDeployment, Service, StackSource
 from proto.routes import read_routes
 
 SHORT_COMMIT = 12
@@ -26,6 +28,7 @@ class CommitSteps:
         """Take what the deploying process has found."""
         self._row_id = row_id
         self._result = result
+        self._before: list[Service] = []
 
     def _find(self, view: View) -> tuple[GitDeployment, StackSource]:
         row = view.table(GitDeployment).get(self._row_id)
@@ -45,11 +48,14 @@ class CommitSteps:
             routes = (read_routes(wanted.spec.labels)[0] for wanted in deployment.services)
             hosts = [route.host for found in routes for route in found]
             assign_free_hosts(tx, hosts, source.id, source.collection)
+        self._before = list(tx.services.find("stack", source.id))
         return f"commit {row.commit[:SHORT_COMMIT]}"
 
     def record(self, tx: Transaction, revision: int) -> None:
         """Mark the commit as deployed."""
         row, source = self._find(tx)
+        if tx.feature_level >= SERVING_LEVEL:
+            row = add_changes(row, self._before, list(tx.services.find("stack", source.id)))
         tx.update(replace(row, state=DEPLOYED, revision=revision))
         tx.update(
             replace(

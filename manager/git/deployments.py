@@ -11,9 +11,21 @@ from typing import NamedTuple
 
 import msgspec
 
+from manager.git.results import shorten_list
 from manager.store import Transaction
 from manager.store.sources import cancel_deployment, get_source, list_deployments
-from proto.gitwire import FAILED, FOLLOW, PUSH, REDEPLOY, RETRY, RUNNING, UNCHANGED, JobOutcome
+from proto.gitwire import (
+    FAILED,
+    FOLLOW,
+    FORCE,
+    PUSH,
+    REDEPLOY,
+    RETRY,
+    RUNNING,
+    UNCHANGED,
+    JobOutcome,
+)
+from proto.levels import SERVING_LEVEL
 from proto.objects import GitDeployment, StackSource
 
 SOURCES_MAX = 1_000
@@ -57,7 +69,7 @@ def start_if_due(tx: Transaction, stack: str, commit: str) -> None:
     is_new = commit != source.commit
     if source.is_stopped or source.ending_since or not (is_new or source.pending):
         return
-    is_asked_for = source.pending in {FOLLOW, REDEPLOY}
+    is_asked_for = source.pending in {FOLLOW, REDEPLOY, FORCE}
     cause = source.pending if is_asked_for or not is_new else PUSH
     if is_asked_for:
         source = replace(source, fingerprint="", images={})
@@ -111,6 +123,8 @@ def finish(
         row = replace(row, state=FAILED, error=error)
         if is_temporary and source.retries < RETRIES_MAX:
             tx.update(replace(source, pending=source.pending or RETRY))
+    if tx.feature_level >= SERVING_LEVEL:
+        row = replace(row, warnings=shorten_list(outcome.warnings))
     tx.update(replace(row, finished_at=tx.now))
     if source.spec.previews and row.cause == FOLLOW:
         wake(tx, row.stack)  # Previews wait for the stack's host.

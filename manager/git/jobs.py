@@ -6,10 +6,12 @@ from typing import NamedTuple
 
 from manager.access.actions import HOST_ACCESS
 from manager.access.resolve import checked_account, rights_of_account
+from manager.control.stacks.state import decode_state
 from manager.control.stacks.variables import get_variables
 from manager.git.previews import list_hosts
 from manager.git.specs import format_ref
 from manager.store import View
+from manager.store.revisions import revisions_of
 from manager.store.sources import get_source
 from proto.errors import DeniedError, PreconditionError
 from proto.gitwire import CommitJob, CommitResult
@@ -57,11 +59,17 @@ def find_remote(view: View, source: StackSource, now: float) -> Remote:
     )
 
 
-def create_job(view: View, source: StackSource, root: str, socket: str) -> CommitJob:
+def create_job(
+    view: View, source: StackSource, root: str, socket: str, *, is_forced: bool = False
+) -> CommitJob:
     """Return the job that deploys a checkout."""
     spec, owner = source.spec, _find_owner(view, source)
     variables = get_variables(view, source.collection, source.id)
     images = {key: digest for key, digest in source.images.items() if digest in view.images}
+    revisions = revisions_of(view, source.id)
+    # After a change by hand, both the running revision and that of the last commit count.
+    last = [row for row in revisions if row.number in {revisions[0].number, source.revision}]
+    files = (decode_state(row.data).compose_files for row in last)
     return CommitJob(
         stack=source.id,
         collection=source.collection,
@@ -78,4 +86,7 @@ def create_job(view: View, source: StackSource, root: str, socket: str) -> Commi
         is_preview=bool(source.parent),
         production_hosts=list_hosts(view, owner) if source.parent else (),
         last=CommitResult(fingerprint=source.fingerprint, images=images),
+        last_files=next((dict(found) for found in files if found), {}),
+        last_variables=tuple(sorted({name for row in last for name in row.variables})),
+        is_forced=is_forced,
     )

@@ -14,6 +14,7 @@ from manager.git.specs import BRANCHES, format_ref
 from manager.store import Transaction
 from manager.store.backups import awaits_takeover
 from manager.store.sources import get_source
+from proto.gitwire import FORCE, REDEPLOY
 from proto.objects import StackSource
 
 replace = msgspec.structs.replace
@@ -63,6 +64,8 @@ def record_poll(tx: Transaction, polled: StackSource, poll: Poll, rng: random.Ra
             credentials=replace(
                 credentials, known_hosts=credentials.known_hosts or poll.known_hosts
             ),
+            # An override must not wait for a later commit, which nobody has seen.
+            pending=REDEPLOY if error and source.pending == FORCE else source.pending,
             error=error,
             failing_since=(source.failing_since or tx.now) if error else 0.0,
         )

@@ -26,7 +26,7 @@ from manager.store.sources import (
 )
 from proto.collections import ROOT, parse_collection
 from proto.errors import InvalidError, PreconditionError
-from proto.gitwire import FOLLOW, REDEPLOY, FollowChange
+from proto.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
 from proto.objects import GitCredentials, SourceSpec, StackSource
 from proto.text import quoted
 
@@ -194,11 +194,11 @@ def unfollow(tx: Transaction, stack: str) -> None:
     delete_source(tx, stack)
 
 
-def redeploy(tx: Transaction, stack: str) -> None:
+def redeploy(tx: Transaction, stack: str, *, is_forced: bool = False) -> None:
     """Have the newest commit built and deployed, even if nothing has changed."""
     source = find_source(tx, stack, "stack.deploy")
     require_source_rights(tx, source)
     if source.ending_since:
         raise PreconditionError(f"preview {stack} is being removed: push to its branch instead")
-    tx.update(replace(source, pending=REDEPLOY, is_stopped=False))
+    tx.update(replace(source, pending=FORCE if is_forced else REDEPLOY, is_stopped=False))
     wake(tx, source.parent or stack, clears_error=True)

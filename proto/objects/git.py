@@ -125,6 +125,7 @@ class GitDeployment(Stored, frozen=True):
     Attributes:
         cause, state: words of `proto.gitwire`.
         log: the end of its output, compressed; `log_offset` characters came before that.
+        warnings, removed_services, left_volumes, opened_ports: see `manager.git.results`.
     """
 
     id: str
@@ -143,6 +144,10 @@ class GitDeployment(Stored, frozen=True):
     finished_at: float = 0.0
     log: bytes = b""
     log_offset: int = 0
+    warnings: tuple[str, ...] = ()
+    removed_services: tuple[str, ...] = ()
+    left_volumes: tuple[str, ...] = ()
+    opened_ports: tuple[str, ...] = ()
 
 
 class PolledTag(Stored, frozen=True):

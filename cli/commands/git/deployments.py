@@ -16,22 +16,45 @@ from cli.views import Listing, Row
 
 _COLUMNS = ("ID", "Commit", "Author", "Result", "Revision", "Started", "Subject")
 _FIELDS = ("Cause", "State", "Error", "RolloutFailed", "StartedAt", "FinishedAt")
-_DEPLOYMENTS = Listing({name: name.upper() for name in (*_COLUMNS, *_FIELDS)}, _COLUMNS)
+_NOTES = {
+    "Warnings": "Warning",
+    "RemovedServices": "Removed service",
+    "LeftVolumes": "Volume left behind",
+    "OpenedPorts": "Opened port",
+}
+_DEPLOYMENTS = Listing({name: name.upper() for name in (*_COLUMNS, *_FIELDS, *_NOTES)}, _COLUMNS)
+
+
+def format_notes(deployment: Any, indent: str = "") -> str:
+    """Return the lines of what a result lists. An older manager lists nothing."""
+    return "".join(
+        f"{indent}{label}: {' '.join(entry.split())}\n"
+        for field, label in _NOTES.items()
+        for entry in deployment.get(field, ())
+    )
 
 
 def print_log(console: Console, stack: str, number: str) -> Any:
-    """Print the log of a deployment until that has ended, and return the deployment."""
+    """Print the log of a deployment until that has ended, and return the deployment.
+
+    The notes of its result are above the log, or below one that was printed as it grew.
+    """
     shown = ""
     end = 0
     while True:
         row = console.engine.get(stack_path(stack, f"deployments/{quoted(number)}"))
         log, offset = row["Log"], row["LogOffset"]
+        notes = format_notes(row) if row["FinishedAt"] else ""
+        if notes and not end:
+            console.write(f"{notes}\n")
         if offset > end:
             console.line(f"[{offset - end} characters are omitted]")
         start = max(0, end - offset)
         if not log[:start].endswith(shown[-start:] if start else ""):
             start = 0  # A new leader has started the deployment again.
         console.write(log[start:])
+        if notes and end:
+            console.write(f"\n{notes}")
         console.flush()
         shown, end = log, offset + len(log)
         if row["FinishedAt"]:

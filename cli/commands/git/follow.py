@@ -7,7 +7,7 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
-from cli.commands.git.deployments import describe_result, print_log
+from cli.commands.git.deployments import describe_result, format_notes, print_log
 from cli.commands.repo import ago
 from cli.commands.stack_objects import checked_name
 from cli.commands.stack_plan import stack_path
@@ -50,6 +50,7 @@ _FIELDS = {
     ),
 }
 _DETACH = Flag("detach", "", "Exit immediately instead of showing the deployment", "d")
+_FORCE = Flag("force", "", "Deploy even if the compose file or a variable's value is missing")
 
 
 def _follow(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -73,7 +74,8 @@ def _follow(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _redeploy(console: Console, flags: Flags, arguments: list[str]) -> None:
-    source = console.engine.post(stack_path(checked_name(arguments[0]), "redeploy"))
+    query = {"force": "1" if flags.is_on("force") else None}
+    source = console.engine.post(stack_path(checked_name(arguments[0]), "redeploy"), query=query)
     if not flags.is_on("detach"):
         _await_deployment(console, source)
 
@@ -152,6 +154,8 @@ def _show(console: Console, flags: Flags, arguments: list[str]) -> None:
     for label, text in fields.items():
         if text:
             console.line(f"{label + ':':17}{text}")
+        if text and label == "Last deployment":
+            console.write(format_notes(last, "  "))
         for row in source["PreviewStacks"] if label == "Previews" else ():
             address = f", https://{row['Host']}" if row["Host"] else ""
             console.line(f"  {row['Branch']}: stack {row['Stack']}, {row['State']}{address}")
@@ -175,5 +179,5 @@ FOLLOW = with_collection(
     )
 )
 UNFOLLOW = Spec(_unfollow, (), "STACK [STACK...]", least=1, most=None)
-REDEPLOY = Spec(_redeploy, (_DETACH,), "[OPTIONS] STACK", least=1, most=1)
+REDEPLOY = Spec(_redeploy, (_DETACH, _FORCE), "[OPTIONS] STACK", least=1, most=1)
 SOURCE = Spec(_show, (common.FORMAT,), "[OPTIONS] [STACK]", most=1)

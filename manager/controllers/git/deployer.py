@@ -64,6 +64,12 @@ async def _accept(
         task.add_done_callback(tasks.discard)
 
 
+async def _copy_log(stream: asyncio.StreamReader, log: Log) -> None:
+    while data := await stream.read(1 << 16):
+        log.feed(data)
+    log.feed(b"")
+
+
 async def run_job(process: asyncio.subprocess.Process, job: CommitJob, log: Log) -> JobOutcome:
     """Give the process its job, and log its output until it ends."""
     assert process.stdin is not None
@@ -71,10 +77,8 @@ async def run_job(process: asyncio.subprocess.Process, job: CommitJob, log: Log)
     assert process.stderr is not None
     process.stdin.write(msgspec.json.encode(job))
     process.stdin.close()
-    while data := await process.stderr.read(1 << 16):
-        log.feed(data)
-    log.feed(b"")
-    output = await process.stdout.read()
+    # An outcome with many warnings does not fit into its pipe.
+    output, _ = await asyncio.gather(process.stdout.read(), _copy_log(process.stderr, log))
     if await process.wait():
         return JobOutcome(
             error=f"the deploying process has ended with status {process.returncode}; its files "

@@ -18,7 +18,7 @@ from manager.git.logs import Log
 from manager.store import Store, Transaction
 from manager.store.sources import CREDENTIAL_KIND
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.gitwire import RUNNING, CommitJob, JobOutcome
+from proto.gitwire import FORCE, RUNNING, CommitJob, JobOutcome
 from proto.objects import GitDeployment, StackSource
 from proto.waiting import cancel_tasks
 
@@ -56,7 +56,9 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
         await store.update(lambda tx: deployments.finish(tx, row.id, JobOutcome()))
         return
     root = directory / "checkout"
-    job = jobs.create_job(store.view(), source, str(root), str(directory / SOCKET))
+    job = jobs.create_job(
+        store.view(), source, str(root), str(directory / SOCKET), is_forced=row.cause == FORCE
+    )
     output = Log(str(root), job.secrets.values())
     saving = asyncio.create_task(_keep_saving(store, row.id, output))
     is_temporary = False
@@ -73,7 +75,11 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
         await cancel_tasks([saving])
     if outcome.error:
         output.add(outcome.error)
-        outcome = JobOutcome(error=output.clean(outcome.error))
+    outcome = JobOutcome(
+        error=output.clean(outcome.error),
+        unchanged=outcome.unchanged,
+        warnings=tuple(map(output.clean, outcome.warnings)),
+    )
 
     def finish(tx: Transaction) -> None:
         deployments.record_progress(tx, row.id, output.progress)

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from cli.git.adapt import write_compose_file
 from cli.git.deploy import load_commit
 from proto.errors import SwarmError
 from proto.gitwire import CommitJob
@@ -141,3 +142,48 @@ def test_preview_gets_its_host_and_image_names_and_no_ports(load):
     ).values()
     assert web["deploy"]["labels"] == {"swarm.route": "x.app.test/api:80 other.test:80"}
     assert (web["image"], worker["image"], web.get("ports")) == ("app_web:git", "app_web:git", None)
+
+
+def test_vanished_compose_file_is_refused_unless_forced(load):
+    """A Dockerfile that was always alone is deployed, also without a former variable."""
+    files, last = {"Dockerfile": "FROM scratch"}, {"compose.yaml": WEB % ""}
+    with pytest.raises(SwarmError, match=r"from compose\.yaml.*--compose-file.*--force app"):
+        load(files, last_files=last)
+    assert list(load(files, last_files=last, is_forced=True)) == ["app"]
+    job = CommitJob(stack="app", collection="/", socket="", values={"A": "1"}, secrets={"B": "2"})
+    generated = {"compose.yaml": write_compose_file(job)}
+    assert list(load(files, last_files=generated, last_variables=("A", "B"))) == ["app"]
+    assert list(load({"docker-compose.yml": WEB % ""}, last_files=last)) == ["web"]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"compose.yml": WEB % "command: 'run ${KEY} ${KEY:-x}'"},
+        {"compose.yml": WEB % "environment: [KEY]"},
+        {"compose.yml": BUILD % "context: ., args: [KEY]"},
+        {"compose.yml": WEB % "command: $URL", ".env": "URL=db://${KEY}@db"},
+        {"compose.yml": WEB % "env_file: env", "env": "URL=db://$KEY@db"},
+        {"compose.yml": WEB % "env_file: env", "env": "KEY"},
+    ],
+)
+def test_lost_variable_is_refused_unless_forced(load, files):
+    """One that never had a value is no loss."""
+    with pytest.raises(SwarmError, match="lost their values: KEY: "):
+        load(files, last_variables=("KEY", "UNUSED"))
+    assert load(files, last_variables=("KEY",), is_forced=True) == load(files)
+    assert load(files, last_variables=("KEY",), values={"KEY": ""})
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"compose.yml": WEB % "command: 'run ${KEY:-x} ${KEY-} $$KEY'"},
+        {"compose.yml": WEB % "command: $KEY", ".env": "KEY=moved"},
+        {"compose.yml": WEB % "command: $URL", ".env": "KEY=moved\nURL=$KEY"},
+        {"compose.yml": WEB % "env_file: env", "env": "# $KEY\nA='$KEY'\nB=${KEY:-x}"},
+    ],
+)
+def test_variable_with_a_default_or_another_source_is_not_lost(load, files):
+    """Nor is one that only a comment or a literal names."""
+    assert list(load(files, last_variables=("KEY",))) == ["web"]

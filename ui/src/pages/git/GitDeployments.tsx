@@ -12,7 +12,7 @@ import { queryParam } from "@/router/location";
 import { href, path } from "@/router/match";
 import { stripEscapes } from "../logs/parse";
 import { POLL_MS } from "./data";
-import { type Deployment, deploymentStatus, type Source, shortCommit } from "./types";
+import { type Deployment, deploymentStatus, listNotes, type Source, shortCommit } from "./types";
 
 const columnsOf = (stack: string): Column<Deployment>[] => [
   {
@@ -81,6 +81,7 @@ function Log({ stack, deployment }: { stack: string; deployment: Deployment }) {
     path`/stacks/v1/${stack}/deployments/${ID}`,
     { everyMs: FinishedAt ? undefined : POLL_MS.watched },
   );
+  const notes = listNotes(deployment);
   const text = (data?.Log ?? "").split("\n").map(stripEscapes).join("\n");
   return (
     <Card
@@ -88,6 +89,7 @@ function Log({ stack, deployment }: { stack: string; deployment: Deployment }) {
       actions={<CopyButton text={text} label="Copy the log" />}
     >
       {failure && <Notice tone="bad">{capitalize(failure)}</Notice>}
+      {notes.length > 0 && <Notice tone="warn">{notes.join("\n")}</Notice>}
       {error && <Notice tone="warn">{capitalize(error)}</Notice>}
       {Boolean(data?.LogOffset) && <small>Only the end of this log is kept.</small>}
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard has to scroll it */}

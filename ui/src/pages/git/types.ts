@@ -15,6 +15,11 @@ export interface Deployment {
   RolloutFailed: boolean;
   StartedAt: string;
   FinishedAt: string;
+  /** An older manager sends none of these lists. */
+  Warnings?: string[];
+  RemovedServices?: string[];
+  LeftVolumes?: string[];
+  OpenedPorts?: string[];
 }
 
 export interface Preview {
@@ -84,6 +89,18 @@ export function sourceStatus(source: Source): Status | undefined {
   if (source.Error) return { tone: "warn", label: "Fetch failed" };
   if (source.Pending) return { tone: "busy", label: "Fetching" };
   return state === "failed" ? { tone: "warn", label: "Deploy failed" } : undefined;
+}
+
+/** What a result lists besides its state, a line each. */
+export function listNotes(row: Deployment): string[] {
+  const list = (title: string, entries: string[] = []) =>
+    entries.length > 0 ? [`${title}: ${entries.join(", ")}`] : [];
+  return [
+    ...(row.Warnings ?? []).map((warning) => `Warning: ${warning}`),
+    ...list("Removed services", row.RemovedServices),
+    ...list("Volumes left behind", row.LeftVolumes),
+    ...list("Opened ports", row.OpenedPorts),
+  ];
 }
 
 export const shortCommit = (commit: string) => commit.slice(0, 8);

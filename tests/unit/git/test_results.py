@@ -1,0 +1,64 @@
+"""What the result of a deployment lists, and how long `--force` holds."""
+
+import msgspec
+
+from cli.commands.git.deployments import format_notes
+from engine.git.convert import convert_deployment
+from manager.control.stacks.request import WantedService
+from manager.git import deployments, jobs, settings
+from manager.git.results import shorten_list
+from proto.gitwire import JobOutcome
+from proto.objects import EndpointSpec, Mount, PortConfig
+from tests.unit.access.conftest import replace
+from tests.unit.access.test_stacks import deployment
+
+
+async def test_result_lists_what_a_commit_has_changed(leader, world):
+    """The next commit does not list it again."""
+    first = deployment("app", secret="app_key", mounts=(Mount("volume", "app_data", "/data"),))
+    await leader.poll("a")
+    await leader.apply(wanted=replace(first, variables=("KEY",), compose_files={"c.yml": "x"}))
+    job = jobs.create_job(world.view, leader.source(), "/checkout", "/socket")
+    assert (job.last_files, job.last_variables) == ({"c.yml": "x"}, ("KEY",))
+    spec = deployment("app", secret="app_key").services[0].spec
+    ports = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080),))
+    renamed = WantedService(replace(spec, name="app_new", endpoint=ports))
+    second = replace(first, services=(renamed,), prunes=True)
+    await leader.poll("b")
+    await leader.apply(wanted=second)
+    outcome = JobOutcome(warnings=("take\ncare\n",))
+    await world.store.update(lambda tx: deployments.finish(tx, leader.rows()[0].id, outcome))
+
+    def read_notes():
+        return format_notes(msgspec.to_builtins(convert_deployment(leader.rows()[0], frozenset())))
+
+    assert read_notes().splitlines() == [
+        "Warning: take care",
+        f"Removed service: {spec.name}",
+        "Volume left behind: app_data",
+        "Opened port: *:8080->80/tcp (app_new)",
+    ]
+    await leader.poll("c")
+    await leader.apply(wanted=second)
+    assert read_notes() == ""
+
+
+def test_long_list_counts_what_it_omits():
+    """So that a row stays small."""
+    assert shorten_list(map(str, range(60)))[-2:] == ("49", "and 10 more")
+
+
+async def test_force_holds_for_one_deployment(leader, world):
+    """It does not outlast an outage of the repository."""
+
+    def force(tx):
+        settings.redeploy(tx, "app", is_forced=True)
+
+    await leader.push("a")
+    await world.as_("alice").transact(force)
+    await leader.push("a")
+    await leader.push("b")
+    await world.as_("alice").transact(force)
+    await leader.poll(error="cannot connect")
+    await leader.push("c")
+    assert [row.cause for row in leader.rows()] == ["redeploy", "push", "force", "follow"]
