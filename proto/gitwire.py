@@ -29,6 +29,8 @@ PUSH, RETRY, FOLLOW, REDEPLOY = "push", "retry", "follow", "redeploy"
 """Its causes. The last two are a user's, and deploy even what has not changed."""
 FORCE = "force"
 """The cause of a `REDEPLOY` that accepts a missing compose file or variable."""
+DISPLACED = "displaced"
+"""The cause of the entry that says why a preview was stopped for production."""
 
 
 class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

@@ -100,7 +100,7 @@ class RemovalCandidate(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         digests: those of its manifests and indexes.
         tags: all its tags, as full references.
-        published: those of its tags that keep it until they have expired in the store.
+        published: the names, such as its tags, that keep it until they have expired in the store.
     """
 
     image_id: str

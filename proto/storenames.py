@@ -5,6 +5,8 @@ The command line imports this module, so it must not import anything that is slo
 
 from __future__ import annotations
 
+import re
+
 from proto.errors import InvalidError
 from proto.references import has_host, parse_reference
 
@@ -38,6 +40,16 @@ def claimed_name(text: str) -> str:
         return store_name(parse_reference(text).familiar)
     except InvalidError:
         return ""
+
+
+def name_preview_images(path: str) -> str:
+    """Return the name that expires with a preview, and stands for all its images on the nodes.
+
+    `path` is the preview's collection, or the repository of one of its builds. The result is "" if
+    it is not named as those are, after a stack that ends with the hash of a branch.
+    """
+    stack = re.match(r".+-[0-9a-f]{6}(?=_|$)", path.rpartition("/")[2].lower())
+    return store_name(f"swarm-preview:{stack[0]}") if stack else ""
 
 
 def publication_line(name: str, digest: str, copies: int) -> str:

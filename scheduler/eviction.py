@@ -12,15 +12,18 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from proto.choices import PRIORITY
 from proto.collections import ROOT
 from proto.ids import NodeID
-from proto.objects import Node, Task
+from proto.objects import Node, ServiceSpec, Task
 from proto.states import TaskState
 from scheduler.filters import Candidate, TaskGroup
 from scheduler.usage import Usage
 
 RESIDENTS_MAX = 5000
 """How many tasks one search looks at, so that it does not hold the event loop for long."""
+PREVIEW_PRIORITY = PRIORITY.least - 1
+"""The priority of all services of previews, which is below that of any other."""
 
 
 class Resident(msgspec.Struct, frozen=True):
@@ -31,7 +34,7 @@ class Resident(msgspec.Struct, frozen=True):
         name: what users call it.
         priority: that of its service.
         drain_seconds: how long it runs on for its connections when it is to end.
-        is_spared: whether it stays in any case, because nobody would start it again.
+        is_spared: whether it stays in any case, as when nobody would start it again.
         collection: that of its service.
     """
 
@@ -50,6 +53,24 @@ class Resident(msgspec.Struct, frozen=True):
 
 Residents = Callable[[NodeID], Iterable[Resident]]
 """Returns all tasks that take something of a node."""
+
+
+class RankedResidents(msgspec.Struct, frozen=True):
+    """`Residents` of a cluster in which a service's labels alone do not give its priority."""
+
+    list_residents: Residents
+    rank: Callable[[ServiceSpec], int]
+
+    def __call__(self, node_id: NodeID) -> Iterable[Resident]:
+        """Return all tasks that take something of a node."""
+        return self.list_residents(node_id)
+
+
+def rank_among(residents: Residents | None, spec: ServiceSpec) -> int:
+    """Return the priority with which a service competes with residents."""
+    if isinstance(residents, RankedResidents):
+        return residents.rank(spec)
+    return PRIORITY.of(spec.labels)
 
 
 class Eviction(msgspec.Struct, frozen=True):

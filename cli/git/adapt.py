@@ -18,6 +18,8 @@ from proto.storenames import store_name
 from stack.loading import Manifest
 
 DEFAULT_PORT = 80
+_PREVIEW_OOM_SCORE = 900
+"""When a node runs out of memory, the kernel kills builds first, and then previews."""
 _EXPOSE = re.compile(r"^[ \t]*EXPOSE[ \t]+([0-9]{1,5})\b", re.IGNORECASE | re.MULTILINE)
 _HOST = re.compile(r"[^/:,]*")
 
@@ -104,10 +106,25 @@ def add_route(manifest: Manifest, job: CommitJob, read_dockerfile: Callable[[Any
     _set_labels(service, _get_labels(service) | {ROUTE_LABEL: f"{job.host}:{port}"})
 
 
+def _drop_addresses(manifest: Manifest) -> Iterator[str]:
+    """Production has these subnets, or will need them when the branch is merged."""
+    for name, service in manifest["services"].items():
+        for attachment in filter(None, (service.get("networks") or {}).values()):
+            for key in ("ipv4_address", "ipv6_address"):
+                if address := attachment.pop(key, None):
+                    yield f"service {name}: a preview does not get the fixed address {address}"
+    for name, network in manifest.get("networks", {}).items():
+        if configs := network.get("ipam", {}).pop("config", None):
+            if any(":" in config.get("subnet", "") for config in configs):
+                network["enable_ipv6"] = True
+            yield f"network {name}: a preview gets its subnet from the cluster's pool"
+
+
 def adapt_preview(manifest: Manifest, job: CommitJob) -> Iterator[str]:
-    """Drop ports and backups, and put the preview's host in place of production's; yield notes."""
+    """Drop ports, subnets and backups, and replace production's host; yield notes."""
     main, *others = job.production_hosts or ("",)
     for name, service in manifest["services"].items():
+        service["oom_score_adj"] = max(service.get("oom_score_adj") or 0, _PREVIEW_OOM_SCORE)
         if service.pop("ports", None):
             yield f"service {name}: a preview publishes no ports"
         labels = dict(_get_labels(service))
@@ -124,6 +141,7 @@ def adapt_preview(manifest: Manifest, job: CommitJob) -> Iterator[str]:
                     routes.append(route)
             labels[label] = " ".join(routes)
             _set_labels(service, labels)
+    yield from _drop_addresses(manifest)
     for volume in manifest.get("volumes", {}).values():
         if not volume.get("external"):
             volume["labels"] = (volume.get("labels") or {}) | {BACKUP_LABEL: "false"}

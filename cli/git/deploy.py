@@ -129,7 +129,7 @@ def load_commit(
     adapt.name_images(manifest, job)
     adapt.add_route(manifest, job, partial(_read_dockerfile, checkout, directory))
     for note in adapt.adapt_preview(manifest, job) if job.is_preview else ():
-        console.line(note)
+        warn(note)
     loaded = LoadedStack(manifest, settings.variables, texts, settings)
     built, builds = with_builds(job.stack, loaded)
     for name, build in builds.items():
@@ -178,7 +178,9 @@ def deploy_commit(
         if (name := service["Name"]) in unresolved:
             warn(unresolved_warning(name, unresolved[name], service["Image"]))
     for warning in plan.pop("Warnings", None) or ():
-        warn(warning)
+        # That a built image comes from the store is no news.
+        is_expected = warning.endswith(tuple(f"store ({digest})" for digest in digests.values()))
+        (console.line if is_expected else warn)(warning)
     report_plan(console, flags, job.stack, plan)
     console.line(f"Deployed as revision {plan['Revision']}")
     return None

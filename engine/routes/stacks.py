@@ -117,6 +117,8 @@ async def deploy(request: web.Request) -> web.StreamResponse:
 
         result = (await asked_of(request, WireDeployment)).commit or CommitResult()
         change = partial(change, steps=CommitSteps(row_id, result))
+    if not is_dry_run:
+        await backend_of(request).control().networks.displace_previews(*deployment.networks)
     return await _planned(request, change, *(wanted.spec for wanted in deployment.services))
 
 

@@ -2,6 +2,7 @@
 
 Quotas count what specs ask for, not what runs, so a change is rejected before any task starts. A
 change that does not raise the usage is always accepted, also if a quota was lowered below it.
+Previews do not count against a change of production; `manager.control.displacing` then stops them.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import NamedTuple, assert_never
 
 from manager.access.places import collection_of_service
 from manager.store import View
+from manager.store.sources import find_preview_in, find_preview_of
 from proto.autoscaling import scaling_rule
 from proto.collections import ROOT, ancestors, is_within
 from proto.errors import DeniedError
@@ -99,12 +101,14 @@ def _usage_of_spec(view: View, spec: ServiceSpec) -> Usage:
     )
 
 
-def usage_in(view: View, subtree: str) -> Usage:
+def usage_in(view: View, subtree: str, *, counts_previews: bool = True) -> Usage:
     """Return the usage of the services in a collection and below it."""
     services: Iterable[Service] = view.services
     if subtree != ROOT:
         paths = (path for path in view.services.keys("collection") if is_within(path, subtree))
         services = (row for path in paths for row in view.services.find("collection", path))
+    if not counts_previews:
+        services = (row for row in services if not find_preview_of(view, row.spec))
     return total(usage_of_service(view, service) for service in services)
 
 
@@ -124,7 +128,9 @@ def check_services(view: View, changed: Iterable[tuple[Service | None, Service |
     """
     quotas: dict[str, Quota] = {}
     sides: tuple[dict[str, list[Usage]], dict[str, list[Usage]]] = {}, {}
+    is_preview = False
     for pair in changed:
+        is_preview |= any(find_preview_of(view, row.spec) for row in pair if row)
         for service, side in zip(pair, sides, strict=True):
             for path, quota in quotas_over(view, collection_of_service(service)) if service else ():
                 assert service is not None
@@ -133,15 +139,16 @@ def check_services(view: View, changed: Iterable[tuple[Service | None, Service |
     for path, quota in sorted(quotas.items()):
         old, new = (total(side.get(path, ())) for side in sides)
         if any(after > before for before, after in zip(old, new, strict=True)):
-            _check(path, quota, usage_in(view, path), old, new)
+            _check(path, quota, usage_in(view, path, counts_previews=is_preview), old, new)
 
 
-def count_volume_bytes(view: View, subtree: str) -> int:
+def count_volume_bytes(view: View, subtree: str, *, counts_previews: bool = True) -> int:
     """Return the size of all copies of the replicated volumes in a collection and below it."""
     return sum(
         row.settings.size_bytes * row.settings.copies
         for row in view.table(ReplicatedVolume)
         if not row.is_removed and is_within(row.collection, subtree)
+        if counts_previews or not find_preview_in(view, row.collection)
     )
 
 
@@ -151,8 +158,10 @@ def check_volumes(view: View, collection: str) -> None:
     Raises:
         DeniedError: the message names the quota.
     """
+    is_preview = find_preview_in(view, collection) is not None
     for path, quota in quotas_over(view, collection):
-        limit, wanted = quota.volume_bytes, count_volume_bytes(view, path)
+        limit = quota.volume_bytes
+        wanted = count_volume_bytes(view, path, counts_previews=is_preview)
         if limit is not None and wanted > limit:
             raise DeniedError(
                 f"quota exceeded: the copies of the replicated volumes of collection {path} would "

@@ -25,6 +25,7 @@ from manager.access.places import (
 from manager.access.rights import Rights
 from manager.store import View
 from manager.store.revisions import forget_removed_stack
+from manager.store.sources import has_previews
 from proto.collections import COLLECTION_LABEL, ROOT, ancestors, is_within
 from proto.errors import InvariantViolationError, NameConflictError, PreconditionError
 from proto.names import NAMESPACE_LABEL
@@ -214,6 +215,10 @@ def finish_admission(tx: Transaction) -> None:
         from manager.access.quotas import check_services
 
         check_services(tx, services)
+    if services and has_previews(tx):
+        from manager.control.displacing import displace_for_services
+
+        displace_for_services(tx, services)
 
 
 def _check_service_change(caller: Caller, old: Service | None, new: Service | None) -> None:

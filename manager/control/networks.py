@@ -19,6 +19,7 @@ from manager.control.references import find_network, names_of
 from manager.store import View
 from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
+from manager.store.sources import has_previews
 from overlay.parents import MODES
 from proto.errors import (
     DeniedError,
@@ -207,9 +208,18 @@ class NetworkControl:
                 return  # An earlier attempt has created the network.
             create_network(tx, new, spec, placed(tx, "network", spec))
 
+        await self.displace_previews(spec)
         await self.wait_for_removals(spec)
         await self._store.update(change)
         return new
+
+    async def displace_previews(self, *specs: NetworkSpec) -> None:
+        """Stop the previews that have subnets which new networks need."""
+        view = self._store.view()
+        if has_previews(view) and not all(view.networks.count("name", spec.name) for spec in specs):
+            from manager.control.displacing import displace_for_networks  # noqa: PLC0415 -- only then
+
+            await self._store.update(lambda tx: displace_for_networks(tx, specs))
 
     async def wait_for_removals(self, spec: NetworkSpec) -> None:
         """Wait until containers have left the removed networks whose subnets a new one needs.

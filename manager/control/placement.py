@@ -8,8 +8,8 @@ import msgspec
 
 from manager.control.references import find_node, find_service
 from manager.store import View
-from manager.store.occupancy import residents_in, usage_in
-from proto.choices import PRIORITY, is_packed
+from manager.store.occupancy import priority_in, residents_in, usage_in
+from proto.choices import is_packed
 from proto.ids import NodeID
 from proto.objects import Node, Service, is_global
 from scheduler import Fleet, NodeAnswer, TaskGroup, Usage, explain, find_evictions, group_of
@@ -78,7 +78,7 @@ def _with_evictions(
         return answers
     full = [view.nodes.get(one.node_id) for one in answers if not one.turn]
     suitable = Fleet(filter(None, full)).suitable(group.spec).nodes
-    priority = PRIORITY.of(service.spec.labels)
+    priority = priority_in(view, service.id)
     search = find_evictions(group, suitable.values(), usage, residents, priority=priority)
     able = [one for one in answers if one.turn]
     found = {one.node_id: one for one in answers}

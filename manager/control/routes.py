@@ -15,6 +15,7 @@ from manager.proxy.htpasswd import read_users
 from manager.proxy.references import find_route_file
 from manager.proxy.table import Claim, claims_of, conflict, content_of, fits_page, secret_of
 from manager.store import View
+from manager.store.sources import find_preview_of
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.ids import ServiceID
 from proto.levels import RESPONSE_OPTIONS_LEVEL
@@ -79,6 +80,8 @@ def refuse_conflicts(view: View, spec: ServiceSpec, former: ServiceSpec | None) 
         for other in view.services.find("route", route.name) if is_new else ():
             if other.spec.name.lower() == spec.name.lower():
                 continue
+            if find_preview_of(view, other.spec) and not find_preview_of(view, spec):
+                continue  # `finish_admission` stops the preview.
             if other.id not in served:
                 claims = _claims(view, other.spec)
                 served[other.id] = {

@@ -12,6 +12,7 @@ from manager.control.admission import note_use
 from manager.control.proxy import DOMAINS_MAX
 from manager.proxy.domains import assignment_of
 from manager.store import Transaction
+from manager.store.sources import list_previews
 from proto.collections import ROOT, parent_of, parse_collection
 from proto.ids import new_id
 from proto.objects import Account, Collection, DomainAssignment, Grant, StackSource
@@ -62,6 +63,8 @@ def assign_free_hosts(tx: Transaction, hosts: Iterable[str], stack: str, collect
     The root collection gets none, since all teams could then route them.
     """
     own = set(tx.services.find_ids("stack", stack))
+    for preview in list_previews(tx, stack):
+        own.update(tx.services.find_ids("stack", preview.id))
     taken = {
         name.partition("/")[0]
         for name in tx.services.keys("route")

@@ -39,6 +39,9 @@ def find_preview_problems(deployment: Deployment, host: str) -> Iterator[str]:
         foreign = {name for name in names if not name.startswith(f"{deployment.stack}_")}
         for name in sorted(foreign | (used.get(noun, set()) - names)):
             yield f"{noun} {printable(name, 100)}: a preview cannot use external or named objects"
+    for network in deployment.networks:
+        if any(config.subnet for config in network.subnets):
+            yield f"network {printable(network.name, 100)}: a preview cannot choose its subnet"
     for spec in specs:
         yield from (f"service {spec.name}: {reason}" for reason in _check_service(spec, host))
 

@@ -12,8 +12,9 @@ from typing import NamedTuple
 import msgspec
 
 from manager.git.results import shorten_list
-from manager.store import Transaction
-from manager.store.sources import cancel_deployment, get_source, list_deployments
+from manager.store import Transaction, View
+from manager.store.sources import DEPLOYMENTS_KEPT as DEPLOYMENTS_KEPT  # noqa: PLC0414 -- exported
+from manager.store.sources import add_deployment, cancel_deployment, get_source, list_deployments
 from proto.gitwire import (
     FAILED,
     FOLLOW,
@@ -29,8 +30,7 @@ from proto.levels import SERVING_LEVEL
 from proto.objects import GitDeployment, StackSource
 
 SOURCES_MAX = 1_000
-"""How many stacks may follow git, previews included."""
-DEPLOYMENTS_KEPT = 20
+"""How many stacks may follow git. Previews count only against further previews."""
 LOG_CHARACTERS_MAX = 65_536
 ERROR_CHARACTERS_MAX = 4_000
 RETRIES_MAX = 3
@@ -79,13 +79,15 @@ def start_if_due(tx: Transaction, stack: str, commit: str) -> None:
         source = replace(source, retries=0, pushed_at=tx.now)
     tx.update(replace(source, commit=commit, pending=""))
     cancel_deployment(tx, stack, "a newer deployment has replaced it")
-    earlier = list_deployments(tx, stack)
-    for row in earlier[DEPLOYMENTS_KEPT - 1 :]:
-        tx.delete(GitDeployment, row.id)
-    number = earlier[0].number + 1 if earlier else 1
-    # With the version, no deployment of an earlier source of this name has had the ID.
-    row_id = f"{stack}/{number}/{tx.version}"
-    tx.create(GitDeployment(row_id, stack=stack, number=number, commit=commit, cause=cause))
+    add_deployment(tx, stack, commit, cause)
+
+
+def choose_turns(view: View, count: int) -> list[tuple[StackSource, GitDeployment]]:
+    """Return the deployments that may run now. A preview loses its turn to production."""
+    rows = view.table(GitDeployment).find("is_open", True)
+    due = [(source, row) for row in rows if (source := get_source(view, row.stack))]
+    due.sort(key=lambda pair: (bool(pair[0].parent), pair[1].created_at, pair[1].id))
+    return due[:count]
 
 
 def record_progress(tx: Transaction, row_id: str, progress: Progress) -> None:
@@ -104,8 +106,8 @@ def record_progress(tx: Transaction, row_id: str, progress: Progress) -> None:
 
 
 def read_log(row: GitDeployment) -> str:
-    """Return the stored end of a deployment's log."""
-    return zlib.decompress(row.log).decode() if row.log else ""
+    """Return the stored end of a deployment's log; without one, why it has ended."""
+    return zlib.decompress(row.log).decode() if row.log else row.error and f"{row.error}\n"
 
 
 def finish(

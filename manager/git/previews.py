@@ -16,8 +16,10 @@ from fnmatch import fnmatchcase
 import msgspec
 
 from manager.access.places import collection_exists, stack_collections
+from manager.access.quotas import usage_of_service
 from manager.control.access.collections import remove_collection
 from manager.control.access.lookup import refuse_full
+from manager.control.images.retention import forget_expired
 from manager.control.registry.retention import expire_tag
 from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
 from manager.git import accounts
@@ -27,11 +29,14 @@ from manager.store.sources import cancel_deployment, get_source, list_deployment
 from proto.collections import ROOT
 from proto.errors import NameConflictError, PreconditionError, SwarmError
 from proto.gitwire import FOLLOW, RUNNING
-from proto.objects import DomainAssignment, SourceSpec, StackSource
+from proto.objects import DomainAssignment, ExpiredName, Quota, SourceSpec, StackSource
 from proto.routes import read_routes
+from proto.storenames import name_preview_images
 
 WAITING_MAX = 100
 """How many branches without a preview are named."""
+_QUOTA_TASKS = 100
+"""A new preview's quota, unless production is large. One of CPU or memory would require limits."""
 _SLUG_CHARACTERS_MAX, _HASH_CHARACTERS = 20, 6
 
 replace = msgspec.structs.replace
@@ -159,6 +164,8 @@ def _create(tx: Transaction, parent: StackSource, spec: SourceSpec, rng: random.
         raise NameConflictError("stack", stack)
     refuse_full(tx.table(StackSource), SOURCES_MAX, "stacks that follow git")
     accounts.ensure_collection(tx, collection, description)
+    _set_default_quota(tx, parent, collection)
+    forget_expired(tx, name_preview_images(collection))
     shared = get_variables(tx, parent.collection, parent.id, for_previews=True)
     own = get_variables(tx, collection, stack)
     store_variables(tx, replace(own, values=shared.values, secrets=shared.secrets))
@@ -179,6 +186,15 @@ def _create(tx: Transaction, parent: StackSource, spec: SourceSpec, rng: random.
     return tx.create(preview).id
 
 
+def _set_default_quota(tx: Transaction, parent: StackSource, collection: str) -> None:
+    row = tx.collections.get(collection)
+    assert row is not None
+    if row.quota == Quota():
+        services = tx.services.find("stack", parent.id)
+        tasks = sum(usage_of_service(tx, service).tasks for service in services)
+        tx.update(replace(row, quota=Quota(tasks=max(_QUOTA_TASKS, 2 * tasks))))
+
+
 def forget_preview(tx: Transaction, stack: str) -> None:
     """Delete what the cluster has made for a preview, after its objects were removed."""
     preview = get_source(tx, stack)
@@ -189,6 +205,8 @@ def forget_preview(tx: Transaction, stack: str) -> None:
     for tag in list(tx.image_tags.find("collection", collection)):
         if tag.repository not in tx.repositories and tag.id.startswith(stack.lower()):
             expire_tag(tx, tag, accounts.name_account(stack))
+    if (name := name_preview_images(collection)) not in tx.table(ExpiredName):
+        tx.create(ExpiredName(id=name))
     domain = tx.table(DomainAssignment).get(preview.spec.host)
     if domain is not None and domain.collection == collection:
         tx.delete(DomainAssignment, domain.id)

@@ -119,7 +119,9 @@ def _create_source(tx: Transaction, stack: str, rng: random.Random) -> StackSour
         collection = f"{STACKS_COLLECTION}/{stack}"
         accounts.ensure_collection(tx, collection, f"Stack {stack}")
         _move_variables(tx, stack, collection)
-    refuse_full(tx.table(StackSource), SOURCES_MAX, "stacks that follow git")
+    refuse_full(
+        list(tx.table(StackSource).find_ids("parent", "")), SOURCES_MAX, "stacks that follow git"
+    )
     secret = rng.randbytes(_SECRET_BYTES).hex()
     return tx.create(StackSource(stack, collection=collection, webhook_secret=secret))
 

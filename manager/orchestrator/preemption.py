@@ -10,6 +10,8 @@ What keeps tasks from driving each other to and fro:
 * A task whose predecessors keep failing takes nothing from others, nor does one that would only run
   beside another of its slot during an update.
 * While tasks are ending that leave enough room, nobody else is stopped.
+
+Previews give way in any cluster, also to tasks that have failed or that overlap during an update.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ from scheduler import (
     Usage,
     find_evictions,
 )
+from scheduler.eviction import PREVIEW_PRIORITY, rank_among
 
 CLAIMS_MAX = 20
 """How many tasks of a service get the room of others in one pass."""
@@ -63,13 +66,16 @@ def preempt(
     """
     if draft.residents is None or draft.service is None:
         return
-    urgent = [task for task in tasks if _may_claim(draft, task)]
+    if rank_among(draft.residents, draft.service.spec) == PREVIEW_PRIORITY:
+        return
+    waiting = [task for task in tasks if not (task.has_claim or task.moved_from)]
+    urgent = [task for task in waiting if _may_claim(draft, task)] or waiting
     if not urgent:
         return
     if home or urgent[0].node_id:
         _preempt_on_own_nodes(draft, group, urgent, usage, home)
         return
-    search = _search(draft, group, usage, draft.nodes.fleet.suitable(group.spec).nodes)
+    search = _search(draft, group, usage, draft.nodes.fleet.suitable(group.spec).nodes, urgent[0])
     claims = 0
     for task, eviction in zip(urgent[:CLAIMS_MAX], search.evictions, strict=False):
         claims += _claim(draft, task, eviction, usage)
@@ -96,7 +102,7 @@ def _preempt_on_own_nodes(
             _look_again(draft)
             return
         # Each search has to see what the claims before it have taken.
-        search = _search(draft, group, usage, {node_id: suitable[node_id]})
+        search = _search(draft, group, usage, {node_id: suitable[node_id]}, task)
         seen += search.seen
         claims += sum(_claim(draft, task, one, usage) for one in search.evictions)
 
@@ -110,8 +116,7 @@ def _look_again(draft: Draft) -> None:
 
 
 def _may_claim(draft: Draft, task: Task) -> bool:
-    if task.has_claim or task.moved_from:
-        return False
+    """Tell whether a task may take the room of others than previews."""
     if task.attempts is not None and task.attempts.failures:
         return False
     rows = draft.rows(slot_of(task))
@@ -119,9 +124,10 @@ def _may_claim(draft: Draft, task: Task) -> bool:
 
 
 def _search(
-    draft: Draft, group: TaskGroup, usage: Usage, suitable: Mapping[NodeID, Node]
+    draft: Draft, group: TaskGroup, usage: Usage, suitable: Mapping[NodeID, Node], task: Task
 ) -> EvictionSearch:
     assert draft.service is not None
+    priority = PRIORITY.of(draft.service.spec.labels) if _may_claim(draft, task) else PRIORITY.least
     nodes = list(suitable.values())
     first = _turn(draft) * _STRIDE % max(len(nodes), 1)
     return find_evictions(
@@ -129,7 +135,7 @@ def _search(
         nodes[first:] + nodes[:first],
         usage,
         draft.present_residents,
-        priority=PRIORITY.of(draft.service.spec.labels),
+        priority=priority,
     )
 
 
@@ -148,6 +154,8 @@ def _claim(draft: Draft, task: Task, eviction: Eviction, usage: Usage) -> bool:
             f"preempted by {by}, whose service has priority {priority}; this service has "
             f"priority {victim.priority}"
         )
+        if victim.priority == PREVIEW_PRIORITY:
+            reason = f"preempted by {by}: previews give way to production"
         usage.apply(victim.task, draft.evict(victim, reason))
     hostname = draft.nodes.by_id[eviction.node_id].name
     names = _listed(

@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
+from manager.store.sources import find_preview_of, has_previews
 from manager.store.tables import View
 from proto.choices import DRAIN_DELAY, PREEMPTION, PRIORITY
 from proto.collections import ROOT
 from proto.ids import NodeID, ServiceID
 from proto.names import task_name
-from proto.objects import RestartCondition, Task, ownership_of, spec_version_id
+from proto.objects import RestartCondition, ServiceSpec, Task, ownership_of, spec_version_id
 from proto.states import TaskState
 from scheduler import Needs, Resident, Residents, Usage, needs_of
+from scheduler.eviction import PREVIEW_PRIORITY, RankedResidents
 
 
 def most_important_first(view: View, services: Iterable[ServiceID]) -> list[ServiceID]:
@@ -26,7 +28,11 @@ def most_important_first(view: View, services: Iterable[ServiceID]) -> list[Serv
 def priority_in(view: View, service_id: ServiceID) -> int:
     """Return the priority of a service; that of a removed one is above all others."""
     service = view.services.get(service_id)
-    return PRIORITY.of(service.spec.labels) if service is not None else PRIORITY.most + 1
+    return _rank(view, service.spec) if service is not None else PRIORITY.most + 1
+
+
+def _rank(view: View, spec: ServiceSpec) -> int:
+    return PREVIEW_PRIORITY if find_preview_of(view, spec) else PRIORITY.of(spec.labels)
 
 
 def needs_in(view: View, task: Task) -> Needs:
@@ -45,12 +51,15 @@ def usage_in(view: View, checkpoint: Callable[[], None]) -> Usage:
 
 
 def residents_in(view: View) -> Residents | None:
-    """Return the tasks of each node, if the cluster lets tasks take the room of others."""
+    """Return the tasks of each node, if the cluster allows preemption or has previews."""
     labels = view.cluster.spec.labels if view.cluster is not None else {}
-    return partial(_residents, view) if PREEMPTION.of(labels) == "true" else None
+    preempts = PREEMPTION.of(labels) == "true"
+    if not preempts and not has_previews(view):
+        return None
+    return RankedResidents(partial(_residents, view, preempts=preempts), partial(_rank, view))
 
 
-def _residents(view: View, node_id: NodeID) -> Iterator[Resident]:
+def _residents(view: View, node_id: NodeID, *, preempts: bool) -> Iterator[Resident]:
     for task in view.tasks.find("node_id", node_id):
         if not TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING and not task.has_claim:
             continue
@@ -60,11 +69,12 @@ def _residents(view: View, node_id: NodeID) -> Iterator[Resident]:
         name = service.spec.name if service is not None else task.service_id
         # Without restarts, a task that has lost its place is not started anywhere else.
         is_spared = row is None or row.spec.task.restart.condition is RestartCondition.NONE
+        priority = PRIORITY.default if service is None else _rank(view, service.spec)
         yield Resident(
             task=task,
             name=task_name(name, task.slot, task.node_id),
-            priority=PRIORITY.of(labels),
+            priority=priority,
             collection=ROOT if row is None else ownership_of(row.spec.task).collection,
             drain_seconds=DRAIN_DELAY.of(labels),
-            is_spared=is_spared,
+            is_spared=priority != PREVIEW_PRIORITY and (is_spared or not preempts),
         )

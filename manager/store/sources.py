@@ -9,11 +9,13 @@ import msgspec
 from manager.store.tables import View
 from proto.errors import NotFoundError
 from proto.gitwire import CANCELLED, RETRY, RUNNING
-from proto.objects import GitDeployment, StackSource
+from proto.names import NAMESPACE_LABEL
+from proto.objects import GitDeployment, ServiceSpec, StackSource, ownership_of
 
 if TYPE_CHECKING:
     from manager.store.transaction import Transaction  # A worker never loads it.
 
+DEPLOYMENTS_KEPT = 20
 CREDENTIAL_KIND = "git"
 """A credential `git:ID` names a deployment, or the preview that is being removed."""
 
@@ -35,6 +37,24 @@ def list_previews(view: View, stack: str) -> list[StackSource]:
     return sorted(view.table(StackSource).find("parent", stack), key=lambda row: row.id)
 
 
+def has_previews(view: View) -> bool:
+    """Tell whether any stack has a preview."""
+    sources = view.table(StackSource)
+    return len(sources) > sources.count("parent", "")
+
+
+def find_preview_in(view: View, collection: str) -> StackSource | None:
+    """Return the preview for which a collection was created, and after which it is named."""
+    source = get_source(view, collection.rpartition("/")[2])
+    return source if source and source.parent and source.collection == collection else None
+
+
+def find_preview_of(view: View, spec: ServiceSpec) -> StackSource | None:
+    """Return the preview to which a service belongs; None for production."""
+    source = find_preview_in(view, ownership_of(spec.task).collection)
+    return source if source and source.id == spec.labels.get(NAMESPACE_LABEL) else None
+
+
 def list_deployments(view: View, stack: str) -> list[GitDeployment]:
     """Return the deployments of a stack's commits, the newest first."""
     return sorted(view.table(GitDeployment).find("stack", stack), key=lambda row: -row.number)
@@ -48,6 +68,17 @@ def find_git_account(view: View, row_id: str) -> str:
         return ""
     is_valid = source.ending_since if deployment is None else deployment.state != CANCELLED
     return source.account_id if is_valid else ""
+
+
+def add_deployment(tx: Transaction, stack: str, commit: str, cause: str) -> GitDeployment:
+    """Create the next row of a stack's deployments, and delete the oldest."""
+    earlier = list_deployments(tx, stack)
+    for row in earlier[DEPLOYMENTS_KEPT - 1 :]:
+        tx.delete(GitDeployment, row.id)
+    number = earlier[0].number + 1 if earlier else 1
+    # With the version, no deployment of an earlier source of this name has had the ID.
+    row_id = f"{stack}/{number}/{tx.version}"
+    return tx.create(GitDeployment(row_id, stack=stack, number=number, commit=commit, cause=cause))
 
 
 def cancel_deployment(tx: Transaction, stack: str, reason: str) -> None:

@@ -124,7 +124,11 @@ class DiskCleaner:
         life, manager = self._parts.life, self._parts.managing.manager
         if life.identity is None and not life.error and not self._identity_file.exists():
             # What came from a cluster may be needed when the node joins again, or is restored.
-            return [image for image in images if image.origin == BUILD and not image.candidate.tags]
+            return [
+                image
+                for image in images
+                if image.origin == BUILD and not (image.candidate.tags or image.candidate.published)
+            ]
         candidates = [image.candidate for image in images]
         async with asyncio.timeout(ASK_SECONDS_MAX):
             if manager is not None:

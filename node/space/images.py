@@ -11,6 +11,7 @@ import msgspec
 from proto.collections import ROOT
 from proto.ids import ImageID
 from proto.imagestore import RemovalCandidate
+from proto.storenames import name_preview_images
 from worker.images import holdings
 from worker.images.state import StoreState, without_image
 
@@ -56,13 +57,16 @@ def _find_in_part(collection: str, held: StoreState, kept: int) -> Iterator[Unus
     for provenance, image_id, record in sorted(own, key=lambda row: (-row[0].sequence, row[1])):
         counts[provenance.repository] += 1
         named = [tag for tag in tags.get(image_id, ()) if tag not in provenance.tags]
-        if counts[provenance.repository] > kept and held.published_tags.issuperset(named):
+        preview = name_preview_images(collection) or name_preview_images(provenance.repository)
+        is_recent = counts[provenance.repository] <= kept
+        if (preview or not is_recent) and held.published_tags.issuperset(named):
             known = {*digests.get(image_id, ()), *record.documents, record.manifest} - {""}
             candidate = RemovalCandidate(
                 image_id=image_id,
                 digests=tuple(sorted(known)),
                 tags=tuple(tags.get(image_id, ())),
-                published=tuple(named),
+                # The newest images of a preview stay only as long as the preview does.
+                published=(*named, preview) if is_recent else tuple(named),
             )
             yield Unused(collection, provenance.origin, provenance.sequence, candidate)
 
@@ -72,6 +76,7 @@ def remove_unused(
 ) -> tuple[StoreState, list[Unused]]:
     """Remove those of the images that are still exactly as they were found; return them too."""
     present = set(find_unused(whole, in_use, is_under_pressure=True))
+    present.update(find_unused(whole, in_use, is_under_pressure=False))
     removed = [image for image in images if image in present]
     for image in removed:
         image_id = ImageID(image.candidate.image_id)

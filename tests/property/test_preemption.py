@@ -8,6 +8,7 @@ from collections import Counter
 from unittest import mock
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,6 +18,8 @@ from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View
 from proto.choices import PREEMPTION, PRIORITY
 from proto.ids import ClusterID, NodeID, ServiceID
+from proto.levels import FEATURE_LEVEL
+from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -25,6 +28,7 @@ from proto.objects import (
     NodeDescription,
     NodeState,
     NodeStatus,
+    Ownership,
     ReplicatedMode,
     ResourceRequirements,
     Resources,
@@ -33,7 +37,9 @@ from proto.objects import (
     Service,
     ServiceSpec,
     ServiceSpecVersion,
+    StackSource,
     TaskSpec,
+    UpdateConfig,
     spec_version_id,
 )
 from proto.states import TaskState
@@ -217,3 +223,51 @@ def test_the_cluster_comes_to_rest_with_the_important_tasks_running(first, then,
             for node_id in [task.node_id] if task.node_id else held:
                 could = sum(n for priority, n in lower[node_id].items() if priority < own)
                 assert held[node_id] + could < wanted, task
+
+
+def with_preview(view, row):
+    """Return a state with a service that belongs to a preview."""
+    replace, tx = msgspec.structs.replace, Transaction(view, BEGAN)
+    tx.update(replace(view.cluster, feature_level=FEATURE_LEVEL))
+    for node in view.nodes:
+        engine = replace(node.description.engine, feature_level=FEATURE_LEVEL)
+        tx.update(replace(node, description=replace(node.description, engine=engine)))
+    tx.create(StackSource("app-x", collection="/app-x", parent="app"))
+    task = replace(row.spec.task, ownership=Ownership(collection="/app-x"))
+    spec = replace(row.spec, task=task, labels={**row.spec.labels, NAMESPACE_LABEL: "app-x"})
+    return with_services(tx.to_view(), replace(row, spec=spec))
+
+
+def test_only_previews_give_way_while_preemption_is_off():
+    """Neither its priority nor its restart policy protects a preview."""
+    once = RestartPolicy(condition=RestartCondition.NONE)
+    view = state(service("low", 1, 2, 1), nodes=1, is_allowed=False)
+    view, _ = settled(with_preview(view, service("preview", 50, 2, 1, restart=once)))
+    assert running(view) == {"low": 2, "preview": 2}
+    view, _ = settled(with_services(view, service("web", 10, 4, 1)))
+    assert running(view) == {"low": 2, "web": 2}
+
+
+def test_preview_preempts_nothing():
+    """Not even a service with a lower number."""
+    view, _ = settled(state(service("low", 1, 4, 1), nodes=1))
+    view, _ = settled(with_preview(view, service("preview", 50, 2, 1)))
+    assert running(view) == {"low": 4}
+
+
+@pytest.mark.parametrize(("order", "cpus"), [("start-first", 2), ("stop-first", 4)])
+def test_preview_gives_way_to_an_update(order, cpus):
+    """The new task needs its room, beside the old one or in its place."""
+    view = state(service("web", 50, 1, 2), nodes=1, is_allowed=False)
+    view, _ = settled(with_preview(view, service("preview", 50, 1, 2)))
+    assert running(view) == {"web": 1, "preview": 1}
+    replace, tx = msgspec.structs.replace, Transaction(view, BEGAN)
+    spec = service("web", 50, 1, cpus).spec
+    spec = replace(spec, task=replace(spec.task, force_update=1), update=UpdateConfig(order=order))
+    old = view.services.get("web")
+    tx.update(replace(old, spec=spec, spec_version=2, previous_spec=old.spec))
+    row_id = spec_version_id("web", 2)
+    tx.create(ServiceSpecVersion(id=row_id, service_id="web", spec_version=2, spec=spec))
+    view, _ = settled(tx.to_view())
+    tasks = view.tasks.find("service_id", "web")
+    assert [t.spec_version for t in tasks if t.status.state is TaskState.RUNNING] == [2]

@@ -9,10 +9,9 @@ from functools import partial
 from manager.controllers.context import Context
 from manager.controllers.git import work
 from manager.controllers.git.workers import Waker, Workers
+from manager.git.deployments import choose_turns
 from manager.store import View
 from manager.store.backups import awaits_takeover
-from manager.store.sources import get_source
-from proto.gitwire import CANCELLED
 from proto.objects import BackupKeys, GitDeployment, StackSource
 from worker.files import tree
 
@@ -53,13 +52,10 @@ class _Follower:
         return self._start_polls(view)
 
     def _start_deployments(self, view: View) -> None:
-        rows = view.table(GitDeployment)
-        self._deployments.cancel_unless(
-            lambda row_id: (row := rows.get(row_id)) is not None and row.state != CANCELLED
-        )
-        found = [(get_source(view, row.stack), row) for row in rows.find("is_open", True)]
-        due = [(source, row) for source, row in found if source is not None]
-        for source, row in sorted(due, key=lambda pair: (bool(pair[0].parent), pair[1].created_at)):
+        turns = choose_turns(view, DEPLOYMENTS_MAX)
+        # A preview that loses its turn keeps its row, and starts again as after a change of leader.
+        self._deployments.cancel_unless(lambda row_id: any(row.id == row_id for _, row in turns))
+        for source, row in turns:
             self._deployments.start(
                 source.id, partial(work.deploy, self._context, source, row), row.id
             )

@@ -2,17 +2,32 @@
 
 import pytest
 
+from manager.allocator.subnets import is_waiting_for_removal
+from manager.control.images.references import References, is_needed
 from manager.control.stacks.request import WantedService
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import change_variables
-from manager.git import jobs, previews
+from manager.git import deployments, jobs, previews
 from manager.store.sources import list_previews
-from proto.errors import DeniedError, InvalidError
+from node.space.images import find_unused, remove_unused
+from proto.errors import ConflictError, DeniedError, InvalidError
 from proto.gitwire import VariablesChange, WireVariable
-from proto.objects import EndpointSpec, Mount, PortConfig, StackSource
+from proto.objects import (
+    DomainAssignment,
+    EndpointSpec,
+    Mount,
+    NetworkSpec,
+    PortConfig,
+    Quota,
+    StackSource,
+    SubnetConfig,
+)
 from tests.unit.access.conftest import SHOP, replace
+from tests.unit.access.test_quotas import limit, sized
 from tests.unit.access.test_stacks import deployment
 from tests.unit.git.test_variables import set_variables
+from tests.unit.space.test_images import state_of
+from worker.images.state import STORE, TASK, StoreState
 
 
 def find_previews(leader):
@@ -115,3 +130,84 @@ async def test_preview_does_not_take_over_a_stack_of_its_name(leader, world, pre
     await world.as_("bob").stacks.deploy(deployment(name, secret="key"), Origin())
     await leader.poll("a", x=preview.commit, y="y1")
     assert leader.source().waiting == ("feature/y",)
+
+
+def is_running(world, preview):
+    """Tell whether a preview has services."""
+    return bool(world.view.services.count("stack", preview.id))
+
+
+async def test_preview_gives_its_share_of_a_quota_to_production(leader, world, preview):
+    """A refused change stops nothing, and the preview returns once there is room."""
+    assert world.view.collections.get(preview.collection).quota == Quota(tasks=100)
+    await leader.apply(leader.rows(preview.id)[0])
+    await limit(world, tasks=3)
+    services = world.as_("alice").services
+    await services.create(sized("fits"))
+    with pytest.raises(DeniedError, match="quota exceeded"):
+        await services.create(sized("large", 2))
+    assert is_running(world, preview)
+    await services.create(sized("last"))
+    assert not is_running(world, preview)
+    assert "production needs its share of the quota" in leader.rows(preview.id)[0].error
+    await leader.poll("a", x="x2")
+    with pytest.raises(DeniedError, match="quota exceeded"):
+        await leader.apply(leader.rows(preview.id)[0])
+    await services.remove("last")
+    await leader.apply(leader.rows(preview.id)[0])
+    assert is_running(world, preview)
+
+
+async def test_preview_gives_its_route_to_production(leader, world, preview):
+    """It cannot take the route back."""
+    domain = DomainAssignment(id="preview.test", collection=SHOP)
+    await world.store.update(lambda tx: tx.create(domain))
+    route = {"swarm.route": f"{preview.spec.host}:80"}
+    wanted = deployment(preview.id, secret=f"{preview.id}_key")
+    spec = wanted.services[0].spec
+    wanted = replace(wanted, services=(WantedService(replace(spec, labels=spec.labels | route)),))
+    await leader.apply(leader.rows(preview.id)[0], wanted)
+    await world.as_("alice").services.create(sized("site", labels=route))
+    assert not is_running(world, preview)
+    await leader.poll("a", x="x2")
+    with pytest.raises(InvalidError, match="already used"):
+        await leader.apply(leader.rows(preview.id)[0], wanted)
+
+
+async def test_preview_gives_its_subnet_to_production(leader, world, preview):
+    """Another team cannot stop it that way."""
+    await leader.apply(leader.rows(preview.id)[0])
+    (held,) = world.view.networks.find("stack", preview.id)
+    spec = NetworkSpec("fixed", subnets=(SubnetConfig(subnet=held.subnets[0].subnet),))
+    await world.as_("alice").networks.create(NetworkSpec("pooled"))
+    with pytest.raises(ConflictError, match="overlaps"):
+        await world.as_("bob").networks.create(spec)
+    assert is_running(world, preview)
+    await world.as_("alice").networks.displace_previews(spec)
+    assert not is_running(world, preview)
+    assert is_waiting_for_removal(world.view, world.view.cluster, spec)
+
+
+async def test_preview_gives_its_turn_to_production(leader, world, preview):
+    """It gets the turn back afterwards."""
+    await leader.poll("b", x="x1")
+    assert [row.stack for _, row in deployments.choose_turns(world.view, 1)] == ["app"]
+    await leader.finish("failed")
+    assert [row.stack for _, row in deployments.choose_turns(world.view, 1)] == [preview.id]
+
+
+@pytest.mark.parametrize("is_fetched", [False, True])
+async def test_newest_images_go_with_their_preview(leader, world, preview, is_fetched):
+    """Unless something else names them, or the branch has a preview again."""
+    state = StoreState(collections={preview.collection: state_of(("a", TASK, "db:1"))})
+    if is_fetched:  # A node keeps the store's images outside all collections.
+        state = state_of(("a", STORE, f"{preview.id}_web@sha256:{'0' * 64}"))
+    (image,) = find_unused(state, (), is_under_pressure=False)
+    assert is_needed(world.view, References(), image.candidate)
+    await leader.poll("a")
+    await world.store.update(lambda tx: previews.forget_preview(tx, preview.id))
+    assert not is_needed(world.view, References(), image.candidate)
+    assert is_needed(world.view, References(digests=frozenset("a")), image.candidate)
+    assert remove_unused(state, [image], ())[1] == [image]
+    await leader.poll("a", x="x2")
+    assert is_needed(world.view, References(), image.candidate)

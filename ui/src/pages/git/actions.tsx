@@ -37,9 +37,12 @@ export function redeploy(source: Source): void {
     verb: "Deploy",
     description: `The newest commit of ${describeRef(source)} is built and deployed with the present variables. This undoes changes that were made by hand.`,
     affects: source.Drift.map(({ Kind, Name }) => `The ${Kind} ${Name}, which was changed by hand`),
-    command: () => cli("stack redeploy", stack),
-    run: async () => {
-      await post(path`/stacks/v1/${stack}/redeploy`);
+    fields: {
+      force: { kind: "checkbox", label: "Even if the compose file or a variable is missing" },
+    },
+    command: ({ force }) => cli("stack redeploy", force && "--force", stack),
+    run: async ({ force }) => {
+      await post(path`/stacks/v1/${stack}/redeploy`, undefined, { query: { force } });
       navigate(href`/stacks/${stack}/deployments`);
       return undefined;
     },
