@@ -2,7 +2,8 @@
 
 A slot keeps `history_limit` tasks, including the one that runs (`--task-history-limit`, by default
 5). The counts of restarts do not depend on these rows (`Attempts`). During an update each slot also
-keeps its newest failure, since the update counts the slots that have failed.
+keeps its newest failure, since the update counts the slots that have failed. The first failure of
+a series is deleted last, because later tasks often fail only on what it has left behind.
 
 The row of a task that is to be removed is deleted once the task has ended or if it was never
 assigned. Its node removes the container when the row is gone. When a node is removed from the
@@ -20,7 +21,12 @@ from manager.orchestrator.runs import Window, windows_of
 from manager.orchestrator.serving import find_incumbent
 from manager.orchestrator.update import is_active, is_failure
 from proto.objects import Task, is_job
+from proto.restarts import STABLE_SECONDS
 from proto.states import TaskState
+
+_FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})
+_SERIES_HISTORY_MIN = 3
+"""A shorter history has room only for the present task and the one before it."""
 
 
 def reap(draft: Draft, *, history_limit: int) -> None:
@@ -44,12 +50,36 @@ def reap(draft: Draft, *, history_limit: int) -> None:
             _newest_failure(draft, tasks),
             _completion(tasks, windows),
         )
-        for task in tasks:
+        for task in _order_deletions(tasks) if history_limit >= _SERIES_HISTORY_MIN else tasks:
             if surplus <= 0:
                 break
             if not is_wanted(task) and is_over(task) and task not in kept:
                 draft.delete(task)
                 surplus -= 1
+
+
+def list_failure_series(tasks: Sequence[Task]) -> list[Task]:
+    """Return the latest failures in a row of one version; both lists are of a slot, oldest first.
+
+    A task that had run for a while before it failed begins a series.
+    """
+    series: list[Task] = []
+    for task in reversed(tasks):
+        status = task.status
+        if series and task.spec_version != series[0].spec_version:
+            continue
+        if status.state in _FAILED:
+            series.append(task)
+            if 0 < status.running_at <= status.timestamp - STABLE_SECONDS:
+                break
+        elif series:
+            break
+    return series[::-1]
+
+
+def _order_deletions(tasks: list[Task]) -> list[Task]:
+    series = list_failure_series(tasks)
+    return sorted(tasks, key=lambda task: task is series[0]) if series[1:] else tasks
 
 
 def _is_slot_gone(draft: Draft, task: Task) -> bool:
