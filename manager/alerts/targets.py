@@ -22,11 +22,23 @@ _SERVER = re.compile(
     r"(?:/[\w.~%:@#+=/-]*)?(?:\?.*)?",
     re.ASCII | re.IGNORECASE,
 )
-# These are what the services show their users, and they would reject our JSON.
+# These are what the services show their users. They reject our JSON, or accept and drop it.
+# Source: `parse_native_url` of Apprise's plugins.
 _CHAT_WEBHOOKS = {
-    "https://hooks.slack.com/": "slack",
-    "https://discord.com/api/webhooks/": "discord",
-    "https://discordapp.com/api/webhooks/": "discord",
+    "slack": r"https://hooks\.slack\.com/",
+    "discord": r"https://discord(app)?\.com/api/webhooks/",
+    "gchat": r"https://chat\.googleapis\.com/v1/spaces/",
+    "ntfys": r"https://ntfy\.sh/[\w-]+$",
+    "workflows": r"https://[\w.-]+\.(logic\.azure\.(com|us|cn)|powerplatform\.(com|microsoft\.us))"
+    r"(:443)?(/powerautomate/automations/direct(/cu/\d+)?)?"
+    r"/workflows/[\w-]+/triggers/manual/paths/invoke/?\?",
+}
+_SERVICE_OPTIONS = {
+    "mailto": ("mode",),
+    "mailtos": ("mode",),
+    "discord": ("thread", "thread_id"),
+    "gchat": ("key", "threadKey"),
+    "workflows": ("api-version", "sp", "sv", "sig"),
 }
 
 
@@ -50,7 +62,7 @@ def classify_url(url: str) -> str:
     if scheme not in {"http", "https"}:
         return scheme
     parse_url(url)
-    return next((kind for start, kind in _CHAT_WEBHOOKS.items() if url.startswith(start)), WEBHOOK)
+    return next((kind for kind, start in _CHAT_WEBHOOKS.items() if re.match(start, url)), WEBHOOK)
 
 
 def parse_target(text: str) -> str:
@@ -70,7 +82,7 @@ def check_team_url(url: str, targets: Iterable[str]) -> None:
     """Deny a URL that a team may not use."""
     kind, (scheme, rest), targets = classify_url(url), _split_url(url), tuple(targets)
     if kind != WEBHOOK:
-        _check_options(rest.partition("?")[2], is_mail=kind in {"mailto", "mailtos"})
+        _check_options(rest.partition("?")[2], kind)
         match = _SERVER.fullmatch(rest)
         # ntfy://TOPIC is a topic of the public server, and not a host.
         has_host = match and (
@@ -91,8 +103,8 @@ def check_team_url(url: str, targets: Iterable[str]) -> None:
         raise denial from None
 
 
-def _check_options(query: str, *, is_mail: bool) -> None:
-    allowed = (*TEAM_OPTIONS, *("mode",) * is_mail)
+def _check_options(query: str, kind: str) -> None:
+    allowed = (*TEAM_OPTIONS, *_SERVICE_OPTIONS.get(kind, ()))
     names = {option.partition("=")[0] for option in re.split("[&;?]", query) if option}
     if not names <= set(allowed):
         raise DeniedError(f"a team's channel may have only the URL options {', '.join(allowed)}")

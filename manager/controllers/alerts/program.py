@@ -30,6 +30,8 @@ _CAUSES = {
 _STATUS = re.compile(r"error=([0-9]{3})\b|\(([45][0-9]{2}), b['\"]")
 # These render Markdown in what Apprise sends them as plain text.
 _RENDER_MARKDOWN = frozenset({"discord", "mmost", "mmosts"})
+# Apprise would cut at 1,000 characters, but Teams takes far more.
+_TEAMS = frozenset({"workflow", "workflows"})
 _MARKDOWN = re.compile(r"[\\*_~`|#]")
 
 
@@ -40,14 +42,31 @@ def _explain_failure(log_text: str) -> str:
     return next(causes, "the service has not accepted the message")
 
 
+def _complete_url(job: Job) -> str:
+    """Add the options without which Apprise would not do what the URL's author expects."""
+    address, _, query = job.url.partition("?")
+    if job.kind == "discord":
+        query = re.sub(r"(^|&)thread_id=", r"\1thread=", query)
+    # A service that rejects a long message would hold up all later ones.
+    defaults = {"overflow": "upstream" if job.kind in _TEAMS else "truncate"}
+    if job.kind == "mailtos" and re.search(r":465(/[^:]*)?$", address):
+        defaults["mode"] = "ssl"  # This port has TLS from the start. Source: RFC 8314.
+    given = {option.partition("=")[0].lower() for option in query.split("&")}
+    added = (f"{name}={value}" for name, value in defaults.items() if name not in given)
+    return f"{address}?{'&'.join(filter(None, (query, *added)))}"
+
+
 def send_job(job: Job) -> str:
     """Do a job, and return why it has failed; "" if it has not."""
     asset = apprise.AppriseAsset(
         app_id="Swarm", app_desc="Swarm", image_url_mask="", image_url_logo="", http_redirects=False
     )
-    service = apprise.Apprise.instantiate(job.url, asset=asset)
+    service = apprise.Apprise.instantiate(_complete_url(job), asset=asset)
     if service is None:
-        return f"Apprise cannot use this {job.kind}:// URL: see its documentation for the format"
+        return (
+            f"Apprise cannot use this {job.kind}:// URL: see its documentation for the format, and "
+            "percent-encode @ / : # ? and % in a user name or password"
+        )
     if not job.body:
         return ""
     title, body = job.title, job.body

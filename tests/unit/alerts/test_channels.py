@@ -2,6 +2,7 @@
 
 import json
 import re
+import smtplib
 
 import pytest
 import requests
@@ -21,6 +22,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated")
 SECRET = "sesame" * 5
 TARGETS = ["slack://", "ntfys://ntfy.test", "mailtos://mail.test:587", "https://hooks.test/teams"]
 HOSTILE = "@everyone <!channel> <@123> <b>x</b> [bank](http://evil.test) *loud*"
+INVOKE = f"workflows/a1/triggers/manual/paths/invoke?api-version=1&sp=%2Frun&sv=1.0&sig={SECRET}"
 CHATS = (
     f"slack://T1/B2/{SECRET}",
     f"https://hooks.slack.com/services/T1/B2/{SECRET}",
@@ -32,6 +34,10 @@ CHATS = (
     f"mmost://chat.test/{SECRET}",
     f"gchat://space/key/{SECRET}",
     f"rocket://a/{SECRET}@chat.test/",
+    f"https://prod-1.westus.logic.azure.com:443/{INVOKE}",
+    f"https://a.environment.api.powerplatform.com:443/powerautomate/automations/direct/{INVOKE}",
+    f"https://chat.googleapis.com/v1/spaces/A1/messages?key=k&token={SECRET}",
+    f"https://ntfy.sh/{SECRET}",
 )
 
 
@@ -98,6 +104,7 @@ def sent(monkeypatch):
 
     def request(_session, url, **options):
         bodies.append(json.loads(options["data"]))
+        bodies.params = options.get("params")
         response = requests.Response()
         response.status_code, response.url = bodies.status, url
         response._content = b"ok" if "slack" in url else b'{"ok": true}'
@@ -160,3 +167,33 @@ def test_unknown_service_is_explained():
     """A job without a body only checks the URL."""
     assert "nosuch://" in send_job(Job(f"nosuch://{SECRET}", "nosuch"))
     assert send_job(Job(CHATS[0], "slack")) == ""
+
+
+@pytest.mark.parametrize("url", CHATS[-4:])
+def test_pasted_chat_url_is_no_json_webhook(url):
+    """A team's target that allowed it as a webhook still does."""
+    assert classify_url(url) != "webhook"
+    check_team_url(url, [url.partition("?")[0]])
+
+
+def test_long_message_is_cut_and_reaches_its_discord_thread(sent):
+    """Discord rejects more than 2,000 characters."""
+    assert send_job(Job(f"{CHATS[4]}?thread_id=42", "discord", "title", "x" * 3000)) == ""
+    assert len(sent[0]["content"]) <= 2000
+    assert (len(sent), sent.params) == (1, {"thread_id": "42"})
+
+
+@pytest.mark.parametrize(
+    ("rest", "expected"), [("465?", "SMTP_SSL"), ("587?", "SMTP"), ("465?mode=starttls&", "SMTP")]
+)
+def test_mail_on_port_465_begins_with_tls(monkeypatch, rest, expected):
+    """With STARTTLS, both sides would wait for the other."""
+    used = []
+
+    def refuse(client, *_arguments, **_options):
+        used.append(type(client).__name__)
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(smtplib.SMTP, "connect", refuse)
+    send(f"mailtos://u:p%23%3F%25@mail.test:{rest}to=a@b.test", Alert(id="1", summary="x"))
+    assert used == [expected]
