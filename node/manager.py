@@ -174,6 +174,7 @@ class Manager:
         )
         self._rotator = RootRotator(self.store, clock)
         self._usage = LatestUsage()
+        self.route_failures = self._usage.traffic.failures
         # Why services that are scaled by themselves have as many tasks as they have.
         self.scaling: dict[ServiceID, str] = {}
         self.node_id = identity.node_id

@@ -35,7 +35,6 @@ from node.config import DaemonConfig
 from node.departure import HostShutdown, announce_restart
 from node.facts import facts_of
 from node.identity import read_identity
-from node.logs import TaskLogs
 from node.machine import Machine, RuntimeFacts, machine_addresses, with_container_ports
 from node.managing import ServeTls
 from node.networks import LocalNetworks
@@ -757,13 +756,5 @@ class SwarmNode:
         Raises at the end if lines are missing.
         """
         manager = self._managing()
-        assert self._life.identity is not None
         tasks = [manager.control.tasks.get(task_id) for task_id in task_ids]
-        logs = TaskLogs(
-            self._life.identity.node_id,
-            manager.store.view,
-            manager.store.row_changed,
-            here=self._parts.resources.lines,
-            elsewhere=lambda: manager.logs,
-        )
-        return logs.read(tasks, options)
+        return self._parts.read_task_logs(tasks, options)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import socket
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,7 @@ from node.examining import Examine
 from node.identity import Identity
 from node.lifecycle import Lifecycle
 from node.link import LeaderLink
+from node.logs import TaskLogs
 from node.machine import Machine, describe
 from node.managing import Managing
 from node.protection import PortProtection
@@ -33,11 +34,13 @@ from node.volumewatch import VolumeWatch
 from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.collections import ROOT
+from proto.errors import UnavailableError
 from proto.ids import new_id
 from proto.imagecache import is_cached
 from proto.late import LateName
+from proto.logs import LogOptions, LogRecord
 from proto.managers import ManagerPeer
-from proto.objects import Departure, NodeDescription, NodeRole
+from proto.objects import Departure, NodeDescription, NodeRole, Task
 from raft.core import NOBODY
 from worker.apisockets import ApiSockets
 from worker.build.supervisor import BuildSupervisor
@@ -359,6 +362,21 @@ class Parts:
             return manager.peers() if manager else self.link.remotes.peers()
 
         await relay_webhooks(path, list_managers, self.certificate.source, self._rng)
+
+    def read_task_logs(
+        self, tasks: Sequence[Task], options: LogOptions
+    ) -> AsyncGenerator[tuple[Task, LogRecord]]:
+        """Yield the output of tasks on any node; only on a manager."""
+        if (manager := self.managing.manager) is None:
+            raise UnavailableError("cannot read the logs of tasks: this manager has stopped")
+        logs = TaskLogs(
+            manager.node_id,
+            manager.store.view,
+            manager.store.row_changed,
+            here=self.resources.lines,
+            elsewhere=lambda: manager.logs,
+        )
+        return logs.read(tasks, options)
 
     def find_deployer(self) -> str:
         """Return the module of the process that deploys a commit, which is a client."""

@@ -28,7 +28,10 @@ class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
 
 class WireAlert(_Wire, frozen=True, kw_only=True):
-    """An alert. `Severity` is `warning` or `critical`, and `Object` is such as `service/web`."""
+    """An alert. `Severity` is `warning` or `critical`, and `Object` is such as `service/web`.
+
+    `TaskID` names the first failed task, whose log may have the cause.
+    """
 
     id: str = msgspec.field(name="ID")
     rule: str
@@ -41,13 +44,18 @@ class WireAlert(_Wire, frozen=True, kw_only=True):
     since: str
     resolved_at: str = ""
     silenced_until: str = ""
+    task_id: str = msgspec.field(default="", name="TaskID")
 
 
 class ChannelSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A new channel: an http(s) URL for a JSON webhook, or a URL of Apprise."""
+    """A new channel: an http(s) URL for a JSON webhook, or a URL of Apprise.
+
+    With `Logs`, its messages have the last lines of failed tasks and builds.
+    """
 
     name: str
     url: str = msgspec.field(name="URL")
+    logs: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -73,6 +81,7 @@ class WireChannel(_Wire, frozen=True, kw_only=True):
     last_sent_at: str
     last_error: str
     author: str
+    logs: bool = False
 
 
 class SilenceSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

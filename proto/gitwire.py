@@ -71,7 +71,8 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     Without `Branch` and `Tag` it is the default branch. `Files` are compose files in `Directory`.
     If these have no route, `Host` is routed to `Port` of `Service`. `Previews` is a pattern of
     branches, whose stacks get hosts below `PreviewDomain`, and expire `PreviewSeconds` after their
-    last commit. `Account` names a service account; by default one is created.
+    last commit. `Account` names a service account; by default one is created. Previews raise alerts
+    only with `PreviewAlerts`.
     """
 
     url: str | None = msgspec.field(default=None, name="URL")
@@ -90,6 +91,7 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     preview_domain: str | None = None
     previews_max: int | None = None
     preview_seconds: float | None = None
+    preview_alerts: bool | None = None
 
     @override
     def __repr__(self) -> str:
@@ -174,6 +176,7 @@ class WireSource(_Wire, frozen=True, kw_only=True):
     preview_domain: str
     previews_max: int
     preview_seconds: float
+    preview_alerts: bool = False
     preview_stacks: list[WirePreview]
     waiting_branches: tuple[str, ...]
     parent: str

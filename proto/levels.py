@@ -238,6 +238,8 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("GitDeployment.left_volumes", "GitDeployment.opened_ports"),
             #
             # Alerts.
+            *("Alert.task_id", "Alert.deployment_id", "SourceSpec.preview_alerts"),
+            *("AlertChannel.has_logs", "AlertChannel.reader_id"),
         ),
         worker_level_min=1,
         unneeded_by_workers=("Task.is_tentative",),

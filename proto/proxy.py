@@ -226,6 +226,7 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
         task_id: "" for the requests that the proxy answered itself.
         errors: the responses with a status of 500 or more, and requests that got no response.
         seconds: the sum of the requests' response times.
+        abandoned: the requests whose clients gave up before a task answered; not among `errors`.
     """
 
     route: str
@@ -233,3 +234,4 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
     requests: int = 0
     errors: int = 0
     seconds: float = 0.0
+    abandoned: int = 0

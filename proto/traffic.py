@@ -9,6 +9,7 @@ from collections import deque
 from typing import NamedTuple
 
 from proto.ids import ServiceID
+from proto.routefailures import RouteFailures
 
 REPORT_SECONDS = 1.0
 """How often a proxy that has had requests reports them."""
@@ -56,6 +57,7 @@ class TrafficLog:
         """Start without any."""
         self._seconds: dict[ServiceID, deque[tuple[int, dict[Source, Traffic]]]] = {}
         self._swept_at = 0.0
+        self.failures = RouteFailures()
 
     def add(self, service_id: ServiceID, source: Source, traffic: Traffic, now: float) -> None:
         """Take a report; `now` is monotonic, here and below."""

@@ -52,6 +52,7 @@ def _inspect(console: Console, _flags: Flags, arguments: list[str]) -> None:
                 "Silenced until": alert["SilencedUntil"],
                 "Affects": alert["Affects"],
                 "What to do": alert["Advice"],
+                "First failure": alert.get("TaskID") and f"swarm service logs {alert['TaskID']}",
             }
             for label, text in lines.items():
                 if text:

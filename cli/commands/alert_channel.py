@@ -15,7 +15,7 @@ from cli.transport import quoted
 from cli.views import Listing, Row
 from proto.alertwire import CHANNELS_PATH, SETTINGS_PATH, check_channel_name
 
-_COLUMNS = ("Name", "Kind", "Collection", "Author", "Pending", "LastSent", "LastError")
+_COLUMNS = ("Name", "Kind", "Collection", "Author", "Logs", "Pending", "LastSent", "LastError")
 _CHANNELS = Listing(
     {name: name.upper().replace("LAST", "LAST ") for name in ("ID", *_COLUMNS)}, _COLUMNS
 )
@@ -34,7 +34,8 @@ def _add(console: Console, flags: Flags, arguments: list[str]) -> None:
     url = (
         secrets_from_stdin("URL")[0] if is_from_stdin else ask("URL", "--url-stdin", is_secret=True)
     )
-    created = console.engine.post(CHANNELS_PATH, {"Name": arguments[0], "URL": url.strip()})
+    logs = {"Logs": True} if flags.is_on("logs") else {}  # Older managers reject the field.
+    created = console.engine.post(CHANNELS_PATH, {"Name": arguments[0], "URL": url.strip(), **logs})
     console.line(created["SigningKey"] or arguments[0])
     if created["SigningKey"]:
         console.warn("This key signs the webhook's requests. It is shown only once.")
@@ -43,6 +44,7 @@ def _add(console: Console, flags: Flags, arguments: list[str]) -> None:
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
     def convert(channel: Any) -> Row:
         sent_at = channel.pop("LastSentAt")
+        channel["Logs"] = "yes" if channel.get("Logs") else "no"
         return {**channel, "LastSent": ago(console, sent_at) if sent_at else "never"}
 
     common.show(console, flags, _CHANNELS, list(map(convert, console.engine.get(CHANNELS_PATH))))
@@ -102,7 +104,8 @@ def _heartbeat(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 _NAMES = "CHANNEL [CHANNEL...]"
 _DISABLE = Flag("disable", "", "Turn the heartbeat off")
-ADD = with_collection(Spec(_add, (_URL_STDIN,), "[OPTIONS] CHANNEL", least=1, most=1))
+_LOGS = Flag("logs", "", "Send the last lines of failed tasks and builds, which may hold secrets")
+ADD = with_collection(Spec(_add, (_LOGS, _URL_STDIN), "[OPTIONS] CHANNEL", least=1, most=1))
 LIST = Spec(_list, (common.FORMAT, common.QUIET_IDS), "[OPTIONS]")
 REMOVE = Spec(_remove, (), _NAMES, least=1, most=None)
 TEST = Spec(_test, (), _NAMES, least=1, most=None)

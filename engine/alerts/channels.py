@@ -44,6 +44,7 @@ async def list_channels(request: web.Request) -> web.StreamResponse:
             last_sent_at=format_time(row.last_sent_at),
             last_error=row.error,
             author=row.author,
+            logs=channels.may_get_logs(backend_of(request).control().view(), row),
         )
         for row in view.table(AlertChannel)
         if rights.allows("channel.list", row.collection)
@@ -55,14 +56,17 @@ async def create(request: web.Request) -> web.StreamResponse:
     """Add a channel; a webhook gets a key for its signatures."""
     spec, rng = await body_decoder(ChannelSpec)(request), request.app[RNG]
     check_channel_name(spec.name)
+    rights = rights_of(request)
     channel = AlertChannel(
         id=attempt_of(request).object_id or new_id(rng),
         name=spec.name,
         collection=collection_for(request, "channel.create"),
         url=spec.url,
         signing_key=rng.randbytes(_KEY_BYTES).hex() if classify_url(spec.url) == WEBHOOK else "",
-        is_restricted=not rights_of(request).is_admin,
-        author=rights_of(request).name,
+        is_restricted=not rights.is_admin,
+        author=rights.name,
+        has_logs=spec.logs,
+        reader_id=rights.account_id if spec.logs and not rights.is_admin else "",
     )
     # First, since Apprise reads the files that a URL names.
     channels.check_target(backend_of(request).control().view(), channel)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from manager.access.caller import rights_in
+from manager.access.resolve import rights_of_account
 from manager.alerts.targets import check_team_url, classify_url, parse_target
 from manager.control.access.lookup import refuse_full
 from manager.control.admission import note_use
@@ -18,6 +19,8 @@ from proto.text import quoted
 
 CHANNELS_MAX = 100
 CHANNELS_OF_COLLECTION_MAX = 10
+_LOG_ACTIONS = ("task.logs", "stack.inspect")
+"""What the API demands for the logs of tasks, and of builds."""
 
 replace = msgspec.structs.replace
 
@@ -31,6 +34,17 @@ def check_target(view: View, channel: AlertChannel) -> None:
     """Deny the URL of a team's channel unless it is allowed now."""
     if channel.is_restricted:
         check_team_url(channel.url, get_settings(view).targets)
+
+
+def may_get_logs(view: View, channel: AlertChannel) -> bool:
+    """Tell whether a channel is set to get lines of logs, and its author may still read them."""
+    if not channel.has_logs or not channel.is_restricted:
+        return channel.has_logs
+    account = view.accounts.get(channel.reader_id)
+    if account is None or account.is_disabled:
+        return False
+    rights = rights_of_account(view, account)
+    return all(rights.allows(action, channel.collection) for action in _LOG_ACTIONS)
 
 
 def check_channel(view: View, channel: AlertChannel) -> None:
@@ -49,6 +63,8 @@ def add_channel(tx: Transaction, channel: AlertChannel) -> AlertChannel:
     if (stored := tx.table(AlertChannel).get(channel.id)) is not None:
         return stored
     rights_in(tx).require("channel.create", channel.collection)
+    for action in _LOG_ACTIONS if channel.has_logs else ():
+        rights_in(tx).require(action, channel.collection)
     check_channel(tx, channel)
     note_use(tx, channel.collection)
     return tx.create(channel)

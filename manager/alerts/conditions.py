@@ -36,6 +36,9 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
         due_at: no alert is raised before this time, in seconds since the epoch.
         hold_seconds: nor before the leader has seen the condition for this long.
         planned_at: when the planned work began, if the state says so; the hold counts from then.
+        observed_at: when it was last seen, if it rests on samples. A sample must confirm it after
+            the hold.
+        has_quiet_items: whether a new item is no reason to tell the channels again.
     """
 
     rule: str
@@ -53,6 +56,10 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     cover: Cover = Cover.NONE
     items: tuple[str, ...] = ()
     is_muted: bool = False
+    observed_at: float | None = None
+    has_quiet_items: bool = False
+    task_id: str = ""
+    deployment_id: str = ""
 
     @property
     def key(self) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.control.service_changes import is_up_to_date
@@ -11,21 +11,24 @@ from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
 from manager.proxy.reach import obstacle
 from manager.proxy.table import claims_of, proxy_settings
 from manager.store import View
+from proto.choices import is_stopped
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
-    GlobalMode,
     Node,
     NodeAvailability,
     NodeState,
     ReplicatedMode,
     Service,
     Task,
+    is_job,
 )
 from proto.objects.absence import DOWN_REASONS
+from proto.restarts import STABLE_SECONDS
 from proto.routes import Route, closed_ports
 from proto.states import TaskState
 
 FAILED_STATES = frozenset({TaskState.FAILED, TaskState.REJECTED})
+_REPORT_SECONDS = 5.0
 
 
 def is_away(node: Node) -> bool:
@@ -40,6 +43,29 @@ def is_in_maintenance(node: Node) -> bool:
     if node.status.state is NodeState.DOWN:
         return node.status.message in DOWN_REASONS.values()
     return node.absence is not None and node.absence.departure is not None
+
+
+def is_stopped_on_purpose(service: Service) -> bool:
+    """Tell whether a user has stopped a service, or scaled it to 0."""
+    mode = service.spec.mode
+    return (
+        not mode.replicas if isinstance(mode, ReplicatedMode) else is_stopped(service.spec.labels)
+    )
+
+
+def is_stable(task: Task, now: float) -> bool:
+    """Tell whether a task has run for long enough to end a series of failures."""
+    return task.status.state is TaskState.RUNNING and now - task.status.running_at >= STABLE_SECONDS
+
+
+def has_served(task: Task) -> bool:
+    """Tell whether a task with closed ports had opened them; its row changes each time."""
+    return 0 < task.status.running_at < task.updated_at - _REPORT_SECONDS
+
+
+def find_current(tasks: Sequence[Task]) -> Task:
+    """Return the task that a slot relies on; during a start-first update that is the old one."""
+    return next(filter(is_wanted, tasks), tasks[-1])
 
 
 class Health(NamedTuple):
@@ -70,6 +96,24 @@ class Health(NamedTuple):
         """Whether its tasks are being replaced."""
         status = self.service.update_status
         return status is not None and status.state.is_active
+
+    def is_down(self, now: float) -> bool:
+        """Tell whether no task serves, apart from the moments between crashes."""
+        return bool(self.dark_routes) or (
+            bool(self.slots)
+            and all(
+                slot in self.lacking or _is_between_crashes(tasks, now)
+                for slot, tasks in self.slots.items()
+            )
+        )
+
+
+def _is_between_crashes(tasks: Sequence[Task], now: float) -> bool:
+    task = find_current(tasks)
+    if task.attempts is None or not is_wanted(task) or is_stable(task, now):
+        return False
+    has_exited = any(row.status.state is TaskState.COMPLETE for row in tasks[-2:])
+    return task.attempts.failures > 0 or (has_exited and task.attempts.restarts > 1)
 
 
 def find_unhealthy(view: View) -> list[Health]:
@@ -104,11 +148,14 @@ def _assess_service(view: View, service: Service, absent: Mapping[NodeID, Node])
         slot
         for slot, tasks in sorted(slots.items())
         if not any(_is_well(view, task) for task in tasks)
-        and _is_needed(view, service, tasks[-1], absent)
+        and _is_needed(view, service, find_current(tasks), absent)
     )
     causes = {}
     for slot in lacking:
-        places = {node_id for task in slots[slot][-2:] for node_id in (task.node_id, task.home)}
+        # Once a task has served elsewhere, the node of the one before it explains nothing.
+        current = find_current(slots[slot])
+        recent = [current] if has_served(current) else slots[slot][-2:]
+        places = {node_id for task in recent for node_id in (task.node_id, task.home)}
         if nodes := [absent[node_id] for node_id in sorted(places & absent.keys())]:
             causes[slot] = nodes
     failed = [
@@ -125,10 +172,7 @@ def _is_needed(view: View, service: Service, newest: Task, absent: Mapping[NodeI
     """Tell whether a slot should have a task, unlike one that is done or was scaled away."""
     if is_wanted(newest):
         return newest.status.state is not TaskState.COMPLETE
-    mode = service.spec.mode
-    is_kept = isinstance(mode, GlobalMode) or (
-        isinstance(mode, ReplicatedMode) and mode.replicas > 0
-    )
+    is_kept = not is_job(service.spec.mode) and not is_stopped_on_purpose(service)
     is_lost = newest.status.state in FAILED_STATES or (
         newest.node_id in absent and newest.status.state is not TaskState.COMPLETE
     )

@@ -55,6 +55,7 @@ def convert_alert(alert: Alert, silenced_until: float = 0.0) -> WireAlert:
         since=format_time(alert.since),
         resolved_at=format_time(alert.resolved_at),
         silenced_until=format_time(silenced_until),
+        task_id=alert.task_id,
     )
 
 
@@ -64,7 +65,8 @@ def encode_event(notice: Notice, cluster: Cluster) -> bytes:
         notice.alert if notice.is_resolved else msgspec.structs.replace(notice.alert, resolved_at=0)
     )
     event = {"ID": notice.id, "Status": notice.status, "ClusterID": cluster.id}
-    return msgspec.json.encode(event | {"Alert": convert_alert(alert)})
+    log = {"Log": notice.log} if notice.log else {}
+    return msgspec.json.encode({**event, "Alert": convert_alert(alert), **log})
 
 
 def create_test_notice(channel: AlertChannel, alert_id: str, now: float) -> Notice:
@@ -98,6 +100,8 @@ def compose_message(notices: Sequence[Notice], cluster: Cluster) -> Message:
             lines.append(f"and {len(notices) - len(shown)} more")
         lines.append("What to do: see swarm alert ls --all, and swarm alert inspect OBJECT.")
     lines.append(f"Cluster: {cluster.id[:12]}")
+    if len(notices) == 1 and notices[0].log:
+        lines += ["Last lines of the log:", *notices[0].log]
     title = printable(title, TITLE_CHARACTERS_MAX)
     return Message(defuse_text(title), defuse_text("\n".join(lines)), level)
 

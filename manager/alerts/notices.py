@@ -17,10 +17,11 @@ from proto.objects import Alert, AlertChannel, AlertSilence
 
 
 class Notice(NamedTuple):
-    """A message about the start of an alert, or about its end."""
+    """A message about the start of an alert, or about its end; `log` has lines with the cause."""
 
     alert: Alert
     is_resolved: bool
+    log: tuple[str, ...] = ()
 
     @property
     def status(self) -> str:

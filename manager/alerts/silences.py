@@ -19,7 +19,7 @@ SILENCES_MAX = 500
 SILENCE_SECONDS_MAX = 366 * 86_400
 SILENCE = "alert.silence"
 
-_CLUSTER_SUBJECTS = ("backup", "quorum")
+_CLUSTER_SUBJECTS = ("backup", "quorum", "proxy", "network")
 
 
 def find_silence_end(silences: Iterable[AlertSilence], alert: Alert, now: float) -> float:

@@ -6,9 +6,19 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import NamedTuple
 
-from manager.alerts.health import Health, find_unhealthy
+from manager.alerts.health import Health, find_unhealthy, is_stopped_on_purpose
+from manager.dispatcher.mesh import is_serving
 from manager.store import View
-from proto.ids import NodeID
+from proto.checks import Check
+from proto.ids import NodeID, ServiceID
+from proto.objects import Alert
+
+
+class Checkup(NamedTuple):
+    """The failures of `swarm doctor` that cut tasks off, and when they were found."""
+
+    faults: tuple[Check, ...]
+    at: float
 
 
 class Facts(NamedTuple):
@@ -20,6 +30,9 @@ class Facts(NamedTuple):
         locked: the managers that wait for the unlock key.
         advisories: by service name, the IDs of its critical vulnerabilities; None until known.
         silent: the unreachable managers that it does not even hear now and then.
+        failing_routes: the routes on which most requests fail, with the time of the last failure.
+        rejected_routes: by service, its routes that the proxies do not serve, with the reasons.
+        checkup: None until this leader has run one.
     """
 
     voters: frozenset[NodeID] = frozenset()
@@ -27,6 +40,9 @@ class Facts(NamedTuple):
     locked: frozenset[NodeID] = frozenset()
     advisories: Mapping[str, tuple[str, ...]] | None = None
     silent: frozenset[NodeID] = frozenset()
+    failing_routes: Mapping[str, float] = {}
+    rejected_routes: Mapping[ServiceID, Mapping[str, str]] = {}
+    checkup: Checkup | None = None
 
 
 class Situation:
@@ -42,3 +58,29 @@ class Situation:
     def unhealthy(self) -> list[Health]:
         """The services that may have a problem."""
         return find_unhealthy(self.view)
+
+    @cached_property
+    def open_alerts(self) -> dict[str, Alert]:
+        """The alerts that are not resolved, by their keys."""
+        return {row.key: row for row in self.view.table(Alert) if not row.resolved_at}
+
+    @cached_property
+    def failing(self) -> dict[ServiceID, dict[str, float]]:
+        """The failing routes by service. Failures from before all its tasks are left out."""
+        view, found = self.view, dict[ServiceID, dict[str, float]]()
+        rejected = {route for routes in self.facts.rejected_routes.values() for route in routes}
+        for route, failed_at in self.facts.failing_routes.items():
+            services = [
+                s for s in view.services.find("route", route) if not is_stopped_on_purpose(s)
+            ]
+            tasks = (task for row in services for task in view.tasks.find("service_id", row.id))
+            starts = (task.status.running_at for task in tasks if is_serving(view, task))
+            if services and route not in rejected and failed_at >= min(starts, default=0.0):
+                found.setdefault(min(row.id for row in services), {})[route] = failed_at
+        return found
+
+    @cached_property
+    def down(self) -> frozenset[ServiceID]:
+        """The services that fail their clients, whatever the reason."""
+        ids = (row.service.id for row in self.unhealthy if row.is_down(self.now))
+        return frozenset((*ids, *self.failing))

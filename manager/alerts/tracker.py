@@ -122,6 +122,8 @@ def _is_due(condition: Condition, wait: _Wait, now: Moment) -> bool:
     has_no_team = condition.cover is Cover.NODE and condition.collection == ROOT
     if condition.cover is Cover.OTHER or has_no_team:
         return False
+    if condition.observed_at is not None and condition.observed_at < wait.start.wall + wait.seconds:
+        return False
     return now.wall >= condition.due_at and now.monotonic - wait.start.monotonic >= wait.seconds
 
 
@@ -139,12 +141,16 @@ def _copy_texts(alert: Alert, condition: Condition) -> Alert:
         affects=printable(condition.affects, TEXT_CHARACTERS_MAX),
         advice=printable(condition.advice, TEXT_CHARACTERS_MAX),
         is_muted=condition.is_muted,
+        task_id=condition.task_id,
+        deployment_id=condition.deployment_id,
     )
 
 
 def _update_alert(alert: Alert, condition: Condition, *, is_due: bool) -> Alert:
     """Follow a condition, except for a fall of its severity. Each rise is told."""
     alert = _copy_texts(alert, condition)
+    if condition.has_quiet_items:
+        alert = replace(alert, items=condition.items)
     if not is_due:
         return alert
     severity = CRITICAL if CRITICAL in {alert.severity, condition.severity} else alert.severity

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from manager.store import View
     from manager.trust.review import Review
     from proto.clock import Clock
-    from proto.objects import Object
+    from proto.logs import LogOptions, LogRecord
+    from proto.objects import Object, Task
 
 
 class Services(Protocol):
@@ -44,6 +45,11 @@ class Services(Protocol):
 
     def volume_links(self) -> VolumeLinks:
         """Return the connections on which nodes report their volumes."""
+
+    def read_task_logs(
+        self, tasks: Sequence[Task], options: LogOptions
+    ) -> AsyncGenerator[tuple[Task, LogRecord]]:
+        """Yield the output of tasks on any node."""
 
     def find_deployer(self) -> str:
         """Return the module of the process that deploys a commit."""

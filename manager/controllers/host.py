@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
     from contextlib import AbstractAsyncContextManager
 
     from manager.control import Control
@@ -16,9 +16,11 @@ if TYPE_CHECKING:
     from manager.store import Store
     from nodeport.remotes import Remotes
     from pki.identity import Credentials
+    from proto.checks import Check
     from proto.ids import ClusterID, ImageID, NodeID
     from proto.managers import ManagerPeer
     from proto.objects import Alert
+    from proto.routefailures import RouteFailures
     from raft.node import RaftNode
     from worker.build.settings import BuilderSettings
     from worker.images.removal import ImageUse
@@ -33,6 +35,7 @@ class Manager(Protocol):
     connector: Connector | None
     node_id: NodeID
     local_alerts: dict[str, Alert]
+    route_failures: RouteFailures
 
     @property
     def is_majority_lost(self) -> bool:
@@ -49,6 +52,9 @@ class Manager(Protocol):
 
     async def is_locked(self, node_id: NodeID) -> bool:
         """Tell whether another manager waits for the unlock key."""
+
+    async def check_cluster(self) -> Sequence[Check]:
+        """Run the checks of `swarm doctor`; only on the leader."""
 
 
 class VolumeLinks(Protocol):

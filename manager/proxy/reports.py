@@ -30,6 +30,9 @@ def note_report(
         task = view.tasks.get(counted.task_id)
         route = _name_route(view, counted.route, task)
         services = sorted(view.services.find_ids("route", route))
+        if services:
+            failed = min(counted.errors + max(counted.abandoned, 0), counted.requests)
+            log.failures.add(route, counted.requests, failed, now)
         if task is not None and task.service_id in services:
             log.add(task.service_id, Source(route, task.spec_version), traffic, now)
         elif services and (service := view.services.get(services[0])) is not None:

@@ -20,12 +20,14 @@ class Alert(Stored, frozen=True):
         key: identifies the problem; only one unresolved alert has it.
         subject: what it is about, such as `node/w1`.
         resolved_at: 0 while the problem lasts.
-        items: what it has announced, such as the IDs of advisories.
+        items: what it has announced, such as the IDs of advisories, or of services that are down.
         revision: rises when it gets worse, so that channels are told again.
         is_for_team: whether channels of the whole cluster get its cause instead.
         is_muted: whether channels that were not told yet are never told.
         told: by channel ID, the revision that the channel has got.
         closed: the IDs of the channels that were told of its end.
+        task_id, deployment_id: the failed task or deployment whose log has the cause. The lines
+            may hold secrets, so they are read only for a message, and never stored.
     """
 
     id: str
@@ -48,6 +50,8 @@ class Alert(Stored, frozen=True):
     is_muted: bool = False
     told: Mapping[str, int] = {}
     closed: tuple[str, ...] = ()
+    task_id: str = ""
+    deployment_id: str = ""
 
 
 class AlertChannel(Stored, frozen=True):
@@ -59,6 +63,8 @@ class AlertChannel(Stored, frozen=True):
         error: why the last attempt has failed; "" if it has not.
         failing_since: when the first of the failed attempts in a row was made.
         author: the name of the account that added it.
+        has_logs: whether its messages have lines of logs.
+        reader_id: the account that must be allowed to read these; "" for an administrator's.
     """
 
     id: str
@@ -74,6 +80,8 @@ class AlertChannel(Stored, frozen=True):
     error: str = ""
     failing_since: float = 0.0
     author: str = ""
+    has_logs: bool = False
+    reader_id: str = ""
 
     @override
     def __repr__(self) -> str:

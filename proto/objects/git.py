@@ -48,6 +48,7 @@ class SourceSpec(Stored, frozen=True):
     preview_domain: str = ""
     previews_max: int = PREVIEWS
     preview_seconds: float = PREVIEW_SECONDS
+    preview_alerts: bool = False
 
 
 class GitCredentials(Stored, frozen=True):

@@ -5,6 +5,9 @@ three; that is the start of a rollback, and 30 s after a node was marked down.
 `rules`: a new process holds the state of 1,000 routed services that run, and of a proxy. It then
 starts both controllers of alerts, with a webhook as a channel. `cpu_percent` is of one core, over
 a minute, and `memory_mib` is the growth of its RSS after the trimming that the daemon does.
+`routes`: the same process with 100 routes, each of which reports requests every second, and a
+tenth of them errors too. It includes taking the reports and all other rules, so it is an upper
+bound for what the checks of routes add.
 `history`: see `historycost.py`. `together` is the sum, for a manager that also runs all the tasks.
 """
 
@@ -22,6 +25,7 @@ ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT))
 
 SERVICES, IDLE_SECONDS, REPETITIONS = 1000, 60, 3
+ROUTES = 100
 
 
 def measure_latency():
@@ -61,7 +65,7 @@ def measure_latency():
     }
 
 
-def build_rows():
+def build_rows(count):
     """Yield the rows of a healthy cluster."""
     from manager.authority.root import create_root
     from manager.certificates import privateca  # noqa: F401 -- a manager with a proxy has loaded it
@@ -72,10 +76,15 @@ def build_rows():
     now = time.time()
     root = create_root(now).certificate_pem
     yield objects.Cluster(id="c", feature_level=FEATURE_LEVEL, root_ca_certificate_pem=root)
-    yield objects.Node(id="m1", status=objects.NodeStatus(state=objects.NodeState.READY))
+    description = objects.NodeDescription(
+        engine=objects.EngineDescription(feature_level=FEATURE_LEVEL)
+    )
+    yield objects.Node(
+        id="m1", description=description, status=objects.NodeStatus(state=objects.NodeState.READY)
+    )
     yield from (objects.ProxySettings(), objects.PrivateCA())
     yield objects.AlertChannel(id="ops", name="ops", url="http://127.0.0.1:9/")
-    for name in (f"web{i}" for i in range(SERVICES)):
+    for name in (f"web{i}" for i in range(count)):
         spec = objects.ServiceSpec(name=name, labels={"swarm.route": f"{name}.test:80"})
         status = objects.TaskStatus(state=TaskState.RUNNING, running_at=now)
         yield objects.Service(id=name, spec=spec)
@@ -84,7 +93,20 @@ def build_rows():
         yield objects.ManagedCertificate(id=f"cluster/{name}.test", chain_pem="x", **dates)
 
 
-async def measure_rules(folder):
+async def report_requests(traffic, view):
+    """Give the leader a proxy's report every second."""
+    from manager.proxy.reports import note_report
+    from proto.proxy import RouteCounters
+
+    counters = [
+        RouteCounters(f"web{i}.test", f"web{i}", 10, int(i % 10 == 0), 0.1) for i in range(ROUTES)
+    ]
+    while True:
+        note_report(traffic, view, "m1", counters, time.monotonic())
+        await asyncio.sleep(1)
+
+
+async def measure_rules(folder, *, has_traffic):
     """Return what the controllers add to this process."""
     import manager.certificates.reports  # noqa: F401 -- what a manager has anyway
     import node.manager
@@ -94,6 +116,7 @@ async def measure_rules(folder):
     from manager.store import Transaction, View
     from node.memory import give_back, use_one_arena
     from proto.clock import SystemClock
+    from proto.traffic import TrafficLog
 
     async def measure_kib():
         gc.collect()
@@ -102,7 +125,7 @@ async def measure_rules(folder):
 
     use_one_arena()
     view = View.empty()
-    for row in build_rows():
+    for row in build_rows(ROUTES if has_traffic else SERVICES):
         tx = Transaction(view, time.time())
         tx.create(row)
         view = tx.to_view()
@@ -115,10 +138,14 @@ async def measure_rules(folder):
     raft = SimpleNamespace(status=list, applied_index=1, last_index=1, disk_fault="")
     host = SimpleNamespace(store=store, raft=raft, node_id="m1", leader_node_id=lambda: "m1")
     host.is_majority_lost, host.local_alerts = False, {}
+    traffic = TrafficLog()
+    host.route_failures = traffic.failures
     services = SimpleNamespace(config=SimpleNamespace(state_dir=folder))
     context = Context(host, services, SystemClock())
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(row.load()(context)) for row in (ALERTS, LOCAL_ALERTS)]
+        if has_traffic:
+            tasks.append(group.create_task(report_requests(traffic, view)))
         await asyncio.sleep(5)
         cpu = time.process_time()
         await asyncio.sleep(IDLE_SECONDS)
@@ -134,17 +161,22 @@ async def measure_rules(folder):
 
 def main():
     """Measure everything; the rules in a process of their own."""
-    if sys.argv[1:] == ["--rules"]:
+    if sys.argv[1:] in (["--rules"], ["--routes"]):
         with tempfile.TemporaryDirectory() as folder:
-            print(json.dumps(asyncio.run(measure_rules(Path(folder)))))
+            measuring = measure_rules(Path(folder), has_traffic="--routes" in sys.argv)
+            print(json.dumps(asyncio.run(measuring)))
         return
     from tests.bench.historycost import measure_sampling
 
     rules = json.loads(subprocess.check_output([sys.executable, __file__, "--rules"]))
+    routes = json.loads(subprocess.check_output([sys.executable, __file__, "--routes"]))
     history = measure_sampling(SERVICES)
     together = {key: round(rules[key] + history[key], 2) for key in rules}
     print(
-        json.dumps(measure_latency() | {"rules": rules, "history": history, "together": together})
+        json.dumps(
+            measure_latency()
+            | {"rules": rules, "routes": routes, "history": history, "together": together}
+        )
     )
 
 

@@ -21,6 +21,7 @@ class Row(msgspec.Struct, frozen=True):
     Attributes:
         active: the requests and tunnels in flight.
         seconds: the mean time until a response begins, over about the last 1,024 requests.
+        aborts: rises, by one or two, when a client leaves before the end of its response.
     """
 
     backend: str
@@ -29,6 +30,7 @@ class Row(msgspec.Struct, frozen=True):
     requests: int
     errors: int
     seconds: float
+    aborts: int = 0
 
 
 def parse_stat(text: str) -> Iterator[Row]:
@@ -39,7 +41,7 @@ def parse_stat(text: str) -> Iterator[Row]:
         cells = line.split(",")
         if cells[column["stot"]] == "0":
             continue
-        names = ("scur", "ctime", "rtime", "srv_abrt", *_RESPONSES, *_FAILURES)
+        names = ("scur", "ctime", "rtime", "srv_abrt", "cli_abrt", *_RESPONSES, *_FAILURES)
         value = {name: int(cells[column[name]] or 0) for name in names}
         # A backend has counted its servers' failures already, as the 5xx that it sent for them.
         failures = 0 if cells[1] == _BACKEND else sum(value[name] for name in _FAILURES)
@@ -51,6 +53,7 @@ def parse_stat(text: str) -> Iterator[Row]:
             # A response that breaks off was counted as a request when it began.
             errors=value["hrsp_5xx"] + failures + value["srv_abrt"],
             seconds=(value["ctime"] + value["rtime"]) / 1000,
+            aborts=value["cli_abrt"],
         )
 
 
@@ -59,18 +62,21 @@ class Tally:
 
     def __init__(self) -> None:
         self._reported: dict[ServerName, tuple[int, int]] = {}
+        self._aborts: dict[ServerName, int] = {}
 
     def advance(self, rows: Sequence[Row], layout: Layout) -> list[RouteCounters]:
         """Return what is new in the rows, in which servers precede their backend."""
         routes = {backend: route_name(key) for key, backend in layout.backends.items()}
         counted = []
         by_servers: dict[str, tuple[int, int]] = {}
+        aborts: dict[str, int] = {}
         for row in rows:
             server = layout.servers.get(row.backend, {}).get(row.server)
             served, failed = by_servers.get(row.backend, (0, 0))
             if server is not None:
                 by_servers[row.backend] = (served + row.requests, failed + row.errors)
                 totals = (row.requests, row.errors)
+                aborts[row.backend] = aborts.get(row.backend, 0) + self._advance_aborts(row)
             elif row.server == _BACKEND and row.backend in routes:
                 # A backend counts a request later than its server, so this may fall for a while.
                 totals = (row.requests - served, row.errors - failed)
@@ -87,7 +93,16 @@ class Tally:
                 self._reported[row.backend, row.server] = (before[0] + requests, before[1] + errors)
                 task_id = TaskID("") if server is None else server.task_id
                 seconds = 0.0 if server is None else requests * row.seconds
+                # HAProxy counts an abandoned request as a 4xx of its own, like one that it denies.
+                abandoned = 0 if server else min(requests - errors, aborts.get(row.backend, 0))
                 counted.append(
-                    RouteCounters(routes[row.backend], task_id, requests, errors, seconds)
+                    RouteCounters(
+                        routes[row.backend], task_id, requests, errors, seconds, abandoned
+                    )
                 )
         return counted
+
+    def _advance_aborts(self, row: Row) -> int:
+        before = self._aborts.get((row.backend, row.server), 0)
+        self._aborts[row.backend, row.server] = row.aborts
+        return max(0, row.aborts - before)

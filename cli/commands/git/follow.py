@@ -43,6 +43,7 @@ _FIELDS = {
     "Port": Flag("port", "uint", "Container port for --host (default: as exposed)", parse=unsigned),
     "Service": Flag("service", "string", "Service for --host, if there are several"),
     "Previews": Flag("previews", "pattern", "Branches that get previews, such as 'feature/*'"),
+    "PreviewAlerts": Flag("preview-alerts", "", "Raise alerts for previews too"),
     "PreviewDomain": Flag("preview-domain", "string", "Domain of previews (default: the host)"),
     "PreviewsMax": Flag("preview-limit", "uint", "Most previews (default 5)", parse=unsigned),
     "PreviewSeconds": Flag(

@@ -8,6 +8,7 @@ from manager.access.places import collection_of_service
 from manager.alerts.conditions import Condition
 from manager.alerts.situation import Situation
 from manager.git.tags import find_polled_tag
+from manager.store import View
 from manager.store.sources import list_deployments
 from proto.gitwire import CANCELLED, FAILED, RUNNING
 from proto.objects import PolledTag, StackSource
@@ -17,10 +18,21 @@ UNREACHABLE_SECONDS = 3_600.0
 _REASON_CHARACTERS_MAX = 300
 
 
+def list_quiet_collections(view: View) -> set[str]:
+    """Return the collections of the previews that raise no alerts; each has its own."""
+    sources = view.table(StackSource)
+    asking = {row.id for row in sources if row.spec.preview_alerts}
+    return {
+        row.collection
+        for row in sources
+        if row.parent and (row.ending_since or row.parent not in asking)
+    }
+
+
 def find_git_problems(situation: Situation) -> Iterator[Condition]:
-    """Yield failed deployments and unreachable repositories; previews raise no alert."""
+    """Yield failed deployments and unreachable repositories."""
     view = situation.view
-    for source in view.table(StackSource).find("parent", ""):
+    for source in view.table(StackSource):
         stack = source.id
         if source.is_stopped:
             continue
@@ -36,8 +48,9 @@ def find_git_problems(situation: Situation) -> Iterator[Condition]:
                 advice=f"See swarm stack deployments {stack} --logs {last.number}",
                 since=last.finished_at,
                 items=(last.commit,),
+                deployment_id=last.id,
             )
-        if source.failing_since:
+        if source.failing_since and not source.parent:
             yield Condition(
                 rule="git-unreachable",
                 identity=stack,

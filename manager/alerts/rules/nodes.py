@@ -7,11 +7,13 @@ from collections.abc import Iterator
 from gotext.durations import human_duration
 from gotext.units import binary_size
 from manager.alerts.conditions import HOLD_SECONDS, Condition, Cover, choose_hold
-from manager.alerts.health import is_away, is_in_maintenance
+from manager.alerts.health import Health, is_away, is_in_maintenance
+from manager.alerts.rules.problems import list_effects
+from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Facts, Situation
 from manager.doctor.cluster import describe_node_removal, names_of, quorum_checks
 from proto.checks import Check, some_of
-from proto.objects import Alert, DiskState, DiskStatus, Node, NodeState
+from proto.objects import DiskState, DiskStatus, Node, NodeState, ReplicatedVolume
 from proto.objects.alerts import CRITICAL, WARNING
 
 
@@ -19,9 +21,23 @@ def _judge_quorum(facts: Facts) -> Check:
     return next(quorum_checks(len(facts.voters - facts.unreachable), len(facts.voters)))
 
 
-def _describe_effects(situation: Situation, node: Node) -> str:
+def _describe_volumes(situation: Situation, node: Node) -> tuple[str, str]:
+    if not len(situation.view.table(ReplicatedVolume)):
+        return "", ""
+    from manager.alerts.rules import replication  # noqa: PLC0415 -- only with such volumes
+
+    return replication.describe_stranded_volumes(situation.view, node)
+
+
+def _list_dependents(situation: Situation, hit: list[Health]) -> dict[str, str]:
+    """Return the names of the other services that are down and may need these, by ID."""
+    view, ids = situation.view, {row.service.id for row in hit} & situation.down
+    others = filter(None, map(view.services.get, situation.down - ids if ids else ()))
+    return {row.id: row.spec.name for row in others if ids & list_related(view, row)}
+
+
+def _describe_effects(situation: Situation, node: Node, hit: list[Health]) -> str:
     """Say in one text what would otherwise be an alert for each service and route."""
-    hit = [row for row in situation.unhealthy if any(n.id == node.id for n in row.absent_nodes)]
     parts = []
     if routes := sorted({route for row in hit for route in row.dark_routes}):
         parts.append(f"Routes without a healthy task: {some_of(routes)}.")
@@ -37,14 +53,19 @@ def _describe_effects(situation: Situation, node: Node) -> str:
 
 def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
     """Yield the nodes that are down, and the managers among them that are locked."""
-    alerts = situation.view.table(Alert)
-    reported = {row.key for row in alerts if row.rule == "manager-locked" and not row.resolved_at}
+    reported, now = situation.open_alerts, situation.now
     for node in situation.view.nodes:
         if node.status.state is not NodeState.DOWN:
             continue
         name, is_locked = node.name or node.id, node.id in situation.facts.locked
         due_at = node.down_since + choose_hold(is_planned=is_in_maintenance(node))
-        affects = _describe_effects(situation, node)
+        hit = [row for row in situation.unhealthy if any(n.id == node.id for n in row.absent_nodes)]
+        affects = _describe_effects(situation, node, hit)
+        if dependents := _list_dependents(situation, hit):
+            affects += f" Also down: {some_of(sorted(dependents.values()))}."
+        volumes, remedy = _describe_volumes(situation, node)
+        remedy = remedy or describe_node_removal(node, name)
+        affects = f"{affects} {volumes}".rstrip()
         yield Condition(
             rule="node-down",
             identity=node.id,
@@ -53,14 +74,19 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
             summary=f"Node {name} is down"
             + (f": {node.status.message}" * bool(node.status.message)),
             affects=affects,
-            advice=f"Check the machine and its swarmd. {describe_node_removal(node, name)}",
+            advice=f"Check the machine and its swarmd. {remedy}",
             since=node.down_since,
             due_at=due_at,
             # An unlocked manager has yet to register, and a new leader to find that it is locked.
             hold_seconds=HOLD_SECONDS if f"manager-locked/{node.id}" in reported else 0.0,
             cover=Cover.OTHER if is_locked else Cover.NONE,
+            items=list_effects(reported.get(f"node-down/{node.id}"), dependents, now),
+            has_quiet_items=True,
         )
         if is_locked:
+            # Unlike a reboot, this does not end by itself.
+            if volumes or any(row.service.id in situation.down for row in hit):
+                due_at = node.down_since + HOLD_SECONDS
             yield Condition(
                 rule="manager-locked",
                 identity=node.id,
@@ -71,6 +97,8 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
                 advice=f"Run swarm unlock on {name}.",
                 since=node.down_since,
                 due_at=due_at,
+                items=list_effects(reported.get(f"manager-locked/{node.id}"), dependents, now),
+                has_quiet_items=True,
             )
 
 

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+import msgspec
+
 from manager.alerts.conditions import Condition
-from manager.alerts.rules import advisories, lapses, nodes, services
+from manager.alerts.rules import advisories, hosts, lapses, nodes, routes, services
 from manager.alerts.situation import Situation
+from proto.levels import SERVING_LEVEL
 from proto.objects import BackupTarget, PolledTag, PrivateCA, ReplicatedVolume, StackSource
 
 Rule = Callable[[Situation], Iterable[Condition]]
@@ -49,6 +52,9 @@ RULES: tuple[Rule, ...] = (
     nodes.find_endangered_quorum,
     nodes.find_full_disks,
     services.find_service_problems,
+    routes.find_unserved_routes,
+    hosts.find_failed_proxies,
+    hosts.find_network_faults,
     advisories.find_vulnerable_services,
     lapses.find_failing_channels,
     _find_backup_problems,
@@ -68,4 +74,13 @@ SLOW_RULES: tuple[Rule, ...] = (
 
 def apply_rules(rules: Iterable[Rule], situation: Situation) -> list[Condition]:
     """Return the conditions that hold."""
-    return [condition for rule in rules for condition in rule(situation)]
+    view = situation.view
+    found = [condition for rule in rules for condition in rule(situation)]
+    if found and len(view.table(StackSource)):
+        from manager.alerts.rules import following  # noqa: PLC0415 -- only then
+
+        quiet = following.list_quiet_collections(view)
+        found = [condition for condition in found if condition.collection not in quiet]
+    if view.feature_level < SERVING_LEVEL:
+        return [msgspec.structs.replace(row, task_id="", deployment_id="") for row in found]
+    return found

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import structlog
 
+from manager.alerts.channels import may_get_logs
 from manager.alerts.notices import Notice, find_notices
 from manager.controllers.alerts.sending import group_notices, send_notices
 from manager.store import View
@@ -25,6 +26,7 @@ MESSAGES_MAX = 20
 
 Record = Callable[[str, Sequence[Notice], str], Awaitable[None]]
 """Stores that a channel has got some notices, or with which error it has not."""
+_ReadCause = Callable[[View, Alert], Awaitable[tuple[str, ...]]]
 
 
 class _Retry(NamedTuple):
@@ -35,8 +37,15 @@ class _Retry(NamedTuple):
 class Deliverer:
     """Serves each channel in a task of its own, so that one that is down delays no other."""
 
-    def __init__(self, record: Record, group: asyncio.TaskGroup, clock: Clock) -> None:
-        """Run the tasks in `group`."""
+    def __init__(
+        self,
+        record: Record,
+        group: asyncio.TaskGroup,
+        clock: Clock,
+        read_cause: _ReadCause | None = None,
+    ) -> None:
+        """Run the tasks in `group`; `read_cause` returns the lines of an alert's log."""
+        self._read_cause = read_cause
         self._record = record
         self._group = group
         self._clock = clock
@@ -78,7 +87,7 @@ class Deliverer:
             return True
         for message in group_notices(channel, notices)[:MESSAGES_MAX]:
             try:
-                await send_notices(view, channel, message)
+                await send_notices(view, channel, await self._add_log(view, channel, message))
             except SwarmError as error:
                 log.warning("alert_not_sent", channel=channel.name, error=error.message)
                 await self._record(channel.id, (), error.message)
@@ -87,6 +96,14 @@ class Deliverer:
             self._unrecorded[channel.id] = message
             await self._record_sent(channel.id)
         return True
+
+    async def _add_log(
+        self, view: View, channel: AlertChannel, message: Sequence[Notice]
+    ) -> Sequence[Notice]:
+        notice, *others = message
+        if others or notice.is_resolved or not (self._read_cause and may_get_logs(view, channel)):
+            return message
+        return [notice._replace(log=await self._read_cause(view, notice.alert))]
 
     async def _record_sent(self, channel_id: str) -> None:
         await self._record(channel_id, self._unrecorded[channel_id], "")

@@ -16,21 +16,31 @@ from typing import TYPE_CHECKING
 import msgspec
 import structlog
 
-from manager.alerts.conditions import Condition
+from manager.alerts.conditions import Condition, Cover
+from manager.alerts.rules.routes import ERRORS_RULE
 from manager.alerts.rules.table import RULES, SLOW_RULES, Rule, apply_rules
 from manager.alerts.silences import find_orphans
 from manager.alerts.situation import Facts, Situation
 from manager.alerts.tracker import Moment, Tracker, find_forgotten
+from manager.controllers.alerts.checkups import Checkups
 from manager.controllers.alerts.observer import Observer
 from manager.controllers.context import Context
 from manager.store import Store, Transaction, View
 from proto.errors import SwarmError
 from proto.levels import ALERTS_LEVEL
-from proto.objects import Alert, AlertChannel, AlertSettings, AlertSilence, VulnDatabase
+from proto.objects import (
+    Alert,
+    AlertChannel,
+    AlertSettings,
+    AlertSilence,
+    ProxySettings,
+    VulnDatabase,
+)
 
 if TYPE_CHECKING:
     from manager.alerts.notices import Notice
     from manager.controllers.alerts.delivery import Deliverer
+    from manager.controllers.alerts.routes import RouteObserver
 
 # ruff: noqa: PLC0415 -- see above
 
@@ -57,6 +67,8 @@ class _Alerter:
         self._clock = context.clock
         self._group = group
         self._observer = Observer(context.manager, group, context.clock)
+        self._routes: RouteObserver | None = None
+        self._checkups = Checkups(context, group, self._store.view())
         self._tracker = Tracker(random.SystemRandom())
         self._advisories: Mapping[str, tuple[str, ...]] | None = None
         self._judged: tuple[int, Facts] | None = None
@@ -85,9 +97,14 @@ class _Alerter:
 
     def _start_parts(self, view: View) -> None:
         if self._deliverer is None and len(view.table(AlertChannel)):
+            from manager.controllers.alerts.causes import read_cause
             from manager.controllers.alerts.delivery import Deliverer
 
-            self._deliverer = Deliverer(partial(_record, self._store), self._group, self._clock)
+            record, read = (
+                partial(_record, self._store),
+                partial(read_cause, self._context.services),
+            )
+            self._deliverer = Deliverer(record, self._group, self._clock, read)
         if not self._has_heartbeat and any(row.heartbeat_url for row in view.table(AlertSettings)):
             from manager.controllers.alerts.heartbeat import send_heartbeats
 
@@ -102,15 +119,29 @@ class _Alerter:
     def _set_advisories(self, advisories: Mapping[str, tuple[str, ...]]) -> None:
         self._advisories = advisories
 
+    async def _gather_facts(self, view: View) -> Facts:
+        facts = self._observer.observe()
+        if len(view.table(ProxySettings)):
+            if self._routes is None:
+                from manager.controllers.alerts.routes import RouteObserver
+
+                self._routes = RouteObserver(self._context, view)
+            facts = await self._routes.add_facts(view, facts)
+        return facts._replace(advisories=self._advisories, checkup=self._checkups.last)
+
     async def _judge(self, view: View) -> None:
-        facts, start = self._observer.observe(), self._clock.monotonic()
-        facts = facts._replace(advisories=self._advisories)
+        facts, start = await self._gather_facts(view), self._clock.monotonic()
         situation = Situation(view, facts, self._clock.wall())
         is_changed = (view.version, facts) != self._judged and start >= self._rest_until
         if is_changed or start >= self._judged_at + IDLE_SECONDS:
             self._conditions = await _apply_in_thread(RULES, situation)
             self._judged, self._judged_at = (view.version, facts), start
             self._rest_until = start + (self._clock.monotonic() - start) * REST_FACTOR
+        # Only failures that no missing task explains are a reason to look at the network.
+        failing = [
+            c.key for c in self._conditions if c.rule == ERRORS_RULE and c.cover is Cover.NONE
+        ]
+        self._checkups.start_due(view, failing)
         if start >= self._slow_at + SLOW_SECONDS:
             self._slow_conditions = await _apply_in_thread(SLOW_RULES, situation)
             self._slow_at = start

@@ -70,7 +70,8 @@ def send_job(job: Job) -> str:
     if not job.body:
         return ""
     title, body = job.title, job.body
-    if job.kind in _RENDER_MARKDOWN and "format=markdown" not in job.url:
+    # Apprise itself escapes what it sends as Markdown, as it does in a Discord thread.
+    if job.kind in _RENDER_MARKDOWN and not re.search("format=markdown|[?&]thread", job.url):
         title, body = (_MARKDOWN.sub(r"\\\g<0>", text) for text in (title, body))
     sender, log_text = apprise.Apprise(asset=asset), io.StringIO()
     sender.add(service)

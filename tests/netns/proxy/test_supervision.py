@@ -332,6 +332,19 @@ async def test_counters_are_per_route_and_task_since_the_last_reading(site):
     assert await site.proxy.counters() == []
 
 
+async def test_request_whose_client_gives_up_is_counted_as_abandoned(site):
+    """One that the proxy denies is not."""
+    await site.serve(["web.1"], web=ROUTE + ",rate=1/h")
+    with contextlib.closing(Client()) as client:
+        client.socket.sendall(b"GET /hold HTTP/1.1\r\nHost: shop.test\r\n\r\n")
+        await until(lambda: site.tasks["web.1"].requests)
+    (row,) = await until(site.proxy.counters)
+    assert (row.requests, row.errors, row.abandoned) == (1, 0, 1)
+    assert (await get("shop.test")).status == 429
+    (row,) = await until(site.proxy.counters)
+    assert (row.requests, row.errors, row.abandoned) == (1, 0, 0)
+
+
 async def test_requests_after_an_idle_time_are_counted(site):
     """An idle proxy's statistics are not read. A request in flight is no idle time."""
     await site.serve(["web.1"], web=ROUTE)

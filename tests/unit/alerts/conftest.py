@@ -30,6 +30,7 @@ from proto.objects import (
     TaskStatus,
     spec_version_id,
 )
+from proto.routefailures import RouteFailures
 from proto.states import TaskState
 from tests.unit.access.conftest import node_of, spec_of
 
@@ -48,6 +49,7 @@ class Story:
         self.rng = random.Random(1)
         self.got = {"ops": [], "team": []}
         self.down = set()
+        self.traffic = {}  # By route, the requests of each step and how many of them fail.
         self.elect()
         self.put(Cluster(id="c1", feature_level=FEATURE_LEVEL, root_ca_certificate_pem=ROOT_PEM))
         self.put(*(node_of(name, NodeRole.MANAGER) for name in sorted(self.facts.voters)))
@@ -57,6 +59,7 @@ class Story:
     def elect(self):
         """Replace the leader, and so all that is not stored."""
         self.tracker = Tracker(self.rng)
+        self.failures = RouteFailures()
 
     def put(self, *rows):
         """Create or replace rows."""
@@ -121,7 +124,10 @@ class Story:
         before = len(self.got["ops"])
         for _ in range(max(seconds // step, 1)):
             self.now += step
-            situation = Situation(self.view, self.facts, self.now)
+            for route, counts in self.traffic.items():
+                self.failures.add(route, *counts, self.now)
+            facts = self.facts._replace(failing_routes=self.failures.find_failing(self.now))
+            situation = Situation(self.view, facts, self.now)
             conditions = apply_rules((*RULES, *SLOW_RULES), situation)
             silences = list(self.view.table(AlertSilence))
             now = Moment(self.now, self.now - START)

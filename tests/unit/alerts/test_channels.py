@@ -29,6 +29,7 @@ CHATS = (
     f"discord://1234567/{SECRET}",
     f"discord://1234567/{SECRET}?format=markdown",
     f"https://discord.com/api/webhooks/1234567/{SECRET}",
+    f"https://discord.com/api/webhooks/1234567/{SECRET}?thread_id=42",
     f"tgram://123456789:{SECRET}/12345",
     f"ntfy://ntfy.test/{SECRET}",
     f"mmost://chat.test/{SECRET}",
@@ -179,7 +180,7 @@ def test_pasted_chat_url_is_no_json_webhook(url):
 def test_long_message_is_cut_and_reaches_its_discord_thread(sent):
     """Discord rejects more than 2,000 characters."""
     assert send_job(Job(f"{CHATS[4]}?thread_id=42", "discord", "title", "x" * 3000)) == ""
-    assert len(sent[0]["content"]) <= 2000
+    assert len(sent[0]["embeds"][0]["description"]) <= 2000
     assert (len(sent), sent.params) == (1, {"thread_id": "42"})
 
 

@@ -13,7 +13,7 @@ def test_first_failure_of_the_latest_series_is_kept_within_the_limit(make_world,
     world.change(image="app")
     firsts = []
     for _ in range(2):
-        world.live(200)
+        world.live(200, lifetimes={})
         (first,) = world.running()
         firsts.append(first.id)
         world.report(first, TaskState.FAILED)

@@ -177,7 +177,8 @@ def test_nothing_is_promoted_that_could_lose_more_than_allowed(story, options, r
     story.settle(30)
     assert story.find("db").owner == "w1"
     assert reason in list_problems(story)[0]
-    assert "firing volume-unavailable volume/db" in story.wait(40)
+    assert story.wait(40) == ["firing node-down node/w1"]
+    assert reason in story.alerts[0].affects
 
 
 def test_promotion_takes_the_newest_copy_after_the_stored_extension(story):

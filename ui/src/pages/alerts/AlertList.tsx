@@ -1,4 +1,5 @@
 import { BellOff, CircleCheck } from "lucide-preact";
+import { useState } from "preact/hooks";
 import { useResource } from "@/api/resource";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
@@ -12,6 +13,7 @@ import { nodeName, nodes, services } from "@/live/store";
 import { queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import { adminOnly, denied } from "@/session/rights";
+import { LastLines } from "../logs/LastLines";
 import { silence } from "./actions";
 import { ALERTS, type Alert, CHANNELS, type Channel, POLL, toneOf } from "./types";
 
@@ -24,6 +26,7 @@ export function ObjectLink({ object, rule }: { object: string; rule?: string }) 
     if (object === "backup") return <a href="/ui/backups">{object}</a>;
     if (volume) return <a href={href`/backups/${volume}`}>{object}</a>;
   }
+  if (object === "proxy") return <a href="/ui/routes">{object}</a>;
   const stack = object.match(/^stack\/(.+)/)?.[1];
   if (stack) return <a href={href`/stacks/${stack}/deployments`}>{object}</a>;
   const node = nodes.value.find(({ ID }) => object === `node/${nodeName(ID)}`);
@@ -32,12 +35,28 @@ export function ObjectLink({ object, rule }: { object: string; rule?: string }) 
   return service ? <a href={href`/services/${service.Name}`}>{object}</a> : object;
 }
 
+/** Reads the log only on request, since it may hold secrets. */
+function FirstFailure({ task, object }: { task: string; object: string }) {
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <details onToggle={(event) => setOpen(event.currentTarget.open)}>
+      <summary>Log of the first failed task</summary>
+      {isOpen && (
+        <LastLines task={task} allHref={href`/services/${object.replace("service/", "")}/logs`} />
+      )}
+    </details>
+  );
+}
+
 function Details({ alert }: { alert: Alert }) {
   return (
     <div class="alert-text">
       <strong>{capitalize(alert.Summary)}</strong>
       {!alert.ResolvedAt && alert.Affects && <p>{capitalize(alert.Affects)}</p>}
       {!alert.ResolvedAt && <p class="muted">{capitalize(alert.Advice)}</p>}
+      {!alert.ResolvedAt && alert.TaskID && !denied("task.logs", alert) && (
+        <FirstFailure task={alert.TaskID} object={alert.Object} />
+      )}
       {alert.ResolvedAt ? (
         <p class="muted">
           Resolved <Time at={alert.ResolvedAt} />

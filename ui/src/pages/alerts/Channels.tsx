@@ -52,6 +52,7 @@ export function Channels() {
               { title: "Kind", value: (row) => row.Kind },
               { title: "Collection", optional: true, value: (row) => row.Collection },
               { title: "Author", optional: true, value: (row) => row.Author },
+              { title: "Logs", optional: true, value: (row) => (row.Logs ? "Yes" : "No") },
               { title: "Pending", optional: true, value: (row) => row.Pending },
               {
                 title: "Last sent",

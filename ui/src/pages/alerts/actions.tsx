@@ -57,14 +57,19 @@ export function addChannel(collection: FieldSpec): void {
       url: {
         ...SECRET_URL,
         required: true,
-        hint: "An http(s) URL is a JSON webhook. Others are Apprise's, such as slack://, ntfy:// or mailtos://. It is not shown again.",
+        hint: "The webhook URL of Slack, Discord, Teams or Google Chat, or one of Apprise, such as mailtos://. Other http(s) URLs get JSON. It is not shown again.",
       },
       collection,
+      logs: {
+        label: "Send log lines",
+        kind: "checkbox",
+        hint: "The last lines of a failed task or build. They may hold secrets.",
+      },
     },
-    command: ({ name, collection }) =>
-      `${cli("alert channel add", flag("collection", collection), name || "NAME", "--url-stdin")} < FILE`,
-    run: async ({ name, url, collection }) => {
-      const spec = { Name: name, URL: url.trim() };
+    command: ({ name, collection, logs }) =>
+      `${cli("alert channel add", flag("collection", collection), logs ? ["--logs"] : [], name || "NAME", "--url-stdin")} < FILE`,
+    run: async ({ name, url, collection, logs }) => {
+      const spec = { Name: name, URL: url.trim(), Logs: logs ? true : undefined };
       const { SigningKey } = await post<{ SigningKey?: string }>(CHANNELS, spec, {
         query: { collection },
       });

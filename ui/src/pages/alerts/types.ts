@@ -21,6 +21,8 @@ export interface Alert {
   Since: string;
   ResolvedAt: string;
   SilencedUntil: string;
+  /** The first failed task, whose log may have the cause. */
+  TaskID?: string;
 }
 
 export interface Channel {
@@ -31,6 +33,7 @@ export interface Channel {
   Pending: number;
   LastSentAt: string;
   LastError: string;
+  Logs?: boolean;
   Author: string;
 }
 

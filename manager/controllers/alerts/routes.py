@@ -1,0 +1,47 @@
+"""Gathers the facts about routes. It sends no request, and is loaded once there is a proxy."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Mapping
+
+from manager.alerts.rules.routes import ERRORS_RULE, find_rejected_routes
+from manager.alerts.situation import Facts
+from manager.controllers.context import Context
+from manager.proxy.table import KINDS
+from manager.store import View
+from proto.ids import ServiceID
+from proto.objects import Alert
+from proto.routes import read_routes
+
+_TABLE_SECONDS = 10.0
+"""The least time between two computations of the route table."""
+
+
+class RouteObserver:
+    """Knows the routes whose requests fail, and those that the proxies are not given."""
+
+    def __init__(self, context: Context, view: View) -> None:
+        """Resume from the open alerts, since a new leader has seen no requests."""
+        self._failures = context.manager.route_failures
+        self._clock = context.clock
+        self._tables: list[object] = [None] * len(KINDS)
+        self._judged_at = -math.inf
+        self._rejected: Mapping[ServiceID, Mapping[str, str]] = {}
+        alerts = (r for r in view.table(Alert) if r.rule == ERRORS_RULE and not r.resolved_at)
+        for service in filter(None, (view.services.get(key) for r in alerts for key in r.items)):
+            for route in read_routes(service.spec.labels)[0]:
+                self._failures.assume(route.name, self._clock.monotonic())
+
+    async def add_facts(self, view: View, facts: Facts) -> Facts:
+        """Return the facts with those about routes."""
+        now = self._clock.monotonic()
+        offset = self._clock.wall() - now
+        if now >= self._judged_at + _TABLE_SECONDS:
+            tables: list[object] = [view.table(kind) for kind in KINDS]
+            if any(new is not old for new, old in zip(tables, self._tables, strict=True)):
+                self._rejected = await asyncio.to_thread(find_rejected_routes, view)
+            self._tables, self._judged_at = tables, now
+        failing = {key: round(at + offset) for key, at in self._failures.find_failing(now).items()}
+        return facts._replace(failing_routes=failing, rejected_routes=self._rejected)

@@ -1,0 +1,75 @@
+"""Finds the routes on which most requests fail, from the proxies' reports. Pure.
+
+A route has a record only from a failed request until most recent ones succeed, so a healthy route
+costs one lookup for each report. Times are monotonic.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+_WINDOW_SECONDS = 20
+_WINDOW_REQUESTS_MIN = 5
+"""On a quiet route, the window reaches back to this many requests."""
+_FAILED_MIN = 2
+_FORGET_SECONDS = 360.0
+"""How long a route without requests counts as failing; many monitors call every five minutes."""
+_ASSUMED_SECONDS = 90.0
+
+
+class _Window:
+    """The recent requests of a route."""
+
+    def __init__(self) -> None:
+        self.requests = self.failed = 0
+        self.failed_at = 0.0
+        self._reports: deque[tuple[int, int, int]] = deque()
+
+    def add(self, requests: int, failed: int, now: float) -> None:
+        self.requests += requests
+        self.failed += failed
+        if 2 * failed > requests:
+            self.failed_at = now
+        if self._reports and self._reports[-1][0] == int(now):
+            _, earlier_requests, earlier_failed = self._reports.pop()
+            requests, failed = requests + earlier_requests, failed + earlier_failed
+        self._reports.append((int(now), requests, failed))
+        while True:
+            second, requests, failed = self._reports[0]
+            if now - second <= _WINDOW_SECONDS or self.requests - requests < _WINDOW_REQUESTS_MIN:
+                return
+            self._reports.popleft()
+            self.requests -= requests
+            self.failed -= failed
+
+
+class RouteFailures:
+    """The leader's record of failing routes."""
+
+    def __init__(self) -> None:
+        """Start without any."""
+        self._windows: dict[str, _Window] = {}
+
+    def add(self, route: str, requests: int, failed: int, now: float) -> None:
+        """Take what a proxy has counted."""
+        window = self._windows.get(route)
+        if window is None and 2 * failed > requests:
+            window = self._windows[route] = _Window()
+        if window is not None:
+            window.add(requests, failed, now)
+
+    def assume(self, route: str, now: float) -> None:
+        """Count a route as failing for a while, since the previous leader has found it so."""
+        if route not in self._windows:
+            self.add(route, _FAILED_MIN, _FAILED_MIN, now - _FORGET_SECONDS + _ASSUMED_SECONDS)
+
+    def find_failing(self, now: float) -> dict[str, float]:
+        """Return the failing routes with the times of their last failures; forget the others."""
+        failing = {}
+        for route, window in list(self._windows.items()):
+            is_failing = 2 * window.failed > window.requests
+            if now - window.failed_at > (_FORGET_SECONDS if is_failing else _WINDOW_SECONDS):
+                del self._windows[route]
+            elif is_failing and window.failed >= _FAILED_MIN:
+                failing[route] = window.failed_at
+        return failing
