@@ -6,8 +6,8 @@ three; that is the start of a rollback, and 30 s after a node was marked down.
 starts both controllers of alerts, with a webhook as a channel. `cpu_percent` is of one core, over
 a minute, and `memory_mib` is the growth of its RSS after the trimming that the daemon does.
 `routes`: the same process with 100 routes, each of which reports requests every second, and a
-tenth of them errors too. It includes taking the reports and all other rules, so it is an upper
-bound for what the checks of routes add.
+tenth of them errors too. `reports_cpu_percent` is what taking these reports costs without alerts.
+`added_cpu_percent` is the rest; it includes all other rules, so the checks of routes add less.
 `history`: see `historycost.py`. `together` is the sum, for a manager that also runs all the tasks.
 """
 
@@ -106,6 +106,18 @@ async def report_requests(traffic, view):
         await asyncio.sleep(1)
 
 
+async def measure_reports(view):
+    """Return the share of a core that the reports take if no route is checked."""
+    from proto.traffic import TrafficLog
+
+    traffic, cpu = TrafficLog(), time.process_time()
+    traffic.failures = SimpleNamespace(add=lambda *_: None)
+    task = asyncio.create_task(report_requests(traffic, view))
+    await asyncio.sleep(IDLE_SECONDS)
+    task.cancel()
+    return round((time.process_time() - cpu) / IDLE_SECONDS * 100, 3)
+
+
 async def measure_rules(folder, *, has_traffic):
     """Return what the controllers add to this process."""
     import manager.certificates.reports  # noqa: F401 -- what a manager has anyway
@@ -153,10 +165,16 @@ async def measure_rules(folder, *, has_traffic):
         grown_kib = await measure_kib() - before_kib
         for task in tasks:
             task.cancel()
-    return {
+    result = {
         "cpu_percent": round(cpu / IDLE_SECONDS * 100, 3),
         "memory_mib": round(grown_kib / 1024, 2),
     }
+    if has_traffic:
+        result["reports_cpu_percent"] = await measure_reports(view)
+        result["added_cpu_percent"] = round(
+            result["cpu_percent"] - result["reports_cpu_percent"], 3
+        )
+    return result
 
 
 def main():

@@ -86,10 +86,13 @@ def test_hanging_application_and_blocked_network_give_one_alert_each(site):
         expected.append(event)
         assert eventually(visit, within=180) == expected
 
-    container = cluster.swarm("w1", "container", "ls", "-q").stdout.split()[0]
-    cluster.swarm("w1", "container", "pause", container)
+    (task,) = [
+        row for row in cluster.api("m1", "GET", "/tasks") if row["DesiredState"] == "running"
+    ]
+    pid = task["Status"]["ContainerStatus"]["PID"]
+    run(cluster, "w1", "sh", "-c", f"kill -STOP {pid} $(pgrep -P {pid})")
     visit_until("firing", "route-errors", "service/web")
-    cluster.swarm("w1", "container", "unpause", container)
+    run(cluster, "w1", "sh", "-c", f"kill -CONT {pid} $(pgrep -P {pid})")
     visit_until("resolved", "route-errors", "service/web")
     rule = "chain c { type filter hook input priority -10; udp dport 4789 drop; }"
     run(cluster, "w1", "nft", f"table inet block {{ {rule}; }}")
