@@ -18,13 +18,14 @@ from proto.objects import (
     NodeAvailability,
     NodeState,
     ReplicatedMode,
+    RetiringService,
     Service,
     Task,
     is_job,
 )
 from proto.objects.absence import DOWN_REASONS
 from proto.restarts import STABLE_SECONDS
-from proto.routes import Route, closed_ports
+from proto.routes import Route, closed_ports, read_routes
 from proto.states import TaskState
 
 FAILED_STATES = frozenset({TaskState.FAILED, TaskState.REJECTED})
@@ -77,6 +78,7 @@ class Health(NamedTuple):
         causes: for those of them that were on nodes which are away or drained, these nodes.
         failed: its failed tasks, without those of a version that was replaced.
         dark_routes: its routes that no task serves.
+        has_predecessor: whether a service that a deployment has removed still serves its routes.
     """
 
     service: Service
@@ -85,6 +87,7 @@ class Health(NamedTuple):
     causes: Mapping[Slot, list[Node]]
     failed: list[Task]
     dark_routes: tuple[str, ...]
+    has_predecessor: bool = False
 
     @property
     def absent_nodes(self) -> list[Node]:
@@ -101,6 +104,7 @@ class Health(NamedTuple):
         """Tell whether no task serves, apart from the moments between crashes."""
         return bool(self.dark_routes) or (
             bool(self.slots)
+            and not self.has_predecessor
             and all(
                 slot in self.lacking or _is_between_crashes(tasks, now)
                 for slot, tasks in self.slots.items()
@@ -165,7 +169,19 @@ def _assess_service(view: View, service: Service, absent: Mapping[NodeID, Node])
         if task.status.state in FAILED_STATES and is_up_to_date(view, task)
     ]
     dark_routes = _find_dark_routes(view, service) if lacking else ()
-    return Health(service, slots, lacking, causes, failed, dark_routes)
+    inherited = _list_inherited_routes(view, service)
+    dark_routes = tuple(name for name in dark_routes if name not in inherited)
+    return Health(service, slots, lacking, causes, failed, dark_routes, bool(inherited))
+
+
+def _list_inherited_routes(view: View, service: Service) -> set[str]:
+    return {
+        route.name
+        for row in view.table(RetiringService)
+        for route in read_routes(row.spec.labels)[0]
+        if service.id in view.services.find_ids("route", route.name)
+        and _is_served(view, route, [row.id])
+    }
 
 
 def _is_needed(view: View, service: Service, newest: Task, absent: Mapping[NodeID, Node]) -> bool:

@@ -41,19 +41,30 @@ def parse_stat(text: str) -> Iterator[Row]:
         cells = line.split(",")
         if cells[column["stot"]] == "0":
             continue
-        names = ("scur", "ctime", "rtime", "srv_abrt", "cli_abrt", *_RESPONSES, *_FAILURES)
+        names = (
+            "scur",
+            "ctime",
+            "rtime",
+            "srv_abrt",
+            "cli_abrt",
+            "hrsp_other",
+            *_RESPONSES,
+            *_FAILURES,
+        )
         value = {name: int(cells[column[name]] or 0) for name in names}
         # A backend has counted its servers' failures already, as the 5xx that it sent for them.
         failures = 0 if cells[1] == _BACKEND else sum(value[name] for name in _FAILURES)
+        # A request has no status if its client leaves while the task accepts no connection.
+        unconnected = value["hrsp_other"] if cells[1] == _BACKEND else 0
         yield Row(
             backend=cells[0],
             server=cells[1],
             active=value["scur"],
-            requests=sum(value[name] for name in _RESPONSES) + failures,
+            requests=sum(value[name] for name in _RESPONSES) + failures + unconnected,
             # A response that breaks off was counted as a request when it began.
             errors=value["hrsp_5xx"] + failures + value["srv_abrt"],
             seconds=(value["ctime"] + value["rtime"]) / 1000,
-            aborts=value["cli_abrt"],
+            aborts=unconnected if cells[1] == _BACKEND else value["cli_abrt"],
         )
 
 
@@ -76,12 +87,12 @@ class Tally:
             if server is not None:
                 by_servers[row.backend] = (served + row.requests, failed + row.errors)
                 totals = (row.requests, row.errors)
-                aborts[row.backend] = aborts.get(row.backend, 0) + self._advance_aborts(row)
             elif row.server == _BACKEND and row.backend in routes:
                 # A backend counts a request later than its server, so this may fall for a while.
                 totals = (row.requests - served, row.errors - failed)
             else:
                 continue
+            aborts[row.backend] = aborts.get(row.backend, 0) + self._advance_aborts(row)
             before = self._reported.get((row.backend, row.server), (0, 0))
             requests, errors = max(0, totals[0] - before[0]), max(0, totals[1] - before[1])
             if server is None:
@@ -94,7 +105,7 @@ class Tally:
                 task_id = TaskID("") if server is None else server.task_id
                 seconds = 0.0 if server is None else requests * row.seconds
                 # HAProxy counts an abandoned request as a 4xx of its own, like one that it denies.
-                abandoned = 0 if server else min(requests - errors, aborts.get(row.backend, 0))
+                abandoned = 0 if server else min(requests - errors, aborts[row.backend])
                 counted.append(
                     RouteCounters(
                         routes[row.backend], task_id, requests, errors, seconds, abandoned

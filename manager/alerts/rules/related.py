@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from manager.access.places import collection_of_service
 from manager.store import View
-from proto.dependencies import Condition, dependencies_of
+from proto.dependencies import dependencies_of
 from proto.ids import ServiceID
 from proto.names import NAMESPACE_LABEL
-from proto.objects import RestartCondition, Service
+from proto.objects import Service
 from proto.routes import read_routes
 
 
@@ -46,14 +46,3 @@ def list_related(view: View, service: Service) -> set[ServiceID]:
     rows = view.services.find("stack", stack) if stack else ()
     peers = {row.id for row in rows if collection_of_service(row) == collection}
     return (peers | list_dependencies(view, service)) - {service.id}
-
-
-def is_migration(view: View, service: Service) -> bool:
-    """Tell whether a service is meant to end, and another of its stack awaits that."""
-    if service.spec.task.restart.condition is RestartCondition.ANY or not get_stack(service):
-        return False
-    return any(
-        condition is Condition.COMPLETED and find_named(view, row, name) is service
-        for row in view.services.find("stack", get_stack(service))
-        for name, condition in dependencies_of(row.spec.labels).items()
-    )

@@ -95,7 +95,7 @@ def _measure_backup_pause(view: View, service: Service) -> float:
 def find_missing_tasks(health: Health, pending: Problem | None) -> Problem | None:
     """Return the problem of a route or a whole service without a task that serves."""
     name, routes = health.service.spec.name, health.dark_routes
-    if not routes and not _lacks_all_tasks(health):
+    if not routes and (health.has_predecessor or not _lacks_all_tasks(health)):
         return None
     unexplained = [health.slots[slot] for slot in health.lacking if slot not in health.causes]
     is_planned = bool(unexplained) and all(_is_starting(health, tasks) for tasks in unexplained)

@@ -11,11 +11,12 @@ from manager.alerts.conditions import HOLD_SECONDS, Condition, choose_hold
 from manager.alerts.health import FAILED_STATES, Health, is_stable
 from manager.alerts.rules import routes
 from manager.alerts.rules.problems import Incident, Kind, Problem
-from manager.alerts.rules.related import is_migration
 from manager.alerts.situation import Situation
+from manager.orchestrator.completion import find_final_failure
 from manager.orchestrator.plan import is_wanted
 from manager.orchestrator.reaper import list_failure_series
 from manager.orchestrator.runs import windows_of
+from manager.store import View
 from proto.objects import NANOSECONDS, Alert, RunOutcome, Service, Task, UpdateState, is_job
 from proto.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
 from proto.states import MEMORY_LIMIT_REACHED, TaskState
@@ -48,7 +49,7 @@ def find_service_problems(situation: Situation) -> Iterator[Condition]:
     for service in situation.view.services:
         if service.id in suspects or service.job_schedule or _has_failed_update(service):
             health = unhealthy.get(service.id)
-            is_one_off = is_job(service.spec.mode) or is_migration(situation.view, service)
+            is_one_off = is_job(service.spec.mode) or service.is_one_off
             found = _list_problems(situation, service, health, is_one_off=is_one_off)
             is_down = service.id in situation.down and not is_one_off
             if found:
@@ -68,11 +69,13 @@ def _has_failed_update(service: Service) -> bool:
 def _list_problems(
     situation: Situation, service: Service, health: Health | None, *, is_one_off: bool
 ) -> list[Problem]:
+    if service.is_skipped:
+        return []
     now, outage = situation.now, None
     if is_job(service.spec.mode):
         failure = _find_failed_job(service, health, now)
     else:
-        failure = _find_failed_migration(health) if is_one_off and health else None
+        failure = _find_failed_migration(situation.view, service) if is_one_off else None
         failure = failure or _find_failed_update(service, now)
     found: list[Problem | None] = []
     if failure is not None:
@@ -106,17 +109,16 @@ def _find_first_failure(health: Health | None, *, is_rolled_back: bool) -> str:
     return "" if first is None else first.id
 
 
-def _find_failed_migration(health: Health) -> Problem | None:
-    name, policy = health.service.spec.name, health.service.spec.task.restart
-    for *_, task in health.slots.values():
-        if task in health.failed and not is_replaced(task, policy):
-            return Problem(
-                "job-failed",
-                f"Service {name} has failed to complete: {task.status.err}",
-                f"Run swarm service logs {name}, and deploy a fix.",
-                affects="The services that await it are not started or updated.",
-            )
-    return None
+def _find_failed_migration(view: View, service: Service) -> Problem | None:
+    if (task := find_final_failure(view, service)) is None:
+        return None
+    name = service.spec.name
+    return Problem(
+        "job-failed",
+        f"Service {name} has failed to complete: {task.status.err or 'it was stopped'}",
+        f"Run swarm service logs {name}, and deploy a fix.",
+        affects="The services that await it are not started or updated.",
+    )
 
 
 def _count_failures(newest: Task) -> int:

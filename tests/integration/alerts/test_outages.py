@@ -13,7 +13,7 @@ from tests.integration.cluster.conftest import _eventually as eventually
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
-ON_WORKER = ("--constraint", "node.role==worker")
+ON_WORKER = ("--no-resolve-image", "--constraint", "node.role==worker")
 
 
 @pytest.fixture(scope="module")

@@ -19,13 +19,16 @@ from proto.objects import (
     ProxyStatus,
     RestartCondition,
     RestartPolicy,
+    RetiringService,
     Service,
+    ServiceSpecVersion,
     SourceSpec,
     StackSource,
     TaskStatus,
     UpdateState,
     UpdateStatus,
     VolumeUser,
+    spec_version_id,
 )
 from proto.objects.absence import DOWN_REASONS
 from proto.states import TaskState
@@ -189,6 +192,12 @@ def test_migration_is_reported_once_when_it_gives_up(shop, state):
     )
     task = replace(shop.view.services.get("migrate").spec.task, restart=policy)
     change_spec(shop, "migrate", labels=STACK, task=task)
+    shop.change(Service, "migrate", is_one_off=True)
+    shop.change(
+        ServiceSpecVersion,
+        spec_version_id("migrate", 1),
+        spec=shop.view.services.get("migrate").spec,
+    )
     depend(shop, "web", "migrate=completed")
     assert crash(shop, "migrate", 5) == []
     shop.report("migrate", state=state)
@@ -264,3 +273,14 @@ def test_alert_names_no_task_while_an_older_manager_could_not_store_it(shop):
     shop.change(Cluster, "c1", feature_level=SERVING_LEVEL - 1)
     crash(shop, "web", 5)
     assert [alert.task_id for alert in shop.alerts] == [""]
+
+
+def test_outage_after_a_rename_is_reported_when_the_removed_service_stops(shop):
+    """Until then it serves the route of its crashing successor."""
+    old = replace(shop.newest("web"), id="old.1", service_id="old")
+    shop.put(old, RetiringService("old", spec=shop.view.services.get("web").spec))
+    assert crash(shop, "web", 20) == ["firing crash-loop service/web"]
+    assert "web.test" not in shop.alerts[0].affects
+    shop.put(replace(old, desired_state=TaskState.REMOVE))
+    shop.report("web", state=TaskState.FAILED)
+    assert shop.wait(40) == ["firing route-down service/web"]
