@@ -169,10 +169,12 @@ failovers: setup
 	SWARM_FAILOVERS=$(or $(COUNT),100) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/failovers/test_$(SIZE).py
 
 # Stacks from git, databases, backups and HTTP/2 clients at once, for MINUTES, while nodes die, are cut off,
-# promoted, drained and upgraded. SEED chooses the order.
+# promoted, drained and upgraded. Then sites under broken commits and full disks for MINUTES (K=faults), the alerts of
+# outages (K=long_outage), and planned work for PLANNED_MINUTES, by default six times MINUTES (K=planned). SEED chooses the order.
 .PHONY: soak
 soak: setup
-	SWARM_MINUTES=$(MINUTES) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/soak
+	SWARM_MINUTES=$(MINUTES) SWARM_SEED=$(or $(SEED),1) SWARM_PLANNED_MINUTES=$(PLANNED_MINUTES) \
+		$(PY) -m pytest -s -rs tests/soak -k "$(K)"
 
 # Backups to SeaweedFS and OpenSSH, and the manual's recipes for databases. Needs micromamba.
 backup-peers: setup

@@ -56,7 +56,7 @@ SUITES = (
     Suite("pushes", "COUNT=200"),
     Suite("restores", "COUNT=28"),
     Suite("failovers", "COUNT=6"),
-    Suite("soak", "MINUTES=15"),
+    Suite("soak", "MINUTES=15 PLANNED_MINUTES=15"),
     Suite("year", "COUNT=100"),
     Suite("specs", "COUNT=300"),
     Suite("vm-test", ignored=("tests/vm/test_arm64.py", "tests/vm/test_replication.py")),
