@@ -18,6 +18,7 @@ nav:
       - guides/three-servers.md
       - guides/git.md
       - guides/ci.md
+      - guides/migrations.md
       - guides/team.md
       - guides/server-died.md
       - guides/all-servers-died.md

@@ -104,6 +104,8 @@ def replicas(service: Mapping[str, Any]) -> str:
         return f"{text} ({completed}/{total} completed)"
     if modes.get("GlobalJob") is not None:
         return f"{text} ({completed}/{desired + completed} completed)"
+    if completed:
+        return f"{text} (completed)"
     most = (service["Spec"]["TaskTemplate"].get("Placement") or {}).get("MaxReplicas", 0)
     if most and modes.get("Replicated") is not None:
         return f"{text} (max {most} per node)"

@@ -16,6 +16,7 @@ from manager.proxy.overlap import starts_first
 from proto.objects import (
     NANOSECONDS,
     ReplicatedJobMode,
+    ReplicatedMode,
     Service,
     ServiceSpec,
     TaskSpec,
@@ -138,6 +139,8 @@ def _desired_tasks(service: Service, status: ServiceStatus) -> int:
     Source: swarmkit manager/controlapi/service.go (ListServiceStatuses).
     """
     mode = service.spec.mode
+    if isinstance(mode, ReplicatedMode) and status.completed_tasks:
+        return mode.replicas
     return mode.at_once if isinstance(mode, ReplicatedJobMode) else status.desired_tasks
 
 

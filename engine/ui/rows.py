@@ -84,7 +84,8 @@ class TaskRow(_Row, frozen=True):
 def service_row(view: View, service: Service) -> ServiceRow:
     """Describe a service."""
     spec, update = service.spec, service.update_status
-    counts = service_status_to_json(service, status_of(view, service))
+    status = status_of(view, service)
+    counts = service_status_to_json(service, status)
     routes, _ = read_routes(spec.labels)
     return ServiceRow(
         i_d=service.id,
@@ -98,7 +99,7 @@ def service_row(view: View, service: Service) -> ServiceRow:
         stack=spec.labels.get(NAMESPACE_LABEL, ""),
         replicas=spec.mode.replicas if isinstance(spec.mode, ReplicatedMode) else 0,
         running=counts["RunningTasks"],
-        desired=counts["DesiredTasks"],
+        desired=status.desired_tasks if service.is_one_off else counts["DesiredTasks"],
         completed=counts["CompletedTasks"],
         stopped=is_stopped(spec.labels),
         update_state="" if update is None else update.state,

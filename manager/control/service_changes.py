@@ -29,6 +29,7 @@ import msgspec
 from manager.allocator.endpoints import allocate_endpoint, with_network_ids
 from manager.control.file_references import with_file_ids
 from manager.control.registry_auth import AuthSource as AuthSource  # noqa: PLC0414 -- exported
+from manager.orchestrator.completion import has_completed
 from manager.store import View
 from manager.store.history import lasting_contents, present_version
 from manager.store.left_data import left_data_for
@@ -469,6 +470,8 @@ def status_of(view: View, service: Service) -> ServiceStatus:
             desired = sum(task.desired_state <= TaskState.RUNNING for task in tasks)
         case mode:
             assert_never(mode)
+    if _is_done(view, service, tasks):
+        return ServiceStatus(completed_tasks=max(completed, _count_slots(service), 1))
     is_whole = isinstance(service.spec.mode, ReplicatedMode) and running >= desired
     return ServiceStatus(
         running_tasks=running,
@@ -478,11 +481,26 @@ def status_of(view: View, service: Service) -> ServiceStatus:
     )
 
 
+def _is_done(view: View, service: Service, tasks: list[Task]) -> bool:
+    """Tell whether a one-off service has completed, and needs no more tasks."""
+    if not service.is_one_off or any(task.desired_state <= TaskState.RUNNING for task in tasks):
+        return False
+    return service.spec.mode != ReplicatedMode(replicas=0) and has_completed(view, service)
+
+
+def _count_slots(service: Service) -> int:
+    match service.spec.mode:
+        case ReplicatedMode(replicas=count) | ReplicatedJobMode(total_completions=count):
+            return count
+        case _:
+            return 0
+
+
 def statuses_of(view: View) -> Iterator[tuple[Service, ServiceStatus]]:
     """Yield each service with what `status_of` returns, in a fraction of the time for all."""
     running = Counter(task.service_id for task in view.tasks if _is_running(view, task))
     for service in view.services:
-        if isinstance(service.spec.mode, ReplicatedMode):
+        if isinstance(service.spec.mode, ReplicatedMode) and not service.is_one_off:
             count, desired = running[service.id], service.spec.mode.replicas
             # Only the tasks of services that lack some are looked at once more.
             retry_at = 0.0

@@ -58,7 +58,16 @@ def world(tmp_path_factory):
             Lab(lab.name).down()
 
 
-GUIDES = ("first-server", "three-servers", "git", "ci", "team", "server-died", "all-servers-died")
+GUIDES = (
+    "first-server",
+    "three-servers",
+    "git",
+    "ci",
+    "team",
+    "server-died",
+    "all-servers-died",
+    "migrations",
+)
 
 
 @pytest.mark.parametrize("guide", GUIDES)

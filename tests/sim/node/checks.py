@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -428,11 +428,13 @@ def overbooked(view: View) -> list[str]:
     """Tell which nodes promised more than they have."""
     found = []
     for node in view.nodes:
-        taken = sum(
-            _row(view, task).spec.task.resources.reservations.nano_cpus
-            for task in view.tasks.find("node_id", node.id)
-            if is_given(task)
-        )
+        # A preflight starts only after the others of its slot have ended, so the larger counts.
+        sums = defaultdict(lambda: [0, 0])
+        for task in filter(is_given, view.tasks.find("node_id", node.id)):
+            cpus = _row(view, task).spec.task.resources.reservations.nano_cpus
+            is_held = task.is_tentative and task.desired_state is not _S.RUNNING
+            sums[task.service_id, slot_of(task)][is_held and task.status.state <= _S.READY] += cpus
+        taken = sum(map(max, sums.values()))
         if taken > node.description.resources.nano_cpus:
             found.append(f"node {node.id} has {taken} billionths of a core reserved")
     return found
