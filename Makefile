@@ -69,7 +69,7 @@ ui-test: browser
 
 # Seeded runs of a whole node with pretended containers, crashes and restarts; of several managers.
 sim: setup
-	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/raft_node/test_chaos.py tests/unit/raft/test_crash.py
+	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/serving/test_stories.py tests/unit/raft_node/test_chaos.py tests/unit/raft/test_crash.py
 
 # The property tests; the costly ones try FACTOR times as many examples as in `make test`.
 .PHONY: properties

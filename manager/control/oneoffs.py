@@ -10,8 +10,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from manager.orchestrator.completion import has_completed
 from manager.store import Transaction, View
+from manager.store.completion import has_completed
 from proto.choices import SCHEDULE
 from proto.dependencies import Condition, dependencies_of
 from proto.objects import RestartCondition, Service, ServiceSpec, is_job

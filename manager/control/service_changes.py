@@ -29,8 +29,8 @@ import msgspec
 from manager.allocator.endpoints import allocate_endpoint, with_network_ids
 from manager.control.file_references import with_file_ids
 from manager.control.registry_auth import AuthSource as AuthSource  # noqa: PLC0414 -- exported
-from manager.orchestrator.completion import has_completed
 from manager.store import View
+from manager.store.completion import has_completed
 from manager.store.history import lasting_contents, present_version
 from manager.store.left_data import left_data_for
 from proto.assignments import may_share_auth

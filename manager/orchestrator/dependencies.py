@@ -31,14 +31,14 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from manager.orchestrator.completion import (
+from manager.orchestrator.plan import is_over, is_wanted
+from manager.store import View
+from manager.store.backups import find_awaited_volume
+from manager.store.completion import (
     find_final_failure,
     has_completed,
     list_present_versions,
 )
-from manager.orchestrator.plan import is_over, is_wanted
-from manager.store import View
-from manager.store.backups import find_awaited_volume
 from proto.collections import ROOT
 from proto.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
 from proto.ids import NodeID, ServiceID

@@ -10,14 +10,13 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from proto.ids import NodeID
+from manager.store.taskslots import NO_NODE as NO_NODE  # noqa: PLC0414 -- exported
+from manager.store.taskslots import Slot as Slot  # noqa: PLC0414 -- exported
+from manager.store.taskslots import is_wanted as is_wanted  # noqa: PLC0414 -- exported
+from manager.store.taskslots import number_of as number_of  # noqa: PLC0414 -- exported
+from manager.store.taskslots import slot_of as slot_of  # noqa: PLC0414 -- exported
 from proto.objects import Service, ServiceSpec, Task
 from proto.states import TaskState
-
-Slot = tuple[int, NodeID]
-"""The slot's number with "" for a replicated service; 0 with the node's ID for a global one."""
-
-NO_NODE = NodeID("")
 
 
 class ServiceState(msgspec.Struct, frozen=True):
@@ -64,21 +63,6 @@ class ServicePlan(msgspec.Struct, frozen=True):
     def is_empty(self) -> bool:
         """Whether the plan changes nothing."""
         return not (self.created or self.updated or self.deleted or self.service)
-
-
-def slot_of(task: Task) -> Slot:
-    """Return the slot that a task belongs to."""
-    return (task.slot, NO_NODE) if task.slot else (0, task.node_id)
-
-
-def number_of(task: Task) -> int:
-    """Return a task's number among those of its slot, by which the newest is known."""
-    return task.attempts.number if task.attempts is not None else 0
-
-
-def is_wanted(task: Task) -> bool:
-    """Tell whether a task is to run, now or after the task before it has ended."""
-    return task.desired_state <= TaskState.RUNNING
 
 
 def is_over(task: Task) -> bool:

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.orchestrator.completion import has_completed, list_present_versions
 from manager.orchestrator.dependencies import HEARD_SECONDS
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_over, is_wanted, slot_of
 from manager.orchestrator.serving import is_preflight
 from manager.orchestrator.update import is_active, is_paused
 from manager.store import View
+from manager.store.completion import has_completed, list_present_versions
 from manager.store.history import has_served
 from manager.store.replicated import list_kept_names, list_migrations, list_mounted
 from manager.store.volumes.holders import list_removed_holders

@@ -12,11 +12,11 @@ from manager.alerts.health import FAILED_STATES, Health, is_stable
 from manager.alerts.rules import routes
 from manager.alerts.rules.problems import Incident, Kind, Problem
 from manager.alerts.situation import Situation
-from manager.orchestrator.completion import find_final_failure
 from manager.orchestrator.plan import is_wanted
 from manager.orchestrator.reaper import list_failure_series
 from manager.orchestrator.runs import windows_of
 from manager.store import View
+from manager.store.completion import find_final_failure
 from proto.objects import NANOSECONDS, Alert, RunOutcome, Service, Task, UpdateState, is_job
 from proto.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
 from proto.states import MEMORY_LIMIT_REACHED, TaskState

@@ -40,9 +40,9 @@ from manager.control.services import (
 from manager.control.stacks import obstacles
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
-from manager.orchestrator.completion import find_final_failure
 from manager.proxy.traefik import traefik_warnings
 from manager.store import Transaction, View
+from manager.store.completion import find_final_failure
 from manager.store.left_data import has_volumes
 from manager.store.privileges import refuse_disallowed
 from manager.store.replicated import find_volume

@@ -47,6 +47,7 @@ class VolumeWorld(World):
 
     def __init__(self):
         self.now = 2e9
+        self.rounds = 12  # of each `settle`
         self.slow = set()  # the IDs of the tasks that do not stop
         self.rejecting = set()  # the nodes that reject tasks
         super().__init__(clock=self)
@@ -74,7 +75,7 @@ class VolumeWorld(World):
 
     async def settle(self):
         """Run passes, and let the nodes act."""
-        for _ in range(12):
+        for _ in range(self.rounds):
             self.now += 6
             names = {row.service_id: row.spec.name for row in self.view.spec_versions}
             for service_id in sorted(names, key=lambda key: (names[key], key)):

@@ -79,6 +79,7 @@ export function serviceStatus(service: ServiceRow, tasks: readonly TaskRow[]): S
     if (tasks.some(isActive)) return { tone: "busy", label: "Running" };
     return { tone: "plain", label: service.Completed ? "Complete" : "Idle" };
   }
+  if (service.Completed) return { tone: "plain", label: "Complete" };
   if (Running < Desired) return { tone: "busy", label: "Starting" };
   return Desired ? { tone: "good", label: "Running" } : { tone: "plain", label: "No tasks" };
 }

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
-from manager.store import View
+from manager.store.tables import View
+from manager.store.taskslots import Slot, is_wanted, number_of, slot_of
 from proto.objects import ReplicatedJobMode, ReplicatedMode, RunOutcome, Service, Task
 from proto.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
