@@ -29,6 +29,7 @@ HEALTHCHECK --interval=2s CMD ["wget", "-qO/dev/null", "http://127.0.0.1:8000/cg
 CMD ["/www/cgi-bin/serve"]
 """
 SERVE = "trap 'exit 0' TERM; httpd -f -p 8000 -h /www & wait"
+FAIL = """[ -e /broken -a -z "$QUERY_STRING" ] && printf 'HTTP/1.0 500 Failed\\r\\n'"""
 WRITE = "while [ -d /data ] && sleep 0.2; do echo row >>/data/rows; done &"
 """A backup stops no task whose files stay the same."""
 
@@ -52,10 +53,9 @@ def write_files(site, name, page, fault):
         deploy["placement"] = {"constraints": [f"node.hostname=={VOLUME_NODE}"]}
         web["volumes"] = ["data:/data"]
         compose["volumes"] = {"data": {"labels": {"swarm.backup.method": "stop"}}}
-    error = """[ "$QUERY_STRING" ] || printf 'HTTP/1.0 500 Failed\\r\\n'; """ * (fault == "errors")
     report = f"wget -qO/dev/null --post-data {page} {URL}/migrations"
     scripts = {
-        "page": f"{error}printf 'Content-Type: text/plain\\r\\n\\r\\n{page}'",
+        "page": f"{FAIL}; printf 'Content-Type: text/plain\\r\\n\\r\\n{page}'",
         "serve": "exit 1" if fault == "crash" else f"{WRITE} {SERVE}",
         "migrate": "exit 1" if fault == "migration" else report,
     }
@@ -90,7 +90,7 @@ class Hosting:
         add_channel(cluster, "hook", f"{URL}/hook")
 
     def push(self, site, fault=""):
-        """Push a commit, and return it. A fault is `build`, `crash`, `migration` or `errors`."""
+        """Push a commit, and return it. A fault is `build`, `crash` or `migration`."""
         page = f"{fault or 'good'}-{next(self._numbers)}"
         if not fault:
             self.working[site] = page

@@ -119,21 +119,22 @@ def cut_power(hosting):
 
 
 @contextlib.contextmanager
-def _break_site(hosting, site, fault):
-    with hosting.allow_outage(site, is_unable=True):
-        hosting.push(site, fault)
-        yield site
-        hosting.cluster.await_commit(site, hosting.push(site))
-
-
 def crash_on_volume(hosting):
     """Push a crash to the site that stops first; old code is not started on its data again."""
-    return _break_site(hosting, "wiki", "crash")
+    with hosting.allow_outage("wiki", is_unable=True):
+        hosting.push("wiki", "crash")
+        yield "wiki"
+        hosting.cluster.await_commit("wiki", hosting.push("wiki"))
 
 
+@contextlib.contextmanager
 def answer_errors(hosting):
-    """Push a commit that passes its health check, and answers clients with 500."""
-    return _break_site(hosting, "shop", "errors")
+    """Let a task answer clients with 500, while it passes its health check."""
+    service = f"shop_{hosting.names['shop']}"
+    with hosting.allow_outage("shop", is_unable=True):
+        hosting.control.swarm("exec", service, "touch", "/broken")
+        yield "shop"
+        hosting.control.swarm("exec", service, "rm", "/broken")
 
 
 PLANNED_CHANGES = (push_commits, rename_services)
