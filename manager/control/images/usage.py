@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from manager.store.replicated import list_arriving_versions
 from manager.store.repositories import blob_in
 from manager.store.tables import TABLES, View
 from proto.ids import NodeID
@@ -50,7 +51,8 @@ def may_read(view: View, node_id: NodeID, image_digest: str, blob_digest: str) -
             row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
             if row is not None and stored_digest(row.spec.task.container) == image_digest:
                 return True
-    return False
+    arriving = filter(None, map(view.spec_versions.get, list_arriving_versions(view, node_id)))
+    return any(stored_digest(row.spec.task.container) == image_digest for row in arriving)
 
 
 def nodes_with_tasks(view: View, digest: str) -> frozenset[NodeID]:
