@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from disk.replace import replace_file
 from proto.errors import RuntimeFailedError
 from worker.replication.image import Image, Moment
+from worker.replication.records import replace_record
 
 _FILE = "cuts.json"
 
@@ -35,4 +35,4 @@ def read_parts(image: Image) -> tuple[CutPart, ...]:
 
 def write_parts(image: Image, parts: Sequence[CutPart]) -> None:
     """Replace the parts of a copy. This blocks."""
-    replace_file(image.directory / _FILE, msgspec.json.encode(parts))
+    replace_record(image.directory / _FILE, msgspec.json.encode(parts))

@@ -21,12 +21,12 @@ import msgspec
 import structlog
 
 from disk.files import sync_directory
-from disk.replace import replace_file
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import REPLACED, format_snapshot_id, is_snapshot_id
 from worker.files import kernel, tree
 from worker.replication import btrfs, nested
+from worker.replication.records import replace_record
 from worker.replication.space import Space, extend_file
 from worker.runtime import syscalls
 from worker.volumes import DATA
@@ -133,7 +133,7 @@ class Image:
             self.directory.parent.mkdir(mode=0o701, exist_ok=True)
             self.directory.mkdir(mode=0o701)
             sync_directory(self.directory.parent)
-        replace_file(self.directory / _RECORD, msgspec.json.encode(record))
+        replace_record(self.directory / _RECORD, msgspec.json.encode(record))
 
     def open(self, size_bytes: int, received: Collection[str]) -> set[str]:
         """Create and mount the file system as needed, and return its complete snapshots."""

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from disk.files import sync_directory
 from disk.replace import replace_file
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NodeID
@@ -48,6 +49,20 @@ def _read_mark(volume: Volume | None, name: str) -> str:
     return mark.read_text() if mark is not None and mark.exists() else ""
 
 
+def _mark_sent(volume: Volume, operation_id: str) -> None:
+    """Mark a volume with an empty file, for which even a full disk has room."""
+    mark = Path(volume.mountpoint).with_name(f"{_SENT}.{operation_id}")
+    for former in mark.parent.glob(f"{_SENT}*"):
+        former.unlink()
+    mark.touch(mode=0o600)
+    sync_directory(mark.parent)
+
+
+def _was_sent(volume: Volume, operation_id: str) -> bool:
+    mark = Path(volume.mountpoint).with_name(f"{_SENT}.{operation_id}")
+    return mark.exists() or _read_mark(volume, _SENT) == operation_id  # as version 0.2 marks it
+
+
 class Migrations:
     """The migrations in which this node takes part."""
 
@@ -75,7 +90,7 @@ class Migrations:
             peer = await self._connect(stack, order)
             await peer.send(m.Transfer(order.operation_id))
             for volume in volumes:
-                replace_file(Path(volume.path).with_name(_SENT), order.operation_id.encode())
+                _mark_sent(volume, order.operation_id)
                 await peer.send(m.Content(volume))
                 sending = self._send_content(peer, volume, report)
                 await peer.keep_alive(run_together(sending, peer.receive(Text)))
@@ -175,5 +190,5 @@ class Migrations:
         """Rename the volumes that were sent, so that nothing starts on their old data."""
         for name in order.names:
             volume = find_volume(self._host.volumes, name)
-            if volume is not None and _read_mark(volume, _SENT) == order.operation_id:
+            if volume is not None and _was_sent(volume, order.operation_id):
                 self._host.volumes.rename(volume, name + order.suffix, UNSCHEDULED)
