@@ -332,7 +332,12 @@ class Parts:
     async def extend_leases(self, *, is_shutdown: bool) -> None:
         """Keep the tasks of replicated volumes answering while this daemon is away."""
         if self._replication is not None:
-            await self._replication.extend_leases(is_shutdown=is_shutdown)
+            from node.replication import prepare_absence  # noqa: PLC0415 -- only with copies
+
+            node_id = self.life.identity.node_id if self.life.identity else None
+            await prepare_absence(
+                self._replication, self.view, node_id, self._clock, is_shutdown=is_shutdown
+            )
 
     def _roots(self) -> bytes:
         credentials = self.certificate.credentials

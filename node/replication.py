@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
 from node.certificate import NodeCertificate
 from node.config import DaemonConfig
@@ -17,6 +18,9 @@ from proto.ids import NodeID
 from worker.replication.host import ReplicationHost
 from worker.replication.service import Replication
 from worker.volumes import VolumeStore
+
+if TYPE_CHECKING:
+    from manager.store import View
 
 
 class NodeSecurity:
@@ -80,3 +84,29 @@ def start_replication(
         clock=clock,
     )
     return Replication(host, config.instance.replication_table, describe_now)
+
+
+async def prepare_absence(
+    replication: Replication,
+    read_view: Callable[[], View | None],
+    node_id: NodeID | None,
+    clock: Clock,
+    *,
+    is_shutdown: bool,
+) -> None:
+    """Hand volumes over or extend their leases, as the daemon stops. A worker has no view."""
+    if (view := read_view()) is None or node_id is None:
+        await replication.extend_leases(is_shutdown=is_shutdown)
+        return
+    from manager.replication import handovers  # noqa: PLC0415 -- only on managers
+
+    def is_needed() -> bool:
+        current = read_view()
+        return current is not None and handovers.is_unfinished(current, node_id, clock.wall())
+
+    will_lock = view.cluster is not None and view.cluster.spec.auto_lock_managers
+    if will_lock and not is_shutdown and handovers.has_quorum_without(view, node_id):
+        await replication.hand_over(is_needed)
+    await replication.extend_leases(
+        is_shutdown=is_shutdown, will_lock=will_lock, is_needed=is_needed
+    )

@@ -205,6 +205,7 @@ class Agent:
         )
         self.gate = gate
         self.holds = self._runner.holds
+        self.check_task = self._runner.check_task
         self.meter = UsageMeter(
             measure, self._running_tasks, partial(dispatcher.report_usage, node_id), clock
         )

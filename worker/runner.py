@@ -28,10 +28,11 @@ from proto.errors import (
     NotFoundError,
     ResourceExhaustedError,
     SwarmError,
+    with_message,
 )
 from proto.hostaccess import host_access_of
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
-from proto.objects import Ownership, ownership_of
+from proto.objects import Ownership, RegistryAuth, ownership_of
 from worker.api import Assignment
 from worker.apisockets import ApiSockets
 from worker.container import (
@@ -50,11 +51,12 @@ from worker.container import (
 )
 from worker.contents import FileContents
 from worker.following import NetworkFollower
-from worker.images.api import Image
+from worker.images.api import Image, ImageConfig
 from worker.listening import PortWatcher, until_listening
 from worker.networking import ContainerNetworks, NameSettings
 from worker.ports import ports_of
 from worker.runtime.api import NEW_NAMESPACE, ContainerMount, Runtime, UserNamespace
+from worker.runtime.binds import check_sources
 from worker.task.events import (
     CancelPrepare,
     Detach,
@@ -261,6 +263,24 @@ class Runner:
         if lock is None:
             lock = self._locks[container_id] = asyncio.Lock()
         return lock
+
+    async def check_task(
+        self, assignment: Assignment, auth: RegistryAuth | None = None, *, needs_image: bool = True
+    ) -> None:
+        """Check the bind mounts of a task that is not assigned yet, and fetch its image.
+
+        Raises:
+            SwarmError: this node would reject the task.
+        """
+        try:
+            planned = planned_mounts(assignment, ImageConfig(), Templates(assignment, self._node))
+            mounts = [container_mount(mount, None) for mount in planned if mount.volume is None]
+            await jobthread.begin(partial(check_sources, mounts))
+            if needs_image:
+                await self._images.fetch_ahead(assignment, auth)
+        except SwarmError as error:
+            message = f"service {assignment.spec.name} could not start: {error.message}"
+            raise with_message(error, message) from error
 
     # --- preparing ---
 

@@ -16,6 +16,7 @@ from typing import Protocol
 from weakref import WeakValueDictionary
 
 import structlog
+from msgspec.structs import replace
 
 from proto.clock import Clock
 from proto.errors import (
@@ -40,7 +41,7 @@ from worker.images.addresses import is_own_denial
 from worker.images.api import HINT_MARK, Image, ProgressMessage, TagCheck
 from worker.pulls import CheckTag, PullImage, SharedPulls
 from worker.tagchecks import TagChecks, is_pulled_tag
-from worker.waits import Waits
+from worker.waits import NO_TASK, Waits
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -134,7 +135,15 @@ class TaskImages:
         error = self._checks.shared_result(assignment.task, self._clock.monotonic())
         return None if error is None else (image, error)
 
-    async def fetched(self, assignment: Assignment) -> tuple[Image, str]:
+    async def fetch_ahead(self, assignment: Assignment, auth: RegistryAuth | None) -> None:
+        """Get the image of a task that is not assigned yet, or raise as `fetched` does."""
+        if _local(self._images_of(assignment), assignment.spec.task.container.image) is None:
+            unassigned = replace(assignment, task=replace(assignment.task, id=NO_TASK))
+            await self.fetched(unassigned, auth)
+
+    async def fetched(
+        self, assignment: Assignment, auth: RegistryAuth | None = None
+    ) -> tuple[Image, str]:
         """Pull a task's image; return it, and the error if the node's image takes its place.
 
         Raises:
@@ -149,7 +158,7 @@ class TaskImages:
         is_check = _local(images, reference) is not None
         log.info("image_pull_began", task_id=task.id, image=reference, is_check=is_check)
         try:
-            image, reason = await self._pulled(assignment, is_check=is_check), ""
+            image, reason = await self._pulled(assignment, auth, is_check=is_check), ""
         except SwarmError as error:
             local = _local(images, reference)
             if local is None:
@@ -159,12 +168,14 @@ class TaskImages:
         self._checks.record(task, reason, self._clock.monotonic())
         return image, reason
 
-    async def _pulled(self, assignment: Assignment, *, is_check: bool) -> Image:
+    async def _pulled(
+        self, assignment: Assignment, auth: RegistryAuth | None, *, is_check: bool
+    ) -> Image:
         task, reference = assignment.task, assignment.spec.task.container.image
         try:
             with self._waits.on(task.id, "registry credentials from a manager to pull its image"):
                 async with asyncio.timeout(CREDENTIALS_SECONDS_MAX if is_check else None):
-                    auth = await self._contents.registry_auth(
+                    auth = auth or await self._contents.registry_auth(
                         task.service_id, reference, assignment.spec.task.ownership
                     )
         except TimeoutError:

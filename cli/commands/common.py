@@ -204,13 +204,19 @@ def wait_for(console: Console, reference: str, *, quiet: bool = False) -> None:
             console.line(f"Use `swarm service ps {reference}` to check progress.")
 
 
-def await_end(console: Console, query: dict[str, str | None], what: str) -> None:
+def await_end(
+    console: Console,
+    query: dict[str, str | None],
+    what: str,
+    check: Callable[[], None] = lambda: None,
+) -> None:
     """Wait until no container of some tasks runs any more, on nodes that can say so.
 
     Args:
         console: where the user is.
         query: chooses the tasks.
         what: names their containers in a message.
+        check: raises an error if they will not end.
     """
     from proto.states import TaskState  # noqa: PLC0415 -- only with --wait
 
@@ -228,6 +234,7 @@ def await_end(console: Console, query: dict[str, str | None], what: str) -> None
         }
         if places <= down.keys():
             break
+        check()
         time.sleep(POLL_SECONDS)
     for name in sorted(down[place] for place in places):
         console.warn(f"node {name} is down: it will stop {what} when it reconnects")

@@ -120,6 +120,7 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
     from cli.commands import node_drain  # noqa: PLC0415 -- only here
+    from cli.commands.replication.following import DrainedVolumes  # noqa: PLC0415 -- only here
     from proto.choices import DRAIN_ORDER  # noqa: PLC0415 -- only here
 
     if flags.is_on("migrate-volumes"):
@@ -150,9 +151,12 @@ def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
         drained.append(node["ID"])
         return True
 
+    volumes = DrainedVolumes(console) if flags.is_on("wait") else None
     _change(console, arguments, merge, lambda reference: reference)
-    if flags.is_on("wait"):
-        common.await_end(console, {"filters": filters({"node": drained})}, "its containers")
+    if volumes is not None:
+        query = {"filters": filters({"node": drained})}
+        common.await_end(console, query, "its containers", lambda: volumes.refuse_failed(drained))
+        volumes.follow_moves(drained)
         node_drain.refuse_stranded(console, moving)
 
 

@@ -71,12 +71,15 @@ def _rollback(console: Console, flags: Flags, arguments: list[str]) -> None:
         for spec in found["Services"]:
             image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
             auths[spec["Name"]] = registry_headers(flags, image)["X-Registry-Auth"]
+    restore = None
     if flags.is_on("volumes"):
-        from cli.commands.replication.operations import check_support  # noqa: PLC0415 -- only here
+        from cli.commands.replication.following import StackRestore  # noqa: PLC0415 -- only here
 
-        check_support(console)
+        restore = StackRestore(console, stack)
     path = stack_path(stack, "rollback")
     plan = send_plan(console, flags, path, {"RegistryAuths": auths}, revision)
+    if restore is not None and not flags.is_on("dry-run") and not flags.get("detach", False):
+        restore.follow()
     report_plan(console, flags, stack, plan)
 
 

@@ -7,6 +7,10 @@ from manager.backups.problems import find_set_problems
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import View
 from manager.store.backups import awaits_takeover
+from manager.store.interruptions.lifecycle import (
+    describe_outcome,
+    is_awaited,
+)
 from proto.backupwire import WireBackup, WireBackupSet, WireJob
 from proto.objects import BackupJob, BackupSet
 
@@ -50,15 +54,17 @@ def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
 
 def convert_job(job: BackupJob) -> WireJob:
     """Describe a job."""
+    state, message = describe_outcome(job.interruption, job.state, job.message)
+    is_starting = is_awaited(job.interruption, job.state)
     return WireJob(
         id=job.id,
         kind=job.kind,
         set_id=job.set_id,
         title=job.title,
-        state=job.state,
-        message=job.message,
+        state=state,
+        message=message,
         backup_id=job.entry_id,
-        done=job.done_bytes,
+        done=0 if is_starting else job.done_bytes,
         total=job.total_bytes,
         created_at=format_time(job.created_at),
     )

@@ -11,8 +11,16 @@ from manager.backups.users import find_mount_paths
 from manager.control import service_changes
 from manager.control.services import write_creation
 from manager.store import Transaction, View
+from manager.store.interruptions.lifecycle import (
+    advance_interruption,
+    begin_interruption,
+    is_awaited,
+)
+from manager.store.interruptions.successors import (
+    require_restart,
+)
 from proto.collections import is_within
-from proto.errors import ConflictError, PreconditionError, RuntimeFailedError
+from proto.errors import PreconditionError, RuntimeFailedError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (
     BackupJob,
@@ -28,28 +36,46 @@ from proto.objects import (
     ownership_of,
 )
 from proto.states import TaskState
-from scheduler import eligible, volumes_on_nodes
+from scheduler import volumes_on_nodes
 from worker.backups.messages import name_staging_volume
 from worker.backups.swapping import UNSCHEDULED
 
 
-def stop_tasks(tx: Transaction, node_id: NodeID, task_ids: Iterable[TaskID]) -> None:
+def stop_tasks(
+    tx: Transaction, node_id: NodeID, task_ids: Iterable[TaskID], job_ids: Iterable[str] = ()
+) -> None:
     """Have tasks of a node replaced; the orchestrator creates their successors at once.
+
+    The jobs remember those that ran, and wait for their return.
 
     Raises:
         ConflictError: a successor could not start on that node.
     """
-    node = tx.nodes.get(node_id)
-    for task in filter(None, map(tx.tasks.get, task_ids)):
-        service = tx.services.get(task.service_id)
-        if task.node_id != node_id or task.desired_state > TaskState.RUNNING or service is None:
-            continue
-        if node is None or not eligible(service.spec.task, [node]):
-            raise ConflictError(
-                f"service {service.spec.name} could not start again on its node, which is paused "
-                "or does not meet its constraints"
-            )
+    stopped = [
+        task
+        for task in filter(None, map(tx.tasks.get, dict.fromkeys(task_ids)))
+        if task.node_id == node_id and task.desired_state <= TaskState.RUNNING
+        if task.service_id in tx.services
+    ]
+    require_restart(tx, stopped)
+    running = [task for task in stopped if task.status.state is TaskState.RUNNING]
+    for job in filter(None, map(tx.table(BackupJob).get, job_ids)):
+        tx.update(replace(job, interruption=begin_interruption(tx, running, job.interruption)))
+    for task in stopped:
         tx.update(replace(task, desired_state=TaskState.SHUTDOWN))
+
+
+def list_awaiting(view: View) -> list[str]:
+    """Return the jobs that have ended, and whose tasks are yet to return."""
+    return [job.id for job in view.table(BackupJob) if is_awaited(job.interruption, job.state)]
+
+
+def follow_tasks(tx: Transaction, job_id: str) -> None:
+    """Store whether the tasks of a job that has ended run again."""
+    if (job := tx.table(BackupJob).get(job_id)) is not None:
+        interruption = advance_interruption(tx, job.interruption, job.state, tx.now)
+        if interruption != job.interruption:
+            tx.update(replace(job, interruption=interruption))
 
 
 def find_replay(view: View, job: BackupJob, source: BackupSet) -> tuple[str, Service, str]:

@@ -13,6 +13,12 @@ from manager.access.caller import rights_in
 from manager.access.quotas import check_volumes
 from manager.control.stacks import rollback_points
 from manager.store import Transaction, View
+from manager.store.interruptions.lifecycle import (
+    begin_interruption,
+)
+from manager.store.interruptions.successors import (
+    list_running,
+)
 from manager.store.replicated import (
     find_mounted,
     find_volume,
@@ -342,12 +348,14 @@ def begin_restore(
         changes = {"restoring": snapshot_id, "replaced": replaced, "operation_id": operation_id}
         closed = replace(row, is_closed=True, pending_restore="", **changes)
         serials[row.id] = store_volume(tx, closed).serial
+    users = (service for row, _ in pairs for service in list_users(tx, row.name))
     operation = VolumeOperation(
         id=operation_id,
         kind=RESTORE,
         names=tuple(row.name for row, _ in pairs),
         collection=pairs[0][0].collection,
         serials=serials,
+        interruption=begin_interruption(tx, list_running(tx, users)),
         message="stopping the tasks",
     )
     return tx.create(operation)

@@ -60,7 +60,7 @@ def _needed(view: View, node_id: NodeID) -> Iterator[tuple[str, FileContent]]:
         row = view.spec_versions.get(spec_version_id(service_id, spec_version))
         assert row is not None, "a spec version is kept while a task names it"
         container = row.spec.task.container
-        auth = _registry_auth(view.services.get(service_id), row.spec.task)
+        auth = find_registry_auth(view.services.get(service_id), row.spec.task)
         if auth is not None:
             auth_id = registry_auth_id(service_id, container.image, row.spec.task.ownership)
             yield auth_id, FileContent(auth_id, msgspec.msgpack.encode(auth))
@@ -78,7 +78,7 @@ def _needed(view: View, node_id: NodeID) -> Iterator[tuple[str, FileContent]]:
                 yield version_id, FileContent(version_id, version.data, is_template)
 
 
-def _registry_auth(service: Service | None, task: TaskSpec) -> RegistryAuth | None:
+def find_registry_auth(service: Service | None, task: TaskSpec) -> RegistryAuth | None:
     """Return a service's credentials for the image of a template, the newest first.
 
     During an update to another registry there are tasks with images of both, and neither registry

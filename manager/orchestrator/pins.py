@@ -48,11 +48,15 @@ def follow_owner(
 ) -> Iterator[Decision]:
     """Yield a decision for each task: it goes to the owner, or waits for it."""
     owner, volumes = nodes[pin.node_id], ", ".join(pin.names)
+    if pin.ignores_drain:
+        from manager.store.interruptions import successors  # noqa: PLC0415 -- only with volumes
+
+        owner = successors.ignore_drain(owner)
     # The service's author may not be allowed to see that node.
     name = owner.name if may_use_node(group.spec, owner) else owner.id
     for task in tasks:
         alone = msgspec.structs.replace(group, task_ids=(task.id,))
-        (decision,) = confirm(alone, [owner.id], nodes, usage)
+        (decision,) = confirm(alone, [owner.id], {owner.id: owner}, usage)
         if pin.has_local and task.home in nodes and task.home != owner.id:
             reason = "its local volumes are on another node"
         elif isinstance(decision, Refusal):

@@ -11,10 +11,13 @@ from manager.replication.promotions import find_copy, find_whole_copy
 from manager.replication.requests import list_holders
 from manager.replication.takeover import plan_takeover
 from manager.store import View
+from manager.store.interruptions.lifecycle import (
+    describe_outcome,
+)
 from manager.store.replicated import is_up, list_users
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeOperation
-from proto.objects.replication import RUNNING, TAKEN
+from proto.objects.replication import DONE, RUNNING, TAKEN
 from proto.replication.options import format_settings
 from proto.replication.reports import CopyReport
 from proto.replication.snapshots import get_kind, get_time
@@ -55,6 +58,8 @@ def describe_volume(view: View, row: ReplicatedVolume, seen: Observations) -> Wi
         snapshots=tuple(snapshots),
         problems=tuple(f"{problem.summary}. {problem.advice}" for problem in row.problems),
         obstacles=takeover.obstacles if takeover else (),
+        move_error=row.move_error if row.move_failed_at else "",
+        move_failed_at=rfc3339(row.move_failed_at) if row.move_failed_at else "",
     )
 
 
@@ -114,15 +119,33 @@ def describe_operation(view: View, operation: VolumeOperation, now: float) -> Wi
     step = _describe_aftermath(view, operation) if is_recent and operation.id else ""
     if (operation.state, operation.phase) == (RUNNING, SWITCHING):
         step = SWITCHING  # Its message is the result already.
+    state, message = describe_outcome(operation.interruption, operation.state, operation.message)
+    if operation.interruption is not None and operation.interruption.error:
+        step, message = _describe_return(view, operation, message, now)
+    elif state == DONE and not operation.is_tidy:
+        message += "; that node has yet to rename it, for which it has to be up and have free space"
     return WireOperation(
         id=operation.id,
         kind=operation.kind,
         volumes=operation.names,
         node=name_node(view, operation.destination),
-        state=RUNNING if step else operation.state,
-        message=step or operation.message,
+        state=RUNNING if step else state,
+        message=step or message,
+        undoes=operation.undoes,
         loss_seconds=operation.loss_seconds,
     )
+
+
+def _describe_return(
+    view: View, operation: VolumeOperation, message: str, now: float
+) -> tuple[str, str]:
+    """Return the present step, if any, and the result of an operation whose tasks have failed."""
+    for other in view.table(VolumeOperation):
+        if other.undoes == operation.id:
+            back = describe_operation(view, other, now)
+            step = f"going back: {back.message}"
+            return step if back.state == RUNNING else "", f"{message}; {step}"
+    return "", message
 
 
 def _describe_aftermath(view: View, operation: VolumeOperation) -> str:

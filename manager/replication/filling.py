@@ -13,7 +13,13 @@ from manager.replication.groups import name_node
 from manager.replication.observations import Observations
 from manager.replication.promotions import find_copy
 from manager.store import Transaction
-from manager.store.replicated import is_up, store_volume
+from manager.store.interruptions.lifecycle import (
+    begin_interruption,
+)
+from manager.store.interruptions.successors import (
+    list_running,
+)
+from manager.store.replicated import is_up, list_users, store_volume
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
@@ -32,6 +38,7 @@ def begin_fill(tx: Transaction, row: ReplicatedVolume, operation_id: str) -> Vol
         kind=FILL,
         destination=row.owner,
         phase=COPYING,
+        interruption=begin_interruption(tx, list_running(tx, list_users(tx, row.name))),
         message=f"{'stopping the tasks, and ' if is_conversion else ''}copying the data",
     )
     return operations.begin_operation(tx, operation, [replace(row, is_closed=is_conversion)])

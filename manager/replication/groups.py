@@ -8,6 +8,11 @@ from typing import NamedTuple
 
 from manager.replication.observations import Observations
 from manager.store import View
+from manager.store.interruptions.successors import (
+    find_misfit,
+    list_needed,
+    list_templates,
+)
 from manager.store.left_data import homes_of
 from manager.store.replicated import (
     list_local_names,
@@ -34,7 +39,9 @@ class Group(NamedTuple):
     def list_specs(self, view: View) -> list[TaskSpec]:
         """Return the templates that a node has to suit."""
         unused = (TaskSpec(ownership=row.ownership) for row in self.read_rows(view))
-        return [service.spec.task for service in self.services] or list(unused)
+        return [
+            spec for service in self.services for spec in list_templates(view, service)
+        ] or list(unused)
 
     def is_suited(self, view: View, node: Node) -> bool:
         """Tell whether the constraints and rights allow a node, whatever its state."""
@@ -47,6 +54,17 @@ class Group(NamedTuple):
             fitting = set(eligible(spec, nodes))
             nodes = [node for node in nodes if node.id in fitting]
         return sorted(node.id for node in nodes)
+
+    def find_misfit(self, view: View, node_id: NodeID) -> str:
+        """Return why a node could not run its tasks now; "" if it could."""
+        node = view.nodes.get(node_id)
+        assert node is not None
+        reason = find_misfit(view, list_needed(view, self.services), node)
+        return reason and f"node {node.name} {reason}"
+
+    def list_fitting(self, view: View) -> list[NodeID]:
+        """Return the eligible nodes that also have room for its tasks."""
+        return [key for key in self.list_eligible(view) if not self.find_misfit(view, key)]
 
     def find_anchor(self, view: View) -> NodeID:
         """Return the node with the local volumes of its services; "" if they have none."""
@@ -80,15 +98,20 @@ def list_groups(view: View) -> Iterator[Group]:
 
 
 def choose_node(
-    view: View, group: Group, seen: Observations, rows: Sequence[ReplicatedVolume]
+    view: View,
+    group: Group,
+    seen: Observations,
+    rows: Sequence[ReplicatedVolume],
+    among: Sequence[NodeID] | None = None,
 ) -> NodeID:
     """Return a node for new copies of some volumes; "" if none fits.
 
-    It has other volumes of the group if possible, and otherwise the fewest bytes in copies.
+    It has other volumes of the group if possible, then room for the tasks, then the fewest
+    bytes in copies.
     """
     free = [
         node_id
-        for node_id in group.list_eligible(view)
+        for node_id in (group.list_eligible(view) if among is None else among)
         if not any(
             node_id in row.members or node_id in row.former or seen.is_refused(row, node_id)
             for row in rows
@@ -101,7 +124,8 @@ def choose_node(
     for row in view.table(ReplicatedVolume):
         load.update(dict.fromkeys(row.members, row.settings.size_bytes))
     refusals = {node_id for row in rows for node_id in seen.list_refusals(row)}
-    return min(free, key=lambda key: (key in refusals, -shared[key], load[key], key))
+    full = {key for key in free if group.find_misfit(view, key)}
+    return min(free, key=lambda key: (key in refusals, -shared[key], key in full, load[key], key))
 
 
 def name_node(view: View, node_id: NodeID) -> str:

@@ -6,6 +6,7 @@ The caller asks the nodes first, which know the labels and containers of their v
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -13,8 +14,19 @@ from manager.access.rights import Rights
 from manager.control import replicated
 from manager.replication import filling, requests
 from manager.replication.groups import name_node
+from manager.replication.operations import list_unchecked
 from manager.store import Transaction, View
 from manager.store.backups import move_backup_set
+from manager.store.interruptions.lifecycle import (
+    begin_interruption,
+)
+from manager.store.interruptions.successors import (
+    find_misfit,
+    list_needed,
+    list_running,
+    list_templates,
+    require_restart,
+)
 from manager.store.left_data import homes_of, move_homes
 from manager.store.replicated import find_volume, list_users, supports_replication
 from manager.store.volumes.bindings import record_content
@@ -25,6 +37,7 @@ from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,
     Service,
+    Task,
     TaskSpec,
     VolumeContent,
     VolumeOperation,
@@ -42,6 +55,14 @@ from worker.backups.messages import VolumeFacts
 
 Inventories = Mapping[NodeID, Sequence[VolumeFacts]]
 """The named volumes of the nodes that have responded."""
+
+
+class _Cargo(NamedTuple):
+    """The volumes of a migration, and what has to run at its destination."""
+
+    names: Sequence[str]
+    services: Sequence[Service]
+    tasks: Sequence[Task]
 
 
 def find_source(
@@ -159,9 +180,11 @@ def request_migration(  # noqa: PLR0917 -- all that the plan depends on
     for service in (service for service in services if is_global(service.spec.mode)):
         raise PreconditionError(f"the task of the global service {service.spec.name} cannot move")
     requests.require_restartable(tx, services)
-    destination = destination or _choose_destination(tx, rights, services, names, found)
+    tasks = [task for task in list_needed(tx, services) if (task.service_id, task.slot) in slots]
+    cargo = _Cargo(names, services, tasks)
+    destination = destination or _choose_destination(tx, rights, cargo, found)
     requests.require_destination(tx, rights, destination)
-    if obstacle := _find_obstacle(services, names, destination, found):
+    if obstacle := _find_obstacle(tx, cargo, destination, found):
         raise PreconditionError(f"node {destination.name} {obstacle}")
     for node_id in (node.id, destination.id):
         _refuse_busy(tx, node_id, names)
@@ -175,48 +198,70 @@ def request_migration(  # noqa: PLR0917 -- all that the plan depends on
         destination=destination.id,
         users=tuple(VolumeUser(key, slot) for key, slot in sorted(slots)),
         is_tidy=False,
-        message="stopping the tasks",
+        message=f"checking that {destination.name} can run the tasks",
     )
-    return tx.create(operation)
+    unchecked = list_unchecked(tx, _list_moving(tx, operation), destination.id)
+    operation = tx.create(replace(operation, unchecked=unchecked))
+    return operation if unchecked else stop_users(tx, operation)
 
 
-def _find_obstacle(
-    services: Sequence[Service], names: Sequence[str], node: Node, found: Inventories
-) -> str:
+def _list_moving(view: View, operation: VolumeOperation) -> list[Task]:
+    services = _list_services(view, {(user.service_id, user.slot) for user in operation.users})
+    return [task for task in list_running(view, services) if task.node_id == operation.source]
+
+
+def stop_users(tx: Transaction, operation: VolumeOperation) -> VolumeOperation:
+    """Record the tasks that a checked migration stops, or end it if they no longer fit."""
+    tasks, node = _list_moving(tx, operation), tx.nodes.get(operation.destination)
+    if reason := "was removed" if node is None else find_misfit(tx, tasks, node):
+        return refuse_migration(
+            tx, operation, f"node {name_node(tx, operation.destination)} {reason}"
+        )
+    interruption = begin_interruption(tx, tasks)
+    return tx.update(replace(operation, interruption=interruption, message="stopping the tasks"))
+
+
+def refuse_migration(tx: Transaction, operation: VolumeOperation, reason: str) -> VolumeOperation:
+    """End a migration that has stopped and copied nothing."""
+    message = f"{reason}; it stays on {name_node(tx, operation.source)}"
+    return tx.update(replace(operation, state=FAILED, is_tidy=True, message=message))
+
+
+def _find_obstacle(view: View, cargo: _Cargo, node: Node, found: Inventories) -> str:
     if not eligible(TaskSpec(), [node]):
         return "is not active"
-    if unfit := [s.spec.name for s in services if not eligible(s.spec.task, [node])]:
-        return f"does not meet the constraints of service {unfit[0]}"
+    for service in cargo.services:
+        if not all(eligible(template, [node]) for template in list_templates(view, service)):
+            return f"does not meet the constraints of service {service.spec.name}"
     if node.id not in found:
         return "does not respond"
-    taken = [facts.name for facts in found[node.id] if facts.name in names]
+    taken = [facts.name for facts in found[node.id] if facts.name in cargo.names]
     if not taken:
-        return ""
+        return find_misfit(view, cargo.tasks, node)
     return (
         f"has a volume named {taken[0]} already: move that one away with swarm volume migrate "
         f"--from {node.name}, or keep it with swarm volume backup --node {node.name} and remove it"
     )
 
 
-def _choose_destination(
-    view: View,
-    rights: Rights,
-    services: Sequence[Service],
-    names: Sequence[str],
-    found: Inventories,
-) -> Node:
+def _choose_destination(view: View, rights: Rights, cargo: _Cargo, found: Inventories) -> Node:
     fitting = [
         node
         for node in view.nodes
         if supports_replication(node) and rights.may_schedule(node)
-        if not _find_obstacle(services, names, node, found)
+        if not _find_obstacle(view, cargo, node, found)
     ]
     if not fitting:
         raise PreconditionError(
-            f"no other node can take volume {names[0]}: it has to be active, meet the constraints "
-            "of its services, and have no volume of this name"
+            f"no other node can take volume {cargo.names[0]}: it has to be active, meet the "
+            "constraints of its services, have room for them, and have no volume of this name"
         )
-    return min(fitting, key=lambda node: (len(found[node.id]), node.id))
+    failed_at = {
+        operation.source if operation.undoes else operation.destination: operation.created_at
+        for operation in sorted(view.table(VolumeOperation), key=lambda row: row.created_at)
+        if cargo.names[0] in operation.names and (operation.undoes or operation.state == FAILED)
+    }
+    return min(fitting, key=lambda n: (failed_at.get(n.id, 0.0), len(found[n.id]), n.id))
 
 
 def name_suffix(operation: VolumeOperation) -> str:
@@ -265,6 +310,7 @@ def request_conversion(
     for service in _list_services(tx, list_slots(tx, node.id, facts)) + services:
         _check_conversion(tx, service, node, facts.name)
     requests.require_restartable(tx, services)
+    require_restart(tx, list_running(tx, services))
     if row is None:
         ownership = requests.describe_ownership(rights, facts.collection)
         settings = parse_settings(change.options)

@@ -11,12 +11,21 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from manager.replication import operations
-from manager.replication.groups import name_node
+from manager.replication.groups import find_group, name_node
 from manager.replication.observations import Observations
 from manager.store import Transaction, View
+from manager.store.interruptions.lifecycle import (
+    begin_interruption,
+)
+from manager.store.interruptions.successors import (
+    find_misfit,
+    list_needed,
+    list_running,
+)
 from manager.store.replicated import is_up, store_volume
 from proto.ids import NodeID
-from proto.objects import ReplicatedVolume, VolumeOperation
+from proto.levels import SERVING_LEVEL
+from proto.objects import Departure, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.replication import MOVE, REMOVED
 
 SENDING, CLOSING, STARTING = "sending", "closing", "starting"
@@ -36,8 +45,17 @@ def begin_move(
         destination=node_id,
         phase=SENDING,
         message="sending the data ahead",
+        unchecked=operations.list_unchecked(tx, _list_moving(tx, rows[0]), node_id),
     )
     return operations.begin_operation(tx, operation, [_aim_at(row, node_id) for row in rows])
+
+
+def _list_moving(view: View, row: ReplicatedVolume) -> list[Task]:
+    """Return the tasks that run on a volume's owner, or wait because its host shuts down."""
+    owner, services = view.nodes.get(row.owner), find_group(view, row).services
+    if owner is not None and owner.is_shutting_down:
+        return list_needed(view, services)
+    return [task for task in list_running(view, services) if task.node_id == row.owner]
 
 
 def _aim_at(row: ReplicatedVolume, node_id: NodeID) -> ReplicatedVolume:
@@ -53,25 +71,61 @@ def advance_move(tx: Transaction, operation: VolumeOperation, seen: Observations
     if operation.phase == STARTING:
         await_new_owner(tx, operation, seen, f"moved to {name_node(tx, operation.destination)}")
     elif reason := _find_failure(tx, operation, rows, seen):
-        for row in rows:
-            store_volume(tx, replace(row, move_failed_at=tx.now))
-        source = name_node(tx, operation.source)
-        until = "" if is_up(tx, operation.source) else " until a copy is promoted"
-        message = f"{reason}; it stays on {source}{until}"
-        operations.end_operation(tx, operation, message, is_failed=True)
+        _fail_move(tx, operation, reason, tx.now)
     elif operation.phase == SENDING:
         for row in rows:
             store_volume(tx, _aim_at(row, operation.destination))
-        if all(_is_ahead(row, operation, seen) for row in rows):
-            closed = [replace(row, is_closed=True) for row in operations.list_rows(tx, operation)]
-            message = "stopping the tasks, and sending the rest"
-            operations.begin_phase(tx, operation, closed, phase=CLOSING, message=message)
+        if not operation.unchecked and all(_is_ahead(row, operation, seen) for row in rows):
+            _close_volumes(tx, operation, seen)
     elif all(finals := [find_final(row, operation, seen) for row in rows]):
         moved = [
             operations.hand_over(tx, row, operation.destination, final)
             for row, final in zip(rows, finals, strict=True)
         ]
+        if operation.undoes:
+            moved = [
+                replace(row, move_failed_at=tx.now, move_error=rows[0].move_error) for row in moved
+            ]
         operations.begin_phase(tx, operation, moved, phase=STARTING, message="switching")
+
+
+def _close_volumes(tx: Transaction, operation: VolumeOperation, seen: Observations) -> None:
+    """Stop the tasks, unless the nodes have changed while the data was sent ahead."""
+    rows = operations.list_rows(tx, operation)
+    source, destination = tx.nodes.get(operation.source), tx.nodes.get(operation.destination)
+    assert source is not None
+    assert destination is not None
+    if any(n.absence and n.absence.departure is Departure.RESTART for n in (source, destination)):
+        return  # Its daemon returns, or the move fails for its silence.
+    tasks = [] if operation.undoes else _list_moving(tx, rows[0])
+    if reason := find_misfit(tx, tasks, destination):
+        reject_destination(tx, operation, f"node {destination.name} {reason}", seen)
+        return
+    operations.begin_phase(
+        *(tx, operation, [replace(row, is_closed=True) for row in rows]),
+        phase=CLOSING,
+        message="stopping the tasks, and sending the rest",
+        interruption=begin_interruption(tx, tasks, operation.interruption),
+    )
+
+
+def reject_destination(
+    tx: Transaction, operation: VolumeOperation, reason: str, seen: Observations
+) -> None:
+    """End a move whose destination cannot run the tasks. Each other node gets one try at once."""
+    row = operations.list_rows(tx, operation)[0]
+    is_repeated = operation.destination in seen.list_refusals(row)
+    seen.note_refusal(row, operation.destination, reason)
+    _fail_move(tx, operation, reason, tx.now if is_repeated else row.move_failed_at)
+
+
+def _fail_move(tx: Transaction, operation: VolumeOperation, reason: str, failed_at: float) -> None:
+    error = reason if tx.feature_level >= SERVING_LEVEL else ""
+    for row in operations.list_rows(tx, operation):
+        store_volume(tx, replace(row, move_failed_at=failed_at, move_error=error))
+    until = "" if is_up(tx, operation.source) else " until a copy is promoted"
+    message = f"{reason}; it stays on {name_node(tx, operation.source)}{until}"
+    operations.end_operation(tx, operation, message, is_failed=True)
 
 
 def await_new_owner(

@@ -5,6 +5,7 @@ A new leader begins without any of it. Times are those of its monotonic clock.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable
 
 from proto.ids import NodeID
@@ -82,6 +83,15 @@ class Observations:
     def list_refusals(self, row: ReplicatedVolume) -> dict[NodeID, str]:
         """Return the last reason of each node that has failed to keep a copy."""
         return {key: reason for key, (reason, _) in self._refusals.get(row.id, {}).items()}
+
+    def select_least_refused(
+        self, row: ReplicatedVolume, nodes: Collection[NodeID]
+    ) -> list[NodeID]:
+        """Return the nodes that have never failed with a volume, or else longest ago."""
+        known = self._refusals.get(row.id, {})
+        times = {key: known[key][1] if key in known else -math.inf for key in nodes}
+        oldest = min(times.values(), default=0.0)
+        return [key for key in nodes if times[key] == oldest]
 
     def get_promise(self, row: ReplicatedVolume) -> Promise:
         """Return until when the owner may answer by the grants of this leader and former ones."""

@@ -9,9 +9,16 @@ from msgspec.structs import replace
 
 from manager.store import Transaction, View
 from manager.store.backups import move_backup_set
+from manager.store.interruptions.lifecycle import (
+    is_awaited,
+)
+from manager.store.interruptions.successors import (
+    find_next_version,
+)
 from manager.store.replicated import store_volume
 from proto.ids import NodeID
-from proto.objects import ReplicatedVolume, VolumeOperation, VolumeStandby
+from proto.levels import SERVING_LEVEL
+from proto.objects import ReplicatedVolume, Task, VolumeOperation, VolumeStandby, spec_version_id
 from proto.objects.replication import DONE, FAILED, NO_NODE, REMOVED, RUNNING, WANTED
 
 KEPT_SECONDS = 3600.0
@@ -29,6 +36,17 @@ def list_rows(view: View, operation: VolumeOperation) -> list[ReplicatedVolume]:
     """Return the volumes of a running operation."""
     rows = map(view.table(ReplicatedVolume).get, operation.serials)
     return [row for row in rows if row is not None and row.operation_id == operation.id]
+
+
+def list_unchecked(view: View, tasks: Iterable[Task], node_id: NodeID) -> tuple[str, ...]:
+    """Return the spec versions that a destination has to check; none if it is too old for that."""
+    node = view.nodes.get(node_id)
+    if (
+        node is None
+        or min(view.feature_level, node.description.engine.feature_level) < SERVING_LEVEL
+    ):
+        return ()
+    return tuple(sorted({spec_version_id(t.service_id, find_next_version(view, t)) for t in tasks}))
 
 
 def begin_operation(
@@ -70,6 +88,7 @@ def list_expired(view: View, now: float) -> list[str]:
         for operation in view.table(VolumeOperation)
         if operation.state != RUNNING
         and operation.is_tidy
+        and not is_awaited(operation.interruption, operation.state)
         and now > operation.updated_at + KEPT_SECONDS
     ]
 
@@ -108,6 +127,7 @@ def hand_over(
         is_revoked=False,
         successor=NO_NODE,
         move_failed_at=0.0,
+        move_error="",
         # The former owner may have taken these, and one ID must not name two states.
         snapshots=tuple(
             replace(found, state=REMOVED) if found.state == WANTED else found

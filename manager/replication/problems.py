@@ -14,7 +14,7 @@ from manager.store import View
 from manager.store.replicated import is_up
 from proto.checks import Check
 from proto.names import is_volume_name
-from proto.objects import ReplicatedVolume, VolumeProblem, VolumeSettings
+from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
 from proto.replication.leases import LEASE_SECONDS
 from proto.replication.reports import NAME_TAKEN, NO_SPACE
 from proto.replication.wire import REPLICATION_PORT
@@ -107,7 +107,15 @@ def _describe_outage(
         advice = f"Run swarm volume {'promote' if takeover else 'restore'}{flag} {row.name}."
         if takeover is None:
             advice += " If a removed node still has a copy, join it and see swarm volume adopt."
-    return VolumeProblem(UNAVAILABLE, summary, advice)
+    return VolumeProblem(UNAVAILABLE, summary, _advise_unlock(view, row) + advice)
+
+
+def _advise_unlock(view: View, row: ReplicatedVolume) -> str:
+    owner = view.nodes.get(row.owner)
+    has_autolock = view.cluster is not None and view.cluster.spec.auto_lock_managers
+    if has_autolock and owner is not None and owner.spec.role is NodeRole.MANAGER:
+        return "If that manager is locked, run swarm unlock on it. "
+    return ""
 
 
 def _find_copy_problems(
@@ -154,6 +162,11 @@ def _find_copy_problems(
     if failed:
         node_id, error = failed[0]
         yield VolumeProblem(FAILED, f"node {name_node(view, node_id)}: {error}", "Fix this there.")
+    elif row.move_error and row.move_failed_at:
+        summary = f"it cannot leave {name_node(view, row.owner)}: {row.move_error}"
+        yield VolumeProblem(
+            FAILED, summary, f"Fix this, and run swarm volume migrate {row.name} NODE."
+        )
     if owner and owner.free_bytes < FREE_SHARE_MIN * (owner.used_bytes + owner.free_bytes):
         yield VolumeProblem(FULL, "it is nearly full", make_room)
 

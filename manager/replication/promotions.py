@@ -16,9 +16,15 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.replication import moves, operations
-from manager.replication.groups import Group, name_node
+from manager.replication.groups import Group, find_group, name_node
 from manager.replication.observations import Observations
 from manager.store import Transaction, View
+from manager.store.interruptions.lifecycle import (
+    begin_interruption,
+)
+from manager.store.interruptions.successors import (
+    list_needed,
+)
 from manager.store.replicated import is_up
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
@@ -199,8 +205,10 @@ def is_within_max_loss(rows: Sequence[ReplicatedVolume], candidate: Candidate) -
 
 def choose_candidate(view: View, group: Group, candidates: Sequence[Candidate]) -> Candidate:
     """Return the newest copy on a node that can run the tasks, or else the newest."""
-    fitting = group.list_eligible(view)
-    return next((found for found in candidates if found.node_id in fitting), candidates[0])
+    allowed = group.list_eligible(view)
+    usable = [found for found in candidates if found.node_id in allowed]
+    fitting = (found for found in usable if not group.find_misfit(view, found.node_id))
+    return next(fitting, (usable or candidates)[0])
 
 
 def begin_promotion(
@@ -299,5 +307,6 @@ def _promote(
         phase=moves.STARTING,
         destination=chosen.node_id,
         loss_seconds=chosen.loss_seconds,
+        interruption=begin_interruption(tx, list_needed(tx, find_group(tx, rows[0]).services)),
         message=f"starting from the copy on {name_node(tx, chosen.node_id)}",
     )

@@ -12,6 +12,7 @@ from manager.replication.groups import Group, choose_node
 from manager.replication.observations import Observations
 from manager.replication.problems import find_problems
 from manager.store import Transaction, View
+from manager.store.interruptions.successors import find_unrestartable
 from manager.store.replicated import MOVE_RETRY_SECONDS, is_up, store_volume
 from proto.ids import NodeID
 from proto.objects import NodeAvailability, ReplicatedVolume, VolumeOperation
@@ -95,10 +96,13 @@ def _begin_needed(
             promotions.begin_promotion(tx, orphans, derive_id(tx, orphans[0].id), 0.0)
         return
     destination = anchor or rows[0].owner
-    is_leaving = not anchor and _must_leave(tx, destination, group)
+    is_locking = _is_locking(rows[0], destination, seen) and not find_unrestartable(
+        tx, group.services
+    )
+    is_leaving = not anchor and (is_locking or _must_leave(tx, destination, group))
     if not is_leaving and all(row.owner == destination for row in rows):
         for row in rows:
-            store_volume(tx, replace(row, move_failed_at=0.0))
+            store_volume(tx, replace(row, move_failed_at=0.0, move_error=""))
         return
     if any(tx.now < row.move_failed_at + MOVE_RETRY_SECONDS or not row.is_ready for row in rows):
         return
@@ -108,10 +112,15 @@ def _begin_needed(
     if is_up(tx, destination):
         away = [row for row in away if row.owner == away[0].owner]
         moves.begin_move(tx, away, destination, derive_id(tx, away[0].id))
-    elif group.list_eligible(tx):
+    elif group.list_eligible(tx) or any(row.move_error for row in rows):
         # Tasks that wait for the move have to learn that none comes.
         for row in rows:
             store_volume(tx, replace(row, move_failed_at=tx.now))
+
+
+def _is_locking(row: ReplicatedVolume, node_id: NodeID, seen: Observations) -> bool:
+    report = seen.find_report(row, node_id)
+    return report is not None and report.is_leaving
 
 
 def _must_leave(view: View, node_id: NodeID, group: Group) -> bool:
@@ -126,15 +135,25 @@ def choose_destination(
 ) -> NodeID:
     """Return the node to which volumes move: one with copies if possible; "" if none fits."""
     owner = view.nodes.get(rows[0].owner)
+    is_urgent = (owner is not None and owner.is_shutting_down) or _is_locking(
+        rows[0], rows[0].owner, seen
+    )
+    # Another move to a node on which the tasks did not start would be another outage.
+    avoided = {
+        o.source for o in view.table(VolumeOperation) if o.undoes and rows[0].id in o.serials
+    }
     fitting = [
         node_id
-        for node_id in group.list_eligible(view)
-        if node_id != rows[0].owner and not any(seen.is_refused(row, node_id) for row in rows)
+        for node_id in group.list_fitting(view)
+        if node_id != rows[0].owner and node_id not in avoided
+        if not any(seen.is_refused(r, node_id) or _is_locking(r, node_id, seen) for r in rows)
     ]
+    if not is_urgent and rows[0].move_error:
+        fitting = seen.select_least_refused(rows[0], fitting)
     for node_id in fitting:
         if all(row.owner == node_id or promotions.find_copy(row, node_id, seen) for row in rows):
             return node_id
-    if owner is not None and owner.is_shutting_down:
+    if is_urgent:
         return NO_NODE  # There is no time for a whole copy.
     partial = (node_id for node_id in fitting if any(node_id in row.members for row in rows))
-    return next(partial, NO_NODE) or choose_node(view, group, seen, rows)
+    return next(partial, NO_NODE) or choose_node(view, group, seen, rows, fitting)

@@ -21,6 +21,11 @@ from manager.replication.groups import find_group, name_node
 from manager.replication.observations import Observations
 from manager.replication.takeover import Takeover, plan_takeover
 from manager.store import Transaction, View
+from manager.store.interruptions.successors import (
+    find_unrestartable,
+    list_running,
+    require_restart,
+)
 from manager.store.replicated import (
     find_volume,
     is_up,
@@ -41,14 +46,11 @@ from proto.objects import (
     VolumeOperation,
     VolumeOrigin,
     VolumeSnapshot,
-    is_job,
 )
 from proto.objects.replication import DONE, PROMOTE, REMOVED, TAKEN
 from proto.replication import snapshots
 from proto.replication.options import parse_settings
 from proto.replication.wire import VolumeChange
-from proto.restarts import is_moved
-from proto.states import TaskState
 from proto.text import quoted
 
 LOSS_JITTER_SECONDS = 2.0
@@ -90,18 +92,8 @@ def describe_ownership(rights: Rights, collection: str) -> Ownership:
 
 def require_restartable(view: View, services: Iterable[Service]) -> None:
     """Refuse to stop tasks that would not start again."""
-    for service in services:
-        tasks = view.tasks.find("service_id", service.id)
-        if any(task.desired_state <= TaskState.RUNNING for task in tasks):
-            spec = service.spec
-            if not is_job(spec.mode) and not is_moved(spec.task.restart):
-                raise ConflictError(
-                    f"service {spec.name} has the restart condition none, so its task would not "
-                    "start again: scale it to 0 first"
-                )
-        is_running = any(task.status.state is TaskState.RUNNING for task in tasks)
-        if is_job(service.spec.mode) and is_running:
-            raise ConflictError(f"job {service.spec.name} uses the volume: wait for its end")
+    if reason := find_unrestartable(view, services):
+        raise ConflictError(reason)
 
 
 def require_destination(view: View, rights: Rights, node: Node) -> None:
@@ -176,6 +168,8 @@ def request_move(
         raise PreconditionError(
             f"node {node.name} is not active, or the services of volume {name} may not run there"
         )
+    if misfit := group.find_misfit(tx, node.id):
+        raise PreconditionError(misfit)
     require_restartable(tx, group.services)
     return moves.begin_move(tx, rows, node.id, operation_id)
 
@@ -309,6 +303,7 @@ def request_restore(
     if snapshot.state != TAKEN:
         raise ConflictError(f"snapshot {snapshot.name} is not taken yet")
     require_restartable(tx, find_group(tx, row).services)
+    require_restart(tx, list_running(tx, list_users(tx, row.name)))
     return replicated.begin_restore(tx, [(row, snapshot.id)], operation_id)
 
 

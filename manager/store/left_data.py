@@ -184,7 +184,11 @@ def move_homes(
         for task in list(tx.tasks.find("service_id", service.id)):
             if task.slot not in slots:
                 continue
-            if task.status.state <= TaskState.PENDING and not task.node_id:
+            # During a paused update, a rejected task is what keeps its slot at the former version.
+            is_former = task.spec_version != service.spec_version
+            never_ran = task.status.state.is_terminal and not task.status.running_at
+            is_waiting = task.status.state <= TaskState.PENDING and not task.node_id
+            if is_waiting or (is_former and never_ran):
                 tx.update(replace(task, home=destination))
             elif source in {task.node_id, task.home} and not is_job(service.spec.mode):
                 tx.delete(Task, task.id)  # It would lead the next ones back to the source.

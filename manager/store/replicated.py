@@ -29,7 +29,7 @@ from proto.objects.replication import (
     WANTED,
     is_replicated_driver,
 )
-from scheduler import eligible, volumes_on_nodes
+from scheduler import eligible, suits, volumes_on_nodes
 
 PLUGIN = ("Volume", REPLICATED_DRIVER)
 MOVE_RETRY_SECONDS = 60.0
@@ -47,6 +47,7 @@ class VolumePin(msgspec.Struct, frozen=True, kw_only=True):
         has_local: whether they also need the node of their local volumes.
         reason: why no task may start now; "" if they may.
         is_update_held: whether an update waits for that reason too.
+        ignores_drain: whether tasks run and start on `node_id`, as its volumes could not leave.
     """
 
     names: tuple[str, ...] = ()
@@ -56,6 +57,7 @@ class VolumePin(msgspec.Struct, frozen=True, kw_only=True):
     has_local: bool = False
     reason: str = ""
     is_update_held: bool = False
+    ignores_drain: bool = False
 
 
 def find_volume(view: View, name: str) -> ReplicatedVolume | None:
@@ -160,7 +162,9 @@ def list_arriving_versions(view: View, node_id: NodeID) -> list[str]:
 def find_pin(view: View, service: Service) -> VolumePin | None:
     """Return what replicated or moving volumes demand of a service; None if nothing."""
     for operation in list_migrations(view):
-        if any(user.service_id == service.id for user in operation.users):
+        if not operation.unchecked and any(
+            user.service_id == service.id for user in operation.users
+        ):
             return VolumePin(names=operation.names, closed=operation.source, has_local=True)
     if not len(view.table(ReplicatedVolume)):
         return None
@@ -172,11 +176,13 @@ def find_pin(view: View, service: Service) -> VolumePin | None:
     owner = rows[0].owner
     has_local = bool(list_local_names(view, service.spec.task))
     is_closed = any(row.is_closed or row.is_revoked or row.owner != owner for row in rows)
+    is_kept = any(row.move_error for row in rows) and _may_stay(view, service, owner)
     return VolumePin(
         names=tuple(row.name for row in rows),
         node_id=owner,
         closed=owner if is_closed else NO_NODE,
-        is_leaving=not has_local and all(_may_leave(view, service, row) for row in rows),
+        is_leaving=not has_local and (is_kept or all(_may_leave(view, service, r) for r in rows)),
+        ignores_drain=is_kept and not has_local,
         has_local=has_local,
         reason=held or next(filter(None, (_describe_wait(view, row, owner) for row in rows)), ""),
         is_update_held=bool(held),
@@ -204,6 +210,20 @@ def _describe_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> str:
     return ""
 
 
+def _list_templates(view: View, service: Service) -> list[TaskSpec]:
+    from manager.store.interruptions import successors  # noqa: PLC0415 -- only with volumes
+
+    return successors.list_templates(view, service)
+
+
+def _may_stay(view: View, service: Service, node_id: NodeID) -> bool:
+    """Tell whether nothing but a drain keeps a service from a node."""
+    node = view.nodes.get(node_id)
+    if node is None or node.is_shutting_down or not is_up(view, node_id):
+        return False
+    return all(suits(template, node) for template in _list_templates(view, service))
+
+
 def _may_leave(view: View, service: Service, row: ReplicatedVolume) -> bool:
     """Tell whether a volume is being moved, or will be if its owner does not fit."""
     node = view.nodes.get(row.owner)
@@ -212,4 +232,4 @@ def _may_leave(view: View, service: Service, row: ReplicatedVolume) -> bool:
     if row.successor or row.move_failed_at:
         return bool(row.successor)
     others = [other for other in view.nodes if other.id != node.id and supports_replication(other)]
-    return bool(eligible(service.spec.task, others))
+    return all(eligible(template, others) for template in _list_templates(view, service))

@@ -57,6 +57,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         lease_seconds: until the end of the standby's promise; negative afterwards.
         cuts: a standby's parts of cuts, newest first; None from a version that has no cuts.
         has_leftover: whether a copy from a former cluster is the cause of `NAME_TAKEN`.
+        is_leaving: whether the daemon is stopping and will be locked, so that it wants no volumes.
     """
 
     serial: int = 0
@@ -81,6 +82,7 @@ class CopyReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     lease_seconds: float = 0.0
     cuts: tuple[CutReport, ...] | None = None
     has_leftover: bool = False
+    is_leaving: bool = False
 
 
 class LeftCopy(msgspec.Struct, frozen=True, kw_only=True):

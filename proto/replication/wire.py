@@ -50,6 +50,7 @@ class WireReplicatedVolume(_Wire, frozen=True, kw_only=True):
 
     `State` is `ready`, `pending`, `moving`, `promoting`, `restoring` or `unavailable`.
     `Obstacles` say why the promotion of an unavailable one needs `IgnoreObstacles`.
+    `MoveError` says why it could not leave its owner at `MoveFailedAt`.
     """
 
     name: str
@@ -63,13 +64,15 @@ class WireReplicatedVolume(_Wire, frozen=True, kw_only=True):
     snapshots: tuple[WireSnapshot, ...]
     problems: tuple[str, ...]
     obstacles: tuple[str, ...] = ()
+    move_error: str = ""
+    move_failed_at: str = ""
 
 
 class WireOperation(_Wire, frozen=True, kw_only=True):
     """An operation. `State` is `running`, `done` or `failed`.
 
     `Kind` is `migrate`, `move`, `promote`, `restore` or `fill`. `Message` is its present step, its
-    result or its error. A dry run has no `ID`.
+    result or its error. A dry run has no `ID`. `Undoes` is the move that this one takes back.
     """
 
     id: str = msgspec.field(name="ID")
@@ -79,6 +82,7 @@ class WireOperation(_Wire, frozen=True, kw_only=True):
     state: str
     message: str
     loss_seconds: float = 0.0
+    undoes: str = ""
 
 
 class VolumeChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -147,6 +147,9 @@ class Session:
             for volume in names:
                 host.check_stoppable(volume)
                 holds.enter_context(host.agent.holds.hold(volume))
+            for machine in host.find_tasks(*names):
+                if machine.has_process and machine.assignment is not None:
+                    await host.agent.check_task(machine.assignment, needs_image=False)
             if stopped := {machine.task_id for machine in host.find_tasks(*names)}:
                 self.begin_step("stopping the tasks")
                 await self.ask(StopTasks(tuple(sorted(stopped))))

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from proto.assignments import Assignment
 from proto.ids import NodeID
-from proto.objects import ReplicatedVolume
+from proto.objects import RegistryAuth, ReplicatedVolume
 from proto.replication.leases import Grant, LeaseRequest
 from proto.replication.reports import CopyReport, LeftCopy
 from worker.backups.messages import Failed, Message, Progress, Text
@@ -56,6 +57,15 @@ class Copies(Message, frozen=True):
     """A node's whole copies with a name, from whichever cluster."""
 
     copies: tuple[LeftCopy, ...]
+
+
+class CheckTask(Message, frozen=True):
+    """Has the destination of a move check a task's mounts, and fetch its image."""
+
+    operation_id: str
+    assignment: Assignment
+    auth: RegistryAuth | None = None
+    needs_image: bool = True
 
 
 class ReceiveVolumes(Message, frozen=True, kw_only=True):
@@ -158,7 +168,7 @@ class Content(Message, frozen=True):
     volume: Volume
 
 
-Step = ReceiveVolumes | SendVolumes | DiscardVolumes | RetireVolumes
+Step = CheckTask | ReceiveVolumes | SendVolumes | DiscardVolumes | RetireVolumes
 FromLeader = Directions | FindCopies | Step
 FromNode = Status | Copies | Progress | Text | Failed
 FromPeer = (

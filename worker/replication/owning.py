@@ -16,6 +16,7 @@ from proto.replication.leases import (
     LEADER,
     LEASE_SECONDS,
     RENEW_SECONDS,
+    RESTART_SECONDS,
     Grant,
     Lease,
     LeaseRequest,
@@ -83,6 +84,8 @@ class Owner:
         """Return a request for a lease."""
         is_restarting = self._host.leaving_seconds and not self._host.is_shutting_down
         seconds = self._host.leaving_seconds if is_restarting else LEASE_SECONDS
+        if self._copy.row.is_closed:  # Its tasks are ending, so more would only delay a promotion.
+            seconds = min(seconds, RESTART_SECONDS)
         standbys = roles.list_grantors(self._copy.row)
         return self._lease.ask(grantor, seconds, standbys, self._host.clock.monotonic())
 

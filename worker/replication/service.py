@@ -14,7 +14,6 @@ import msgspec
 import structlog
 
 from disk import jobthread
-from disk.replace import replace_file
 from overlay.hostfirewall.notes import note_replication_port
 from proto.errors import ConflictError, InvalidError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID, TaskID
@@ -43,6 +42,7 @@ from worker.replication.image import INCOMING, CopyRecord, Image
 from worker.replication.leftovers import Leftovers
 from worker.replication.migrating import Migrations
 from worker.replication.peers import Peer, Port
+from worker.replication.records import add_spare, replace_record
 from worker.replication.replica import LOOK_SECONDS, Replica
 from worker.replication.trees import copy_tree
 from worker.runtime.api import NEW_NAMESPACE
@@ -54,6 +54,8 @@ LEAVING_SECONDS_MAX = 3.0
 """How long a daemon that stops waits for its extensions."""
 HANDOVER_SECONDS_MAX = 20.0
 """How long a host that shuts down waits until its volumes have moved."""
+_CLOSING_SECONDS_MAX = 45.0
+"""How much longer a daemon stays for a move that has stopped tasks; systemd allows 90 s in all."""
 PROGRESS_SECONDS = 0.2
 _ADDRESSES, _GROUPS = "addresses.json", "groups.json"
 _DECODER: msgspec.json.Decoder[m.FromLeader] = msgspec.json.Decoder(m.FromLeader)
@@ -86,6 +88,7 @@ class Replication:
         self._following: asyncio.Task[object] | None = None
         self._directing, self._opening = self._groups.directing, asyncio.Lock()
         self._has_news = asyncio.Event()
+        self._is_leaving = False
         end_leftover_pauses(host.run_dir)
         host.changed = self._has_news.set
         self._starting = asyncio.create_task(self._start())
@@ -101,6 +104,8 @@ class Replication:
         with contextlib.suppress(FileNotFoundError):
             data = (self._directory / _GROUPS).read_bytes()
             self._groups.members = msgspec.json.decode(data, type=tuple[tuple[str, ...], ...])
+        for path in (*self._directory.glob("*.json"), *self._directory.glob("*/*.json")):
+            await run_blocking(add_spare, path)
         await self._load_copies()
 
     async def _watch_membership(self) -> None:
@@ -262,7 +267,7 @@ class Replication:
                 report = msgspec.structs.replace(report, error=self._port_error)
             if report.error == NAME_TAKEN and self._find_leftover(replica.copy.row.name):
                 report = msgspec.structs.replace(report, has_leftover=True)
-            copies[volume_id] = report
+            copies[volume_id] = msgspec.structs.replace(report, is_leaving=self._is_leaving)
         return copies | self._refusals
 
     async def _take_rows(self, directions: m.Directions) -> None:
@@ -287,13 +292,13 @@ class Replication:
     def _store_addresses(self, addresses: dict[NodeID, str]) -> None:
         if addresses != self._host.addresses:
             self._directory.mkdir(mode=0o701, exist_ok=True)
-            replace_file(self._directory / _ADDRESSES, msgspec.json.encode(addresses))
+            replace_record(self._directory / _ADDRESSES, msgspec.json.encode(addresses))
             self._host.addresses = addresses
 
     def _store_groups(self, groups: tuple[tuple[str, ...], ...]) -> None:
         if groups != self._groups.members:
             self._directory.mkdir(mode=0o701, exist_ok=True)
-            replace_file(self._directory / _GROUPS, msgspec.json.encode(groups))
+            replace_record(self._directory / _GROUPS, msgspec.json.encode(groups))
             self._groups.members = groups
 
     async def _take_row(self, row: ReplicatedVolume) -> None:
@@ -377,6 +382,10 @@ class Replication:
 
     async def _carry_out(self, step: m.Step, report: Callable[[Progress], None]) -> None:
         match step:
+            case m.CheckTask():
+                if (agent := self._host.find_agent()) is None:
+                    raise UnavailableError("it runs no tasks now")
+                await agent.check_task(step.assignment, step.auth, needs_image=step.needs_image)
             case m.ReceiveVolumes():
                 await self._update_port()
                 if self._port_error:
@@ -491,14 +500,47 @@ class Replication:
 
     # --- the daemon's end ---
 
-    async def extend_leases(self, *, is_shutdown: bool) -> None:
-        """Get and grant leases that last while this daemon is away."""
+    async def hand_over(self, is_needed: Callable[[], bool]) -> None:
+        """Ask the leader to move this node's volumes to standbys, and wait while `is_needed`."""
+        owned = [replica for replica in self._replicas.values() if _is_handing_over(replica)]
+        self._is_leaving = True
+        self._has_news.set()
+        await _wait_until(
+            lambda: all(r.copy.row.successor or r.owner is None for r in owned), LEAVING_SECONDS_MAX
+        )
+
+        def is_done() -> bool:
+            return not is_needed() and not any(replica.copy.row.successor for replica in owned)
+
+        await _wait_until(is_done, HANDOVER_SECONDS_MAX)
+        self._is_leaving = False
+        await _wait_until(
+            lambda: not any(r.copy.row.is_closed for r in owned), _CLOSING_SECONDS_MAX
+        )
+
+    async def extend_leases(
+        self,
+        *,
+        is_shutdown: bool,
+        will_lock: bool = False,
+        is_needed: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """Get and grant leases that last while this daemon is away.
+
+        Args:
+            is_shutdown: whether the host shuts down, so that its volumes move first.
+            will_lock: whether the next daemon renews nothing until a person unlocks it.
+            is_needed: tells whether the tasks of those volumes still need this node as a manager.
+        """
         replicas = list(self._replicas.values())
         if is_shutdown:
             await _wait_until(
-                lambda: not any(map(_is_handing_over, replicas)), HANDOVER_SECONDS_MAX
+                lambda: not any(map(_is_handing_over, replicas)) and not is_needed(),
+                HANDOVER_SECONDS_MAX,
             )
-        self._host.leaving_seconds = EXTENSION_SECONDS_MAX if is_shutdown else RESTART_SECONDS
+        self._host.leaving_seconds = (
+            EXTENSION_SECONDS_MAX if is_shutdown or will_lock else RESTART_SECONDS
+        )
         self._host.is_shutting_down = is_shutdown
         owners = [] if is_shutdown else [replica.owner for replica in replicas if replica.owner]
         for owner in owners:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from manager.backups import jobs
 from manager.backups.placement import group_awaited, queue_awaited
 from manager.backups.sets import mark_gone
+from manager.backups.tasks import follow_tasks, list_awaiting
 from manager.controllers.backups.inventory import update_all_sets
 from manager.controllers.backups.together import JointBackup
 from manager.controllers.backups.work import Work
@@ -91,7 +92,10 @@ class _Dispatcher:
     async def run(self) -> None:
         async with self._store.watch(BackupJob, BackupTarget, BackupKeys) as watch:
             while True:
+                awaiting = list_awaiting(self._store.view())
                 try:
+                    if awaiting:
+                        await self._store.batch(awaiting, follow_tasks)
                     await self._queue_due()
                 except SwarmError as error:
                     log.info("backups_not_queued", error=error.message)
@@ -99,7 +103,7 @@ class _Dispatcher:
                 is_awaited = self._store.view().table(BackupSet).count("is_awaited", True)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(
-                        AWAITED_TICK_SECONDS if is_awaited else TICK_SECONDS
+                        AWAITED_TICK_SECONDS if is_awaited or awaiting else TICK_SECONDS
                     ):
                         if await anext(watch, None) is None:
                             return

@@ -119,7 +119,10 @@ class Work:
 
     async def _answer(self, repository: Repository, node: Node, request: m.Request) -> str:
         if isinstance(request, m.StopTasks):
-            await self._store.update(lambda tx: tasks.stop_tasks(tx, node.id, request.task_ids))
+            ids = [job.id for job in self.jobs]
+            await self._store.update(
+                lambda tx: tasks.stop_tasks(tx, node.id, request.task_ids, ids)
+            )
         elif isinstance(request, m.StartHelper) and self.job.kind == RESTORE:
             return await self._start_helper(repository.row)
         else:

@@ -10,13 +10,18 @@ from functools import partial
 import structlog
 
 from manager.controllers.context import Context
+from manager.controllers.replication.checks import check_destination
 from manager.controllers.replication.migrations import run_migration
 from manager.controllers.replication.nodes import NodeSession
 from manager.replication.groups import Group, find_group, list_groups
 from manager.replication.observations import Observations
 from manager.replication.operations import list_expired
 from manager.replication.reconcile import reconcile_group
+from manager.replication.returns import follow_tasks
 from manager.store import Transaction
+from manager.store.interruptions.lifecycle import (
+    is_awaited,
+)
 from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, Service, VolumeOperation
@@ -86,9 +91,18 @@ class _Loop:
         migrations = {
             operation.id: partial(run_migration, self._context, operation.id)
             for operation in view.table(VolumeOperation)
-            if not operation.is_tidy
+            if not operation.is_tidy and not operation.unchecked
         }
-        self._run_only({**migrations, **{key: s.run for key, s in self._sessions.items()}})
+        checks = {
+            f"check {operation.id}": partial(
+                check_destination, self._context, operation, self._seen
+            )
+            for operation in view.table(VolumeOperation).find("state", RUNNING)
+            if operation.unchecked
+        }
+        self._run_only(
+            {**migrations, **checks, **{key: s.run for key, s in self._sessions.items()}}
+        )
 
     def _run_only(self, works: Mapping[str, Work]) -> None:
         for key in self._tasks.keys() - works.keys():
@@ -121,6 +135,9 @@ class _Loop:
             await asyncio.sleep(0)
         if due:
             await self._store.batch(due, self._reconcile_group)
+        operations = self._store.head().table(VolumeOperation)
+        if awaiting := [row.id for row in operations if is_awaited(row.interruption, row.state)]:
+            await self._store.batch(awaiting, follow_tasks)
         view = self._store.head()
         if expired := list_expired(view, self._context.clock.wall()):
             await self._store.batch(expired, _delete_operation)

@@ -106,9 +106,11 @@ class _Migration:
                 destination=operation.destination,
                 address=find_address(self._store.view(), operation.destination),
             )
-            await self._run_step(operation.source, order, self._note_progress)
+            await run_step(self._context, operation.source, order, self._note_progress)
 
-        await run_together(self._run_step(operation.destination, receive, note_listening), send())
+        await run_together(
+            run_step(self._context, operation.destination, receive, note_listening), send()
+        )
 
     def _note_progress(self, progress: Progress) -> None:
         self._progress = progress
@@ -138,18 +140,20 @@ class _Migration:
             step = m.RetireVolumes(operation.id, operation.names, name_suffix(operation))
             node_id = operation.source
         if node_id in self._store.view().nodes:
-            await self._run_step(node_id, step, lambda _: None)
+            await run_step(self._context, node_id, step, lambda _: None)
 
-    async def _run_step(
-        self, node_id: NodeID, step: m.Step, report: Callable[[Progress], None]
-    ) -> None:
-        name = f"node {name_node(self._store.view(), node_id)}"
-        async with self._context.services.replication_links().connect(node_id) as own:
-            channel = Channel(own, DECODER, name)
-            await channel.send(step)
-            while isinstance(message := await channel.receive(), Progress):
-                report(message)
-        if isinstance(message, Failed):
-            raise RuntimeFailedError(f"{name}: {printable(message.message, TEXT_CHARACTERS_MAX)}")
-        if not isinstance(message, Text):
-            raise UnavailableError(f"{name} has sent an invalid result")
+
+async def run_step(
+    context: Context, node_id: NodeID, step: m.Step, report: Callable[[Progress], None]
+) -> None:
+    """Have a node carry out a step; raise `RuntimeFailedError` if it reports a failure."""
+    name = f"node {name_node(context.manager.store.view(), node_id)}"
+    async with context.services.replication_links().connect(node_id) as own:
+        channel = Channel(own, DECODER, name)
+        await channel.send(step)
+        while isinstance(message := await channel.receive(), Progress):
+            report(message)
+    if isinstance(message, Failed):
+        raise RuntimeFailedError(f"{name}: {printable(message.message, TEXT_CHARACTERS_MAX)}")
+    if not isinstance(message, Text):
+        raise UnavailableError(f"{name} has sent an invalid result")

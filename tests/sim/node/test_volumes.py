@@ -26,7 +26,7 @@ from manager.orchestrator.dependencies import obstacle_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import state_of, write
-from manager.replication import local
+from manager.replication import checks, local
 from manager.store.replicated import find_pin, is_up
 from manager.store.volumes import holders, resolve
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
@@ -534,6 +534,7 @@ class DataStory(Story):
         operation = await store.update(lambda tx: local.request_migration(tx, *arguments))
         if not operation.id:
             return []
+        await store.update(lambda tx: checks.end_check(tx, operation.id, "", None))
         for _ in range(30):
             if not self.list_writers(operation.source, operation.names):
                 break

@@ -1,0 +1,49 @@
+"""What the destination of a move checks before any task stops, and what follows from it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from manager.dispatcher.files import find_registry_auth
+from manager.replication import local, moves
+from manager.replication.observations import Observations
+from manager.store import Transaction, View
+from manager.store.interruptions.successors import find_next_version, list_needed
+from proto.assignments import Assignment
+from proto.objects import VolumeOperation, spec_version_id
+from proto.objects.replication import MIGRATE, RUNNING
+from worker.replication.messages import CheckTask
+
+
+def list_checks(view: View, operation: VolumeOperation) -> Iterator[CheckTask]:
+    """Yield an order for each task that is to run on the destination."""
+    source = view.nodes.get(operation.source)
+    # The tasks of a host that shuts down stop anyway, and it cannot wait for a pull.
+    needs_image = source is None or not source.is_shutting_down
+    for row in filter(None, map(view.spec_versions.get, operation.unchecked)):
+        if (service := view.services.get(row.service_id)) is None:
+            continue
+        auth = find_registry_auth(service, row.spec.task) if needs_image else None
+        for task in list_needed(view, [service]):
+            version = find_next_version(view, task)
+            is_moving = task.node_id in {"", operation.source}
+            if is_moving and spec_version_id(service.id, version) == row.id:
+                successor = replace(task, node_id=operation.destination, spec_version=version)
+                yield CheckTask(operation.id, Assignment(successor, row.spec), auth, needs_image)
+
+
+def end_check(tx: Transaction, operation_id: str, error: str, seen: Observations) -> None:
+    """Let a move go on, or end it with the destination's error."""
+    operation = tx.table(VolumeOperation).get(operation_id)
+    if operation is None or operation.state != RUNNING or not operation.unchecked:
+        return
+    operation = tx.update(replace(operation, unchecked=()))
+    if operation.kind != MIGRATE:
+        if error:
+            moves.reject_destination(tx, operation, error, seen)
+    elif error:
+        local.refuse_migration(tx, operation, error)
+    else:
+        local.stop_users(tx, operation)

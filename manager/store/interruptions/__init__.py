@@ -1,0 +1,1 @@
+"""How backups, restores and moves stop tasks for a while."""
