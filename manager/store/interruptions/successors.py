@@ -31,7 +31,7 @@ from scheduler.filters import Candidate
 def _list_wanted(view: View, service: Service) -> list[Task]:
     tasks = () if is_job(service.spec.mode) else view.tasks.find("service_id", service.id)
     wanted = (task for task in tasks if task.desired_state <= TaskState.RUNNING)
-    return sorted(wanted, key=lambda task: (task.slot, task.id))
+    return sorted(wanted, key=lambda task: (task.is_tentative, task.slot, task.id))
 
 
 def list_running(view: View, services: Iterable[Service]) -> list[Task]:
@@ -81,7 +81,10 @@ def find_misfit(view: View, tasks: Sequence[Task], node: Node) -> str:
     """
     if not tasks:
         return ""
-    slots = {(task.service_id, task.slot): task for task in tasks}
+    slots = {
+        (task.service_id, task.slot): task
+        for task in sorted(tasks, key=lambda t: not t.is_tentative)
+    }
     staying = (
         task
         for task in view.tasks.find("node_id", node.id)
