@@ -22,7 +22,11 @@ def wait_for_copies(cluster, name, host="m1"):
         )
         return is_whole and [copy["Node"] for copy in volume["Copies"]]
 
-    return wait_for(find, f"volume {name} has its copies", 120)
+    try:
+        return wait_for(find, f"volume {name} has its copies", 120)
+    except AssertionError as error:
+        error.add_note(str(inspect_volume(cluster, name, host)))
+        raise
 
 
 def list_snapshots(cluster, name, kind):
