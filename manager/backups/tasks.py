@@ -55,7 +55,6 @@ def stop_tasks(
         task
         for task in filter(None, map(tx.tasks.get, dict.fromkeys(task_ids)))
         if task.node_id == node_id and task.desired_state <= TaskState.RUNNING
-        if task.service_id in tx.services
     ]
     require_restart(tx, stopped)
     running = [task for task in stopped if task.status.state is TaskState.RUNNING]

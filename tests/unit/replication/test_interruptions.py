@@ -321,6 +321,14 @@ def test_backup_does_not_wait_for_a_service_that_was_scaled_down(story):
     assert story.describe_backup() == ("done", "saved")
 
 
+def test_backup_stops_the_task_of_a_removed_service(story):
+    """Such a task may serve on after a deployment, and gets no successor."""
+    story.run(lambda tx: tx.delete(Service, "db"))
+    story.back_up()
+    story.settle(2)
+    assert (story.locate(), story.describe_backup()) == ([], ("done", "saved"))
+
+
 def test_backup_stops_nothing_on_a_paused_node(story):
     """No task could start there."""
     story.change(Node, "w1", spec=NodeSpec(availability=NodeAvailability.PAUSE))
