@@ -156,6 +156,8 @@ class Draft:
         self.obstacle: Obstacle | None = None
         # Whether there is an update, or something to update; None until somebody asks (`slots`).
         self.has_update: bool | None = None
+        # Whether the present version has taken a slot; None until somebody asks (`serving`).
+        self.has_new_version: bool | None = None
         # The tasks of all services on a node; None unless some may take the room of others.
         self.residents: Residents | None = None
         self._evicted: dict[TaskID, tuple[Task, Task]] = {}

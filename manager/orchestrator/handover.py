@@ -11,9 +11,14 @@ from contextlib import contextmanager
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.giving_way import GIVEN_WAY
+from manager.orchestrator.giving_way import GIVEN_WAY, has_given_way
 from manager.orchestrator.plan import is_wanted, number_of, slot_of
-from manager.orchestrator.serving import find_incumbent, find_predecessor, is_preflight
+from manager.orchestrator.serving import (
+    find_incumbent,
+    find_predecessor,
+    is_preflight,
+    outlasts_attempt,
+)
 from manager.orchestrator.update import config_of, is_dirty, is_paused, is_start_first
 from proto.objects import NANOSECONDS, NODE_NETWORKS, NetworkAddresses, ServiceSpec, Task
 from proto.objects.replication import is_replicated_driver
@@ -63,14 +68,17 @@ def _list_tentative(draft: Draft) -> list[Task]:
 
 def _must_withdraw(draft: Draft, task: Task, *, is_alone: bool) -> bool:
     assert draft.service is not None
-    if is_preflight(task) and is_dirty(draft, task):
+    if task.status.state < TaskState.RUNNING and is_dirty(draft, task):
         return True
     status = draft.service.update_status
+    incumbent = find_incumbent(draft.rows(slot_of(task)))
     if status is None or not status.state.is_paused:
-        # The order has changed to stop-first, so a preflight takes the place of a waiting task.
-        is_waiting = task.status.state < TaskState.ASSIGNED and not is_preflight(task)
-        return is_waiting and not is_alone and not is_start_first(draft.service)
-    if find_incumbent(draft.rows(slot_of(task))).is_tentative:
+        if is_alone:
+            is_in_way = not has_given_way(incumbent) and outlasts_attempt(draft, incumbent)
+        else:  # The order has changed to stop-first, so a preflight takes its place.
+            is_in_way = not is_preflight(task) and not is_start_first(draft.service)
+        return is_in_way and task.status.state < TaskState.ASSIGNED
+    if incumbent.is_tentative:
         return False
     if is_preflight(task):
         # A user's pause lets a handover finish that has begun.
@@ -91,7 +99,7 @@ def stop_predecessor(draft: Draft, task: Task) -> None:
     """Stop the task whose place a preflight takes."""
     assert draft.service is not None
     if (old := find_predecessor(draft, task)) is not None:
-        if is_start_first(draft.service):
+        if is_start_first(draft.service) or task.status.state < TaskState.ASSIGNED:
             draft.explain(old, GIVEN_WAY)
         draft.want(old, TaskState.SHUTDOWN)
 

@@ -14,7 +14,8 @@ from collections.abc import Sequence
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
 from manager.store.history import has_served
-from proto.objects import Task
+from proto.objects import Task, UpdateState
+from proto.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
 
 
@@ -44,8 +45,39 @@ def needs_tentative_successor(draft: Draft, task: Task) -> bool:
         task.is_tentative
         or task.status.state is TaskState.RUNNING
         or task.spec_version == service.served_version
-        or has_served(service, task, draft.now)
+        or any(
+            row.spec_version == task.spec_version and has_served(service, row, draft.now)
+            for row in draft.rows(slot_of(task))
+        )
     )
+
+
+def has_replicated_data(draft: Draft) -> bool:
+    """Tell whether a rollback may have restored the volumes, so that stopped code stays stopped."""
+    return draft.pin is not None and bool(draft.pin.node_id)
+
+
+def outlasts_attempt(draft: Draft, incumbent: Task) -> bool:
+    """Tell whether a lost task returns with its version, since the new one has no slot yet.
+
+    An update may wait for minutes before it fails, and a reboot must not take the service down
+    for that long.
+    """
+    service, is_stale = draft.service, draft.versions.is_stale
+    assert service is not None
+    is_open = service.update_status is None or service.update_status.state is UpdateState.UPDATING
+    if not is_open or has_replicated_data(draft) or not is_stale(incumbent.spec_version):
+        return False
+    is_broken = is_ended_by_itself(incumbent) and not incumbent.status.running_at
+    if is_broken or incumbent.is_tentative or not needs_tentative_successor(draft, incumbent):
+        return False
+    if draft.has_new_version is None:
+        draft.has_new_version = any(
+            task.status.state >= TaskState.ASSIGNED and not is_stale(task.spec_version)
+            for task in draft.state.tasks
+            if not task.is_tentative
+        )
+    return not draft.has_new_version and is_replaced(incumbent, draft.policy_of(incumbent))
 
 
 def is_spare(draft: Draft, task: Task) -> bool:
@@ -56,4 +88,4 @@ def is_spare(draft: Draft, task: Task) -> bool:
         return True
     incumbent = find_incumbent(draft.rows(slot_of(task)))
     is_lost = incumbent.node_id not in draft.nodes.keeping and not is_wanted(incumbent)
-    return is_lost or incumbent.status.state < TaskState.ASSIGNED
+    return is_lost or (incumbent.status.state < TaskState.ASSIGNED and bool(incumbent.status.err))

@@ -15,7 +15,12 @@ from manager.orchestrator.canary import keeps_versions
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.giving_way import has_given_way
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
-from manager.orchestrator.serving import find_incumbent, find_predecessor, needs_tentative_successor
+from manager.orchestrator.serving import (
+    find_incumbent,
+    find_predecessor,
+    needs_tentative_successor,
+    outlasts_attempt,
+)
 from manager.orchestrator.update import (
     has_lone_volume,
     is_active,
@@ -54,10 +59,10 @@ def sort_slots(draft: Draft) -> Slots:
 def _find_last(draft: Draft, tasks: list[Task]) -> Task:
     """Return the task that a vacant slot's next one follows."""
     assert draft.service is not None
-    newest = tasks[-1]
-    if newest.is_tentative and (is_paused(draft.service) or is_dirty(draft, newest)):
-        return find_incumbent(tasks)
-    return newest
+    newest, incumbent = tasks[-1], find_incumbent(tasks)
+    if newest is incumbent or is_paused(draft.service) or is_dirty(draft, newest):
+        return incumbent
+    return incumbent if outlasts_attempt(draft, incumbent) else newest
 
 
 def _is_renewed(draft: Draft, newest: Task) -> bool:
@@ -67,7 +72,7 @@ def _is_renewed(draft: Draft, newest: Task) -> bool:
     So do all while it waits for a migration.
     """
     assert draft.service is not None
-    if not is_dirty(draft, newest):
+    if not is_dirty(draft, newest) or outlasts_attempt(draft, newest):
         return False
     is_kept = (keeps_versions(draft.service) or draft.gate) and not _runs_once(draft)
     if not is_kept or draft.difference(newest.spec_version) is not Difference.TEMPLATE:

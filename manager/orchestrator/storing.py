@@ -32,7 +32,7 @@ from proto.errors import (
     ResourceExhaustedError,
 )
 from proto.ids import NodeID, ServiceID
-from proto.levels import ALERTS_LEVEL
+from proto.levels import ALERTS_LEVEL, SERVING_LEVEL
 from proto.objects import (
     NodeState,
     Service,
@@ -157,7 +157,8 @@ def _has_its_version(tx: Transaction, task: Task) -> bool:
     if service is None or service.spec_version == task.spec_version:
         return service is not None
     is_stored = spec_version_id(service.id, task.spec_version) in tx.spec_versions
-    return is_stored and (keeps_versions(service) or DEPENDS_ON in service.spec.labels)
+    may_keep = tx.feature_level >= SERVING_LEVEL or DEPENDS_ON in service.spec.labels
+    return is_stored and (may_keep or keeps_versions(service))
 
 
 def _has_own_addresses(tx: Transaction, task: Task) -> bool:

@@ -34,7 +34,14 @@ from manager.orchestrator.canary import keeps_versions, present_step, room_in_st
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.holdups import describe_holdup, draining_slots, stuck_tasks
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
-from manager.orchestrator.serving import is_preflight, is_spare, needs_tentative_successor
+from manager.orchestrator.serving import (
+    find_incumbent,
+    find_predecessor,
+    has_replicated_data,
+    is_preflight,
+    is_spare,
+    needs_tentative_successor,
+)
 from manager.proxy.overlap import starts_first
 from proto.choices import UPDATE_TIMEOUT, VOLUME_WRITERS, has_canary
 from proto.objects import (
@@ -240,6 +247,8 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
         draft, fresh.values(), slot_count, is_last=not dirty
     ):
         unproven = in_flight | fresh.keys()
+    if not dirty and not in_flight and _lacks_nodes(draft):
+        return "one of its nodes to accept tasks"
     if not dirty:
         if not in_flight - set(map(slot_of, stuck)):
             _complete(draft, fresh.values(), spare)
@@ -252,6 +261,16 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
         room, room_for_running = min(room, left), min(room_for_running, left)
     _switch(draft, dirty, failed_slots, room=room, room_for_running=room_for_running)
     return holdup
+
+
+def _lacks_nodes(draft: Draft) -> bool:
+    """Tell whether a global service's new version is untried, because all its nodes are away."""
+    if not draft.keeps_serving or not draft.rules.is_bound_to_nodes or draft.quiet:
+        return False
+    incumbents = [*draft.stale.values(), *map(find_incumbent, draft.slots().values())]
+    is_away = any(task.node_id not in draft.nodes.taking for task in incumbents)
+    is_tried = any(is_wanted(task) and task.is_tentative for task in draft.tasks())
+    return is_away and not is_tried and all(is_dirty(draft, task) for task in incumbents)
 
 
 def is_first_batch_observed(service: Service) -> bool:
@@ -388,9 +407,10 @@ def _switch(
         for task in moving:
             draft.want(task, TaskState.SHUTDOWN)
         is_tentative = needs_tentative_successor(draft, old)
-        if start_first and (old.status.state >= TaskState.ASSIGNED or not draft.keeps_serving):
+        is_unplaced = draft.keeps_serving and old.status.state < TaskState.ASSIGNED
+        if start_first and (is_tentative or not is_unplaced):
             taken = int(_start_beside(draft, slot, old, rows, TaskState.RUNNING))
-        elif is_tentative and is_running:
+        elif is_tentative and (is_running or not has_replicated_data(draft)):
             taken = int(
                 _start_beside(draft, slot, old, rows, TaskState.READY) and slot not in failed
             )
@@ -579,6 +599,8 @@ def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
         draft.service = msgspec.structs.replace(service, served_version=service.spec_version)
     for task in (task for task in spare if task.is_tentative):
         draft.set_tentative(task, is_tentative=False)
+        if (old := find_predecessor(draft, task)) is not None:
+            draft.want(old, TaskState.SHUTDOWN)
     note = f"{UPDATE_LEFT_PENDING}{len(spare)} of its tasks: {spare[0].status.err}" if spare else ""
     if _state(service) is UpdateState.ROLLBACK_STARTED:
         _set_status(draft, UpdateState.ROLLBACK_COMPLETED, f"rollback completed{note}")

@@ -658,15 +658,13 @@ def test_an_update_does_not_complete_while_a_slot_waits_for_its_next_attempt(mak
     config = UpdateConfig(failure_action="continue", monitor_ns=NANOSECONDS)
     world.now += 1
     world.change(image="bad", update=config)
-    world.step()
-    world.obey()
-    world.step()
-    (task,) = world.wanted()
+    (task,) = world.step().created
     world.report(task, TaskState.REJECTED, err="no such image")
 
     world.step()
 
-    assert world.wanted() == []
+    assert [task.spec_version for task in world.wanted()] == [1]
+    assert world.service.update_status.message.endswith("no such image")
     assert world.service.update_status.state == "updating"
 
 

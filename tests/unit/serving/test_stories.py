@@ -51,4 +51,4 @@ async def test_site_survives_broken_deployments(world, seed):
             run = f"start migrate exits-{event.rpartition('-')[2]}"
             assert run in world.events[:position], story
             assert world.events.count(run) == 1, story
-    assert world.list_running("web"), (story, world.events, world.service("web").update_status)
+    assert world.list_running("web"), f"{story[1:]} {order} {world.events}"

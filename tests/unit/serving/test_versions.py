@@ -101,6 +101,9 @@ async def test_successor_counts_on_what_the_old_task_frees(world, update):
     await world.deploy(app("db", "3", "data", resources=reserve(5), **common))
     assert "waiting for task" in world.read_status("db")
     assert "no suitable node" in world.read_status("db")
+    assert world.events == []
+    await world.lose_tasks()
+    assert world.take_events() == ["start db 2"]
     world.now += 600
     await world.settle()
     assert world.read_status("db").startswith("update paused")
