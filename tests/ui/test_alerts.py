@@ -29,8 +29,9 @@ def test_an_alert_is_sent_marked_silenced_and_resolved(site, receiver, admin):
     admin.link("Add a channel").click()
     admin.button("Add channel").click()
     admin.fill({"Name": "ops", "URL": f"{URL}/hook?token=sesame"})
+    admin.dialog.get_by_label("Send log lines").check()
     expect(admin.dialog.locator(".command")).to_have_text(
-        "swarm alert channel add ops --url-stdin < FILE"
+        "swarm alert channel add --logs ops --url-stdin < FILE"
     )
     admin.dialog.locator("button[type=submit]").click()
     key = admin.dialog.locator("pre").inner_text()
@@ -47,6 +48,8 @@ def test_an_alert_is_sent_marked_silenced_and_resolved(site, receiver, admin):
         faults = faults_of(admin, "alert-channels")
     admin.section("Alerts")
     expect(admin.row("service/broken")).to_contain_text("swarm service ps broken")
+    admin.main.get_by_text("Log of the first failed task").click()
+    expect(admin.row("service/broken")).to_contain_text("It wrote no output.")
     command = admin.act("Silence service/broken", {"For": "90m"})
     assert command == "swarm alert silence service/broken --for 90m"
     expect(admin.row("service/broken")).to_contain_text("Silenced until")

@@ -33,12 +33,20 @@ class Blame:
         """Judge all incidents."""
         self._situation, self._view = situation, situation.view
         self._suspects = {key: row for key, row in incidents.items() if not self._is_silenced(row)}
-        self.outages = _find_roots(
-            {key: self._find_outage_cause(row) for key, row in incidents.items() if row.is_down}
-        )
         self.deployments = _find_roots(
             {key: self._find_update_cause(row) for key, row in incidents.items()}
         )
+        down = {key: row for key, row in incidents.items() if row.is_down}
+        self.outages = _find_roots(
+            {key: self._find_twin(key) or self._find_outage_cause(row) for key, row in down.items()}
+        )
+
+    def _find_twin(self, key: ServiceID) -> Incident | None:
+        """Return the service that the same deployment took down, if its message names this one."""
+        other = self._suspects.get(self.deployments.get(key, ServiceID("")))
+        if other is None or not other.is_down:
+            return None
+        return other if other.outage_alert is None or key in other.outage_alert.items else None
 
     def _is_silenced(self, incident: Incident) -> bool:
         service = incident.service

@@ -24,7 +24,7 @@ _NODES_PER_PAUSE = 20
 
 
 class Checkups:
-    """Starts checkups. Routine ones need a channel, as nobody else would be told.
+    """Starts checkups. They cost memory, so routine ones need several nodes and a channel.
 
     Attributes:
         last: the result of the last one.
@@ -44,7 +44,8 @@ class Checkups:
         """Start a checkup if one is due."""
         self._checked_routes.intersection_update(failing_routes)
         is_suspect = self._has_fault or len(failing_routes) > len(self._checked_routes)
-        if self._running is not None or not (is_suspect or len(view.table(AlertChannel))):
+        has_routine = len(view.nodes) > 1 and len(view.table(AlertChannel))
+        if self._running is not None or not (is_suspect or has_routine):
             return
         pause = _SUSPECT_SECONDS if is_suspect else _ROUTINE_SECONDS
         pause *= max(1.0, len(view.nodes) / _NODES_PER_PAUSE)

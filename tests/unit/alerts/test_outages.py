@@ -211,12 +211,15 @@ def test_migration_is_reported_once_when_it_gives_up(shop, state):
     assert visit(shop, BAD, 45) == ["firing route-errors service/web"]
 
 
-def test_deployment_that_breaks_two_services_is_one_alert(shop):
+@pytest.mark.parametrize("effects", ["", " Also down: web. Requests to web.test fail."])
+def test_deployment_that_breaks_two_services_is_one_alert(shop, effects):
     """It names the other."""
     for name in ("db", "web"):
         pause(shop, name)
+        if effects:
+            shop.report(name, state=TaskState.FAILED)
     assert shop.wait(900) == ["firing update-paused service/db"]
-    assert shop.alerts[0].affects.endswith("Not updated: web.")
+    assert shop.alerts[0].affects.endswith(f"Not updated: web.{effects}")
 
 
 def test_proxy_that_does_not_run_is_reported_again_for_another_node(shop):
