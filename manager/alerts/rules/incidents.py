@@ -63,9 +63,9 @@ def _choose_covers(
         if not problem.happened_at or situation.now - problem.happened_at < aftermath_seconds:
             earlier.append(problem)
     if reported is not None and all(row.rule != reported.rule for row in incident.problems):
-        # The outage has changed its form, and its alert must not be resolved.
-        last = incident.problems[-1]
-        yield last._replace(rule=reported.rule), Cover.OTHER if is_effect else last.cover
+        # The outage has changed its form, but its alert stays open under the same headline.
+        last = incident.problems[-1]._replace(rule=reported.rule, summary=reported.summary)
+        yield last, Cover.OTHER if is_effect else last.cover
 
 
 def _explains(cause: Problem, effect: Problem) -> bool:

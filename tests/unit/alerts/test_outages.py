@@ -123,6 +123,7 @@ def test_outage_that_changes_its_form_stays_one_alert(shop):
     shop.report("web", message=CLOSED)
     assert shop.wait(900) == []
     assert shop.alerts[0].task_id == first.id
+    assert shop.alerts[0].summary.startswith("Most requests to web.test")
 
 
 def test_dead_node_does_not_hide_the_outage_of_a_task_that_has_left_it(story):
