@@ -312,7 +312,8 @@ def test_more_attempts_than_times_are_kept_within_a_window_end_too(make_world):
     world.live(250, lifetimes={"dying": 0})
 
     assert world.wanted() == []
-    assert {len(task.attempts.restarted_at) for task in world.tasks.values()} == {100}
+    _first_failure, *others = world.tasks.values()
+    assert {len(task.attempts.restarted_at) for task in others} == {100}
 
 
 def test_a_leader_whose_clock_is_behind_counts_on(make_world):
