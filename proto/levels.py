@@ -227,16 +227,13 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Versions and updates.
             *("Service.served_version", "Service.is_one_off", "Service.skipped_version"),
             *("Task.is_tentative", "RetiringService"),
-            #
             # Interruptions and moves.
             *("Interruption", "InterruptedTask", "BackupJob.interruption"),
             *("VolumeOperation.interruption", "VolumeOperation.unchecked"),
             *("VolumeOperation.undoes", "ReplicatedVolume.move_error"),
-            #
             # Stacks from git, and previews.
             *("GitDeployment.warnings", "GitDeployment.removed_services"),
             *("GitDeployment.left_volumes", "GitDeployment.opened_ports"),
-            #
             # Alerts.
             *("Alert.task_id", "Alert.deployment_id", "SourceSpec.preview_alerts"),
             *("AlertChannel.has_logs", "AlertChannel.reader_id"),
