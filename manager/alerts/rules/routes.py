@@ -23,6 +23,7 @@ from proto.checks import some_of
 from proto.ids import ServiceID
 from proto.objects import BackupSet, Service, Task
 from proto.objects.alerts import CRITICAL
+from proto.routes import closed_ports
 from proto.states import TaskState
 
 ERRORS_RULE = "route-errors"
@@ -136,6 +137,9 @@ def _list_failures(tasks: Sequence[Task]) -> list[Task]:
 def _is_starting(health: Health, tasks: Sequence[Task]) -> bool:
     """Tell whether a slot's task is part of an update, or is new and follows no failure."""
     task = find_current(tasks)
+    is_replacement = any(row.spec_version != task.spec_version for row in tasks[-2:])
+    if is_replacement and task.status.running_at and closed_ports(task.status.message):
+        return False  # Its node has waited in vain for the new version to listen.
     if health.is_updating and task.spec_version == health.service.spec_version:
         return True
     is_closed = task.desired_state is TaskState.RUNNING and has_served(task)

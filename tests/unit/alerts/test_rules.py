@@ -166,6 +166,14 @@ def test_route_whose_task_stops_listening(story):
     assert story.alerts[0].severity == "critical"
 
 
+def test_new_version_that_never_listens_is_no_planned_work(story):
+    """Its update has completed, since no old task was left to compare it with."""
+    story.deploy("web")
+    story.put(replace(story.newest("web"), spec_version=0))
+    story.follow("web", TaskState.RUNNING, "w1", message=CLOSED)
+    assert story.wait(40) == ["firing route-down service/web"]
+
+
 def test_crash_loop_is_one_alert_until_a_task_is_stable(story):
     """A single crash is none."""
     story.deploy("web")
