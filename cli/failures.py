@@ -36,7 +36,7 @@ class Failures:
         policy allows, since the first look.
         """
         if view.service.get("RunSkipped"):
-            return ""
+            return "" if self._earlier is None else "a rollback has cancelled its run"
         ends = _FAILED if may_complete(view.service) else _FAILED | {"complete"}
         failed = [task for task in view.tasks if task["Status"].get("State") in ends]
         if self._earlier is None:

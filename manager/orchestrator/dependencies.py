@@ -54,8 +54,10 @@ from proto.objects import (
     Task,
     is_job,
     ownership_of,
+    spec_version_id,
 )
 from proto.states import TaskState
+from proto.updates import UPDATE_GATE_FAILED
 from scheduler import has_eligible
 
 _VERBS = {Condition.HEALTHY: "be healthy", Condition.COMPLETED: "complete"}
@@ -123,9 +125,15 @@ def obstacle_of(
         return Obstacle((), reason, now + HEARD_SECONDS)
     if not dependencies_of(service.spec.labels):
         return None
-    if _has_begun(view, service_id):
+    if _has_begun(view, service_id) or is_paused_by_gate(service):
         return _restart_obstacle(view, service, now, is_heard)
     return _first_obstacle(view, service, now)
+
+
+def is_paused_by_gate(service: Service) -> bool:
+    """Tell whether a service's update was paused because an awaited service has failed."""
+    status = service.update_status
+    return status is not None and status.message.startswith(UPDATE_GATE_FAILED)
 
 
 def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None:
@@ -224,7 +232,7 @@ def _find_update_obstacle(
     is_run = condition is Condition.COMPLETED
     failure = ""
     if is_run:
-        failure = _describe_rollback(service, other) or _describe_failure(view, other)
+        failure = _describe_rollback(view, service, other) or _describe_failure(view, other)
     if _is_being_updated(view, other):
         reason = f"waiting for the update of service {name} to finish"
     elif failure or not _is_up(view, other, condition):
@@ -249,13 +257,19 @@ def _is_being_updated(view: View, service: Service) -> bool:
     return any(is_wanted(task) and task.spec_version not in versions for task in tasks)
 
 
-def _describe_rollback(service: Service, other: Service) -> str:
-    """Say so if an awaited service has gone back since an update began to wait for it."""
+def _describe_rollback(view: View, service: Service, other: Service) -> str:
+    """Say so if an awaited service has gone back instead of completing."""
     own, status = service.update_status, other.update_status
-    if own is None or status is None or not status.state.is_rollback:
+    if status is None or not status.state.is_rollback:
         return ""
-    is_later = (status.started_at or 0.0) >= (own.started_at or 0.0)
-    return f"{other.spec.name} was rolled back" if is_later else ""
+    if other.is_one_off:
+        tasks = view.tasks.find(
+            "spec_version", spec_version_id(other.id, other.previous_spec_version)
+        )
+        is_missed = not any(task.status.state is TaskState.COMPLETE for task in tasks)
+    else:
+        is_missed = own is not None and (status.started_at or 0.0) >= (own.started_at or 0.0)
+    return f"{other.spec.name} was rolled back" if is_missed else ""
 
 
 def _describe_failure(view: View, start: Service) -> str:

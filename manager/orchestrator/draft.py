@@ -97,6 +97,7 @@ class Draft:
         # Whether the cluster's feature level has tentative tasks (`serving.py`).
         self.keeps_serving = False
         self.pin: VolumePin | None = None
+        self.former_pins: Mapping[int, VolumePin | None] = {}
         # The service's local volumes, if the cluster stores bindings; why tasks wait for them.
         self.volumes: ServiceVolumes | None = None
         self.volume_waits: dict[TaskID, str] = {}
@@ -260,6 +261,10 @@ class Draft:
     def spec_of(self, task: Task) -> ServiceSpec:
         """Return the version of the service's spec that a task was created from."""
         return self.state.specs[task.spec_version]
+
+    def get_pin(self, spec_version: int) -> VolumePin | None:
+        """Return what the volumes of a version demand of its tasks."""
+        return self.former_pins.get(spec_version, self.pin)
 
     def policy_of(self, task: Task) -> RestartPolicy:
         """Return the restart policy of a task; one of a job is not followed when it completes."""

@@ -9,8 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from manager.orchestrator.plan import ServiceState
 from manager.store import View
-from manager.store.replicated import VolumePin, find_pin, list_users
+from manager.store.replicated import VolumePin, find_pin, list_mounted, list_users
 from proto.ids import NodeID, ServiceID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Node, ReplicatedVolume, Task, VolumeOperation
@@ -25,6 +26,21 @@ from scheduler import (
     obstacle_on,
 )
 from scheduler.filters import may_use_node
+
+
+def find_former_pins(view: View, state: ServiceState) -> dict[int, VolumePin | None]:
+    """Return the pins of versions with other replicated volumes, during an unfinished update."""
+    service = state.service
+    if service is None or not len(view.table(ReplicatedVolume)):
+        return {}
+    if service.update_status is not None and service.update_status.completed_at:
+        return {}
+    present = list_mounted(view, service.spec.task)
+    return {
+        version: find_pin(view, msgspec.structs.replace(service, spec=spec))
+        for version, spec in state.specs.items()
+        if list_mounted(view, spec.task) != present
+    }
 
 
 def must_leave(pin: VolumePin | None, task: Task) -> bool:

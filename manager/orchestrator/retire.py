@@ -52,9 +52,9 @@ def retire(draft: Draft) -> None:
             draft.want(task, TaskState.SHUTDOWN)
         elif not task.node_id:
             continue
-        elif must_leave(draft.pin, task):
+        elif must_leave(draft.get_pin(task.spec_version), task):
             _dismiss(draft, task)
-        elif awaits_volume(draft.pin, task):
+        elif awaits_volume(draft.get_pin(task.spec_version), task):
             continue
         elif task.node_id not in draft.nodes.keeping and not may_leave_late(draft, task):
             _dismiss(draft, task)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.orchestrator.dependencies import HEARD_SECONDS
+from manager.orchestrator.dependencies import HEARD_SECONDS, update_obstacle_of
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_over, is_wanted, slot_of
 from manager.orchestrator.serving import is_preflight
@@ -75,15 +75,25 @@ def _are_volumes_needed(view: View, row: RetiringService, tasks: list[Task]) -> 
             volume.is_closed or volume.is_revoked or nodes != {volume.owner}
             for volume in list_mounted(view, row.spec.task)
         )
-        or any(row.id in list_removed_holders(view, service) for service in users)
+        or any(row.id in list_removed_holders(view, s) for s in users if not _is_gated(view, s))
     )
+
+
+def _is_gated(view: View, service: Service) -> bool:
+    """Tell whether a service that has never run needs nothing yet, since it awaits a migration."""
+    obstacle, tasks = (
+        update_obstacle_of(view, service.id),
+        view.tasks.find("service_id", service.id),
+    )
+    is_new = all(task.status.state < TaskState.ASSIGNED for task in tasks)
+    return is_new and obstacle is not None and obstacle.is_gate
 
 
 def _is_in_way(draft: Draft, view: View, service: Service, own: list[Task], usage: Usage) -> bool:
     """Tell whether a waiting task of another service could start without the retiring tasks."""
     wanted = list(filter(is_wanted, view.tasks.find("service_id", service.id)))
     waiting = [t for t in wanted if t.status.state < TaskState.ASSIGNED and t.status.err]
-    if not waiting:
+    if not waiting or _is_gated(view, service):
         return False
     if draft.state.service_id in list_removed_holders(view, service):
         return True

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from manager.orchestrator.dependencies import is_paused_by_gate
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
 from manager.store.history import has_served
@@ -52,9 +53,10 @@ def needs_tentative_successor(draft: Draft, task: Task) -> bool:
     )
 
 
-def has_replicated_data(draft: Draft) -> bool:
+def has_replicated_data(draft: Draft, task: Task) -> bool:
     """Tell whether a rollback may have restored the volumes, so that stopped code stays stopped."""
-    return draft.pin is not None and bool(draft.pin.node_id)
+    pin = draft.get_pin(task.spec_version)
+    return pin is not None and bool(pin.node_id)
 
 
 def outlasts_attempt(draft: Draft, incumbent: Task) -> bool:
@@ -66,7 +68,7 @@ def outlasts_attempt(draft: Draft, incumbent: Task) -> bool:
     service, is_stale = draft.service, draft.versions.is_stale
     assert service is not None
     is_open = service.update_status is None or service.update_status.state is UpdateState.UPDATING
-    if not is_open or has_replicated_data(draft) or not is_stale(incumbent.spec_version):
+    if not is_open or has_replicated_data(draft, incumbent) or not is_stale(incumbent.spec_version):
         return False
     is_broken = is_ended_by_itself(incumbent) and not incumbent.status.running_at
     if is_broken or incumbent.is_tentative or not needs_tentative_successor(draft, incumbent):
@@ -78,6 +80,24 @@ def outlasts_attempt(draft: Draft, incumbent: Task) -> bool:
             if not task.is_tentative
         )
     return not draft.has_new_version and is_replaced(incumbent, draft.policy_of(incumbent))
+
+
+def choose_first_version(draft: Draft) -> int:
+    """Return the version for a new slot; 0 means the present one.
+
+    After a failed migration that is the last one that served, unless a version in between may
+    have written to the service's files.
+    """
+    service = draft.service
+    assert service is not None
+    spec = draft.state.specs.get(service.served_version)
+    if spec is None or not is_paused_by_gate(service):
+        return 0
+    is_stateless = all(m.read_only or m.type == "tmpfs" for m in spec.task.container.mounts)
+    is_running = any(
+        task.spec_version == service.served_version for task in draft.state.tasks if is_wanted(task)
+    )
+    return service.served_version if is_stateless or is_running else 0
 
 
 def is_spare(draft: Draft, task: Task) -> bool:

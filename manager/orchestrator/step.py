@@ -17,7 +17,7 @@ from operator import attrgetter
 
 import msgspec
 
-from manager.orchestrator.dependencies import Obstacle
+from manager.orchestrator.dependencies import HEARD_SECONDS, Obstacle
 from manager.orchestrator.draft import PLACED_MAX, Draft
 from manager.orchestrator.giving_way import give_way, is_awaiting_way
 from manager.orchestrator.handover import (
@@ -31,7 +31,7 @@ from manager.orchestrator.modes import mode_of
 from manager.orchestrator.moving import move
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.oneoff import find_gate
-from manager.orchestrator.pins import avoid_closed_node, follow_owner
+from manager.orchestrator.pins import avoid_closed_node, find_former_pins, follow_owner
 from manager.orchestrator.plan import ServicePlan, ServiceState, is_over, is_wanted, slot_of
 from manager.orchestrator.preemption import is_waiting_for_others, preempt
 from manager.orchestrator.reconcile import reconcile
@@ -131,6 +131,7 @@ def step(
         view: the state that has the cluster's volumes; without it, slots keep their homes.
     """
     mode = mode_of(state.service.spec.mode) if state.service is not None else None
+    former_pins = {} if view is None else find_former_pins(view, state)
     draft = Draft(
         state,
         nodes,
@@ -138,7 +139,7 @@ def step(
         history_limit=history_limit,
         now=now,
         rng=rng,
-        is_thorough=is_thorough or bool(pin and pin.names),
+        is_thorough=is_thorough or bool(former_pins or (pin and pin.names)),
         times=times,
         cluster_labels=cluster_labels,
         kept=kept,
@@ -150,9 +151,11 @@ def step(
         from manager.orchestrator.retiring import list_serving_on  # noqa: PLC0415 -- only then
 
         draft.serving_on = list_serving_on(draft, view, row, usage)
-    draft.pin = pin
+    draft.pin, draft.former_pins = pin, former_pins
+    if any(is_wanted(task) and former_pins.get(task.spec_version) for task in draft.tasks()):
+        draft.wake(now + HEARD_SECONDS)  # A change of a volume wakes only its present users.
     if pin is not None and pin.reason:
-        obstacle = obstacle or Obstacle((), pin.reason)
+        obstacle = obstacle or (None if former_pins else Obstacle((), pin.reason))
         update_obstacle = Obstacle((), pin.reason) if pin.is_update_held else update_obstacle
     draft.obstacle = obstacle
     if update_obstacle is not None:
@@ -206,7 +209,7 @@ def _allocate(draft: Draft, addresses: AddressSource, usage: Usage) -> None:
 
 def _stop_if_placeable(draft: Draft, task: Task, usage: Usage) -> bool:
     """Stop the predecessor of a task that cannot be prepared beside it, if a node fits the task."""
-    reason = draft.volume_waits.get(task.id) or (draft.obstacle and draft.obstacle.reason)
+    reason = _find_wait(draft, task) or (draft.obstacle and draft.obstacle.reason)
     if not reason:
         with usage.trial(), discount_predecessors(draft, [task], usage):
             group = _group_of(draft, task.spec_version, [task], usage)
@@ -266,8 +269,7 @@ def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], li
     """Group the tasks that are alike, without those that wait for a gate or their volumes."""
     waiting: dict[tuple[int, str], list[Task]] = {}
     for task in sorted(pending, key=attrgetter("slot", "node_id", "created_at", "id")):
-        gate = draft.gate if draft.gate and draft.is_present(task) else None
-        if reason := gate.reason if gate else draft.volume_waits.get(task.id):
+        if reason := _find_wait(draft, task):
             _explain(draft, task, reason)
             continue
         # A task that is moved to one node is decided on alone, since the others are not like it.
@@ -277,6 +279,13 @@ def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], li
             own = task.id  # It may count on what its own predecessor frees, and no other's.
         waiting.setdefault((task.spec_version, own), []).append(task)
     return waiting
+
+
+def _find_wait(draft: Draft, task: Task) -> str:
+    if draft.gate and draft.is_present(task):
+        return draft.gate.reason
+    pin = draft.get_pin(task.spec_version)
+    return pin.reason if pin and pin.reason else draft.volume_waits.get(task.id, "")
 
 
 def _takes_room(spec: ServiceSpec) -> bool:
@@ -329,8 +338,8 @@ def _place(  # noqa: PLR0917 -- all that a decision depends on
     if refused:
         home = _home_of(draft, group, refused[0])
         only = home.id if home and is_bound(group.spec) else ""
-        if draft.pin is None or not draft.pin.closed:
-            preempt(draft, group, refused, usage, home=(draft.pin and draft.pin.node_id) or only)
+        if (pin := draft.get_pin(spec_version)) is None or not pin.closed:
+            preempt(draft, group, refused, usage, home=(pin and pin.node_id) or only)
     return placed
 
 
@@ -377,7 +386,7 @@ def _decide(
     draft: Draft, group: TaskGroup, tasks: list[Task], nodes: Nodes, usage: Usage
 ) -> Iterator[Decision]:
     """Yield the decisions; each is to be counted in `usage` before the next is asked for."""
-    pin = draft.pin
+    pin = draft.get_pin(tasks[0].spec_version) if tasks else None
     if pin is not None and pin.node_id:
         yield from follow_owner(pin, group, tasks, nodes.by_id, usage)
         return
@@ -389,7 +398,8 @@ def _decide_freely(
     draft: Draft, group: TaskGroup, tasks: list[Task], nodes: Nodes, usage: Usage
 ) -> Iterator[Decision]:
     stayed = set()
-    is_carried = draft.pin is not None and draft.pin.names and not draft.pin.has_local
+    pin = draft.get_pin(tasks[0].spec_version) if tasks else None
+    is_carried = pin is not None and pin.names and not pin.has_local
     home = _home_of(draft, group, tasks[0]) if tasks and not is_carried else None
     for decision in stay(group, tasks, home, usage) if home is not None else ():
         stayed.add(decision.task_id)

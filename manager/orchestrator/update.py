@@ -410,7 +410,7 @@ def _switch(
         is_unplaced = draft.keeps_serving and old.status.state < TaskState.ASSIGNED
         if start_first and (is_tentative or not is_unplaced):
             taken = int(_start_beside(draft, slot, old, rows, TaskState.RUNNING))
-        elif is_tentative and (is_running or not has_replicated_data(draft)):
+        elif is_tentative and (is_running or not has_replicated_data(draft, old)):
             taken = int(
                 _start_beside(draft, slot, old, rows, TaskState.READY) and slot not in failed
             )

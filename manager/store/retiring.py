@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from proto.choices import VOLUME_WRITERS
+from proto.dependencies import Condition, dependencies_of
 from proto.fixed_addresses import has_fixed_address
 from proto.ids import ServiceID
 from proto.levels import SERVING_LEVEL
@@ -93,11 +94,16 @@ def _list_holdings(service: Service) -> set[Hashable]:
 
 
 def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None) -> bool:
-    """Tell whether a service would write to files of the old one, which they did not share."""
+    """Tell whether a service would write to files of the old one, which they did not share.
+
+    A new service needs its volumes only after its migration; the orchestrator waits for that.
+    """
+    is_gated = former is None and Condition.COMPLETED in dependencies_of(new.labels).values()
     written = {m.source for m in old.task.container.mounts if m.source and not m.read_only}
     shared = {mount.source for mount in former.spec.task.container.mounts} if former else set()
     return any(
         mount.source not in shared or VOLUME_WRITERS.of(mount.volume_labels) == "one"
         for mount in new.task.container.mounts
         if mount.source in written and not mount.read_only
+        if not (is_gated and mount.type == "volume")
     )

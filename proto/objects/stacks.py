@@ -19,7 +19,7 @@ class StackRevision(Stored, frozen=True):
         file_versions: the IDs of the `FileVersion`s that it uses, which are therefore kept.
         data: the specs and compose files, compressed by `manager.control.stacks.state`. It has no
             contents of secrets or configs.
-        has_failed: whether the update of a service to it was rolled back, or paused by failures.
+        has_failed: whether one of its updates, migrations or new services has failed.
         images: the digests of its images in the cluster's store, which are therefore kept.
         variables: the names of the variables for which its files had values.
     """

@@ -170,6 +170,8 @@ class _Application:
         # Only now is it known which of the services that await them have changed.
         for service, spec, wanted in self._one_off_updates:
             self._attempt("service", spec.name, self._update_one_off, service, spec, wanted)
+        if self._tx.change_count:
+            oneoffs.retry_gated_updates(self._tx, self._stack)
 
     def _check_leftovers(self, omitted: list[Service]) -> None:
         """Refuse a rename without --prune, which would give a volume two writers."""
@@ -389,7 +391,6 @@ class _Application:
             is_due = True
         if is_due:
             self._write_service(service, oneoffs.force_run(spec), wanted)
-            oneoffs.retry_gated_updates(self._tx, self._stack)
         return ""
 
     def _write_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:

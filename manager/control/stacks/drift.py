@@ -13,12 +13,17 @@ from manager.control.stacks.state import (
     with_network_names,
 )
 from manager.store import View
+from manager.store.completion import find_final_failure, has_completed
+from manager.store.history import has_served
 from manager.store.revisions import revisions_of
 from proto.objects import (
     Service,
     ServiceSpec,
     StackRevision,
+    is_job,
+    spec_version_id,
 )
+from proto.states import TaskState
 
 FOUND = "changed outside a deployment"
 
@@ -56,10 +61,46 @@ def is_failing(view: View, stack: str, known: StackState) -> bool:
     )
 
 
+def has_failed(view: View, revision: StackRevision, *, is_replaced: bool = False) -> bool:
+    """Tell whether a stack's newest revision has failed: an update, a migration or a new service.
+
+    Once it `is_replaced`, a migration that has not completed yet counts too.
+    """
+    known = decode_state(revision.data)
+    if is_failing(view, revision.stack, known):
+        return True
+    for service, is_same in _compared(view, revision.stack, known):
+        version = view.spec_versions.get(spec_version_id(service.id, service.spec_version))
+        if not is_same or version is None:
+            continue
+        if service.is_one_off:
+            has_tasks = view.tasks.count("service_id", service.id)
+            is_cut_short = is_replaced and has_tasks and not has_completed(view, service)
+            if is_cut_short or find_final_failure(view, service):
+                return True
+        elif version.created_at == revision.created_at and _has_never_worked(view, service):
+            return True
+    return False
+
+
+def _has_never_worked(view: View, service: Service) -> bool:
+    """Tell whether a version that no update has judged has had nothing but early failures."""
+    if service.update_status is not None or is_job(service.spec.mode):
+        return False
+    tasks = list(view.tasks.find("spec_version", spec_version_id(service.id, service.spec_version)))
+    states = {task.status.state for task in tasks}
+    return (
+        not states.isdisjoint({TaskState.FAILED, TaskState.REJECTED})
+        and states.isdisjoint({TaskState.RUNNING, TaskState.COMPLETE})
+        and all(t.attempts is None or t.attempts.restarts == t.attempts.failures for t in tasks)
+        and not any(has_served(service, task, task.status.timestamp) for task in tasks)
+    )
+
+
 def history_of(view: View, stack: str) -> list[StackRevision]:
     """Return the revisions of a stack, the newest first; whether that one has failed is current."""
     rows = revisions_of(view, stack)
-    if rows and is_failing(view, stack, decode_state(rows[0].data)):
+    if rows and has_failed(view, rows[0]):
         rows[0] = replace(rows[0], has_failed=True)
     return rows
 

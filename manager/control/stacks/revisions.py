@@ -13,7 +13,7 @@ import msgspec
 from manager.control.contents import content_of, prune_contents
 from manager.control.files import KINDS
 from manager.control.registry_auth import AuthSource
-from manager.control.stacks.drift import FOUND, history_of, is_failing, was_changed
+from manager.control.stacks.drift import FOUND, has_failed, history_of, was_changed
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import (
     ObjectChange,
@@ -61,7 +61,11 @@ def record_found(tx: Transaction, stack: str, found: StackState, before: View) -
     """
     newest = next(iter(revisions_of(tx, stack)), None)
     known = StackState() if newest is None else decode_state(newest.data)
-    if newest is not None and not newest.has_failed and is_failing(before, stack, known):
+    if (
+        newest is not None
+        and not newest.has_failed
+        and has_failed(before, newest, is_replaced=True)
+    ):
         tx.update(replace(newest, has_failed=True))
     if was_changed(before, stack, known):
         _add(tx, stack, found, known, FOUND if newest else FOUND_FIRST, origin=Origin())

@@ -15,6 +15,7 @@ import msgspec
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import Slot
+from manager.orchestrator.serving import choose_first_version
 from manager.orchestrator.slots import sort_slots, succeed
 from proto.choices import is_stopped
 from proto.objects import Task
@@ -55,7 +56,9 @@ class Global(msgspec.Struct, frozen=True):
                 succeed(draft, slot, vacant[slot])
             elif not draft.has_slot(slot) and draft.has_room():
                 # `release` starts it, since a task that is being removed may still run on the node.
-                draft.create(slot, desired=TaskState.READY)
+                draft.create(
+                    slot, desired=TaskState.READY, spec_version=choose_first_version(draft)
+                )
 
     @staticmethod
     def is_replaceable(slot: Slot, nodes: Nodes) -> bool:

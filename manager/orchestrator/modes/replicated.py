@@ -14,6 +14,7 @@ import msgspec
 from manager.orchestrator.draft import REMOVED_MAX, Draft
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import NO_NODE, Slot, is_wanted
+from manager.orchestrator.serving import choose_first_version
 from manager.orchestrator.slots import Slots, sort_slots, succeed
 from proto.fixed_addresses import has_fixed_address
 from proto.ids import NodeID
@@ -76,7 +77,7 @@ def _scale(draft: Draft, replicas: int) -> None:
         if not draft.has_room():
             break
         # `release` starts it, since a task of an earlier slot with this number may still run.
-        draft.create(slot, desired=TaskState.READY)
+        draft.create(slot, desired=TaskState.READY, spec_version=choose_first_version(draft))
 
 
 def _leaving(draft: Draft, slots: Slots, replicas: int) -> list[Slot]:

@@ -1,11 +1,13 @@
 """A service whose completion another awaits runs once for each deployment, and gates it."""
 
 import pytest
+from msgspec.structs import replace
 
 from proto.dependencies import DEPENDS_ON
 from proto.objects import (
     GlobalMode,
     ReplicatedJobMode,
+    ReplicatedMode,
     RestartCondition,
     RestartPolicy,
     UpdateConfig,
@@ -138,3 +140,44 @@ def test_file_decides_the_restart_policy(given, policy):
     found = apply_one_off_policies({"migrate": given, "web": web})
     assert found["migrate"].get("deploy", {}).get("restart_policy") == policy
     assert found["web"] == web
+
+
+async def test_revision_whose_run_was_cut_short_is_gated(world):
+    """A second rollback must not start its version without the migration."""
+    await world.deploy(_migrate("exits"), _web("1"))
+    await world.deploy(_migrate("hangs"), _web("2"))
+    await world.roll_back()
+    assert world.list_running("migrate") == []
+    await world.roll_back(2)
+    assert (world.list_running("migrate"), world.list_running("web")) == (["hangs"], ["1"])
+
+
+async def _change(world, name, *, rollback=False, **fields):
+    row = world.service(name)
+    spec = replace(row.spec, **fields)
+    await world.control.services.update(row.id, row.version, spec, rollback=rollback)
+    await world.settle()
+
+
+async def test_commands_after_a_failed_run_keep_the_old_version(world):
+    """Only a deployment without the migration lets the new one start."""
+    await world.deploy(_migrate("exits"), _web("1"))
+    await world.deploy(_migrate("crashes"), _web("2"))
+    for replicas in (0, 1):
+        await _change(world, "web", mode=ReplicatedMode(replicas=replicas))
+        assert world.list_running("web") == ["1"] * replicas
+    await _change(world, "migrate", rollback=True)
+    await _change(world, "web", task=_web("3").task)
+    assert world.list_running("web") == ["1"]
+    await world.deploy(app("web", "3"))
+    assert world.list_running("web") == ["3"]
+
+
+async def test_renamed_service_takes_its_volume_only_after_the_run(world):
+    """Then the old task stops first."""
+    site = app("site", "2", "data", labels={DEPENDS_ON: "migrate=completed"})
+    await world.deploy(app("web", "1", "data"))
+    await world.deploy(_migrate("crashes"), site)
+    assert "stop web 1" not in world.take_events()
+    await world.deploy(_migrate("exits"), site)
+    assert world.events == ["start migrate exits", "stop web 1", "start site 2"]

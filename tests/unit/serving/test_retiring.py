@@ -83,9 +83,10 @@ async def test_it_stays_if_the_successor_fits_nowhere(world):
 
 
 async def test_rollback_takes_the_name_back(world):
-    """Only the recreated service runs afterwards."""
+    """It skips the revisions whose new service has never worked."""
     await world.deploy(app("web", "1"))
     await world.deploy(app("site", "crashes"))
+    await world.deploy(app("site", "crashes-2"))
     await world.roll_back()
     assert world.list_running("web") == ["1"]
     assert not len(world.view.table(RetiringService))

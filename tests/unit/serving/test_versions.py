@@ -15,6 +15,7 @@ from proto.objects import (
     Placement,
     PortConfig,
     PortMode,
+    ReplicatedVolume,
     UpdateConfig,
 )
 from tests.unit.serving.conftest import app, reserve
@@ -167,3 +168,20 @@ async def test_served_version_and_its_network_are_kept(world):
     assert world.service("db").served_version == oldest.spec_version
     with pytest.raises(PreconditionError, match="in use by service db"):
         await world.control.networks.remove("net")
+
+
+@pytest.mark.parametrize(("old", "new"), [([], ["files"]), (["files"], [])])
+async def test_each_version_follows_its_own_replicated_volumes(world, old, new):
+    """A failed update that adds or drops one neither stops nor misplaces the old version."""
+    row = ReplicatedVolume(id="v", name="files", owner="w2", is_ready=True)
+    await world.store.update(lambda tx: tx.create(row))
+    await world.deploy(app("web", "1", *old))
+    place = world.locate("web")
+    await world.deploy(app("web", "missing", *new))
+    await world.store.update(
+        lambda tx: tx.update(replace(tx.table(type(row)).get("v"), snapshots=()))
+    )
+    await world.settle()
+    assert world.take_events() == ["start web 1"]
+    await world.lose_tasks()
+    assert (world.events, world.locate("web")) == (["start web 1"], place)

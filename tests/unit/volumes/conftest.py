@@ -16,7 +16,7 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.step import step
 from manager.orchestrator.storing import state_of, write
 from manager.store.occupancy import usage_in
-from manager.store.replicated import is_up
+from manager.store.replicated import find_pin, is_up
 from manager.store.volumes.reports import store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.usage import describe_use
@@ -92,6 +92,7 @@ class VolumeWorld(World):
                     addresses=partial(allocate_places, view, AddressAllocator(view)),
                     feature_level=view.feature_level,
                     view=view,
+                    pin=(row := view.services.get(service_id)) and find_pin(view, row),
                 )
                 assert await self.store.update(lambda tx, plan=plan: write(tx, plan))
             await self.store.update(self._report_tasks)
