@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
@@ -68,6 +69,7 @@ class Replica:
         self._settled: ReplicatedVolume | None = None
         self._reported_row = copy.row
         self._reading = asyncio.Lock()
+        self._changing_row = asyncio.Lock()
         self._upkeep = Upkeep(copy)
         self._take_role()
         self._working = asyncio.create_task(self._work())
@@ -90,6 +92,10 @@ class Replica:
 
     async def take_row(self, row: ReplicatedVolume) -> None:
         """Store a newer row, and end what it does not allow. One call may run at a time."""
+        async with self._changing_row:
+            await self._change_row(row)
+
+    async def _change_row(self, row: ReplicatedVolume) -> None:
         former, own = self.copy.row, self._host.node_id()
         if not roles.is_newer(row, former) or own in set(former.former) & set(row.former):
             return  # A copy that is being deleted has no place for a record.
@@ -241,8 +247,12 @@ class Replica:
         if row.origin is not None and row.origin.former_name and not row.is_closed:
             self._keep_converted(row)
             self._write_volume(row)
-        if not roles.needs_lease(row, self._host.node_id()):
-            await owner.end_fencing()
+        # `row` may be outdated by now, and must not remove the fence that a newer one needs.
+        async with self._changing_row:
+            if not roles.needs_lease(copy.row, self._host.node_id()):
+                await owner.end_fencing()
+            elif owner.lease_seconds == math.inf:
+                await owner.begin_fencing()
         await owner.follow_row()
         await owner.prune()
         return not owner.is_waiting
