@@ -197,3 +197,17 @@ def test_a_member_gets_a_deploy_key_and_follows_another_address(site, server, ne
     assert alice.act("Stop following") == "swarm stack unfollow notes"
     expect(alice.main).to_contain_text("This stack follows no repository")
     assert "1/1" in site.swarm("service", "ls", "--filter", "name=notes_app")
+
+
+def test_refused_commit_is_forced_and_its_result_is_listed(admin, site, server):
+    """The compose file vanishes, and the Dockerfile takes its place."""
+    repository = create_site(server, "moved")
+    repository.commit({"compose.yml": "services: {db: {build: .}}"})
+    site.swarm("stack", "follow", "moved", "--git", repository.url, "--interval=1s")
+    repository.git("mv", "compose.yml", "production.yml")
+    repository.commit({})
+    admin.open("/stacks/moved/deployments")
+    expect(admin.main).to_contain_text("this commit has no compose file")
+    force = {"Even if the compose file or a variable is missing": True}
+    assert admin.act("Deploy again", force) == "swarm stack redeploy --force moved"
+    expect(admin.main).to_contain_text("Removed services: moved_db")

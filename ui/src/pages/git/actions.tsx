@@ -40,9 +40,9 @@ export function redeploy(source: Source): void {
     fields: {
       force: { kind: "checkbox", label: "Even if the compose file or a variable is missing" },
     },
-    command: ({ force }) => cli("stack redeploy", force && "--force", stack),
+    command: ({ force }) => cli("stack redeploy", Boolean(force) && "--force", stack),
     run: async ({ force }) => {
-      await post(path`/stacks/v1/${stack}/redeploy`, undefined, { query: { force } });
+      await post(path`/stacks/v1/${stack}/redeploy`, undefined, { query: { force: !!force } });
       navigate(href`/stacks/${stack}/deployments`);
       return undefined;
     },
