@@ -26,7 +26,7 @@ from manager.dispatcher.mesh import MeshPorts, is_serving
 from manager.dispatcher.shortening import BucketCache
 from manager.dispatcher.versioned_map import VersionedMap
 from manager.proxy.reach import is_proxy_node
-from manager.store.retiring import as_service, list_reachable
+from manager.store.retiring import as_service, find_reachable, list_reachable
 from manager.store.tables import View
 from manager.store.watch import Change
 from proto.choices import has_affinity
@@ -217,7 +217,8 @@ class NetworkDirectory:
                 return self._put_task(row, is_gone=is_gone)
             case Service() | RetiringService():
                 service = row if isinstance(row, Service) else as_service(row)
-                is_gone = is_gone and row.id not in self._view.table(RetiringService)
+                if is_gone and (other := find_reachable(self._view, row.id)):
+                    service, is_gone = other, False
                 self._mesh.put_service(self._view, service, is_gone=is_gone)
                 return self._put_service(service, is_gone=is_gone)
             case Node():

@@ -11,13 +11,16 @@ from msgspec.structs import replace
 from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.modes import Mode
-from manager.orchestrator.plan import Slot, is_wanted, slot_of
+from manager.orchestrator.plan import Slot, is_over, is_wanted, slot_of
 from manager.orchestrator.swap import swap
 from manager.orchestrator.update import is_dirty
-from proto.objects import UpdateState
+from proto.objects import Task, UpdateState
 from proto.restarts import is_replaced
 from proto.states import TaskState
 from proto.updates import UPDATE_RESUMED
+
+LOST_RUN_SECONDS = 300.0
+"""How long a run is not repeated elsewhere after its node was marked down."""
 
 
 def run_one_off(draft: Draft, mode: Mode) -> None:
@@ -54,6 +57,21 @@ def _list_completed(draft: Draft) -> set[Slot]:
         if task.desired_state is TaskState.SHUTDOWN
         if not is_replaced(task, draft.policy_of(task))
     }
+
+
+def explain_lost_run(draft: Draft, task: Task) -> str:
+    """Return why a one-off task waits if the same run may go on behind a cut link; else ""."""
+    if draft.service is None or not draft.service.is_one_off:
+        return ""
+    for row in draft.former(slot_of(task)):
+        is_lost = row.node_id in draft.nodes.down and not is_over(row)
+        if is_lost and row.spec_version == task.spec_version:
+            until = draft.times.begin(draft.nodes.by_id[row.node_id].down_since) + LOST_RUN_SECONDS
+            if until > draft.now:
+                draft.wake(until)
+                draft.is_short = True
+                return f"waiting up to {LOST_RUN_SECONDS:.0f} s for the node of task {row.id}"
+    return ""
 
 
 def find_gate(draft: Draft, obstacle: Obstacle | None) -> Obstacle | None:

@@ -21,6 +21,7 @@ from manager.store.volumes.holders import list_removed_holders
 from proto.ids import TaskID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import BackupJob, ReplicatedMode, RetiringService, Service, Task, is_job
+from proto.routes import closed_ports
 from proto.states import TaskState
 from scheduler import Needs, NodeChoice, Usage, confirm, group_of, needs_of
 
@@ -59,7 +60,12 @@ def _is_settled(view: View, service: Service, now: float) -> bool:
     placed = [task for task in wanted if not is_over(task)]
     if not placed:
         return service.spec.mode == ReplicatedMode(replicas=0) or has_completed(view, service)
-    return all(t.spec_version in versions and has_served(service, t, now) for t in placed)
+    return all(
+        t.spec_version in versions
+        and has_served(service, t, now)
+        and not closed_ports(t.status.message)
+        for t in placed
+    )
 
 
 def _are_volumes_needed(view: View, row: RetiringService, tasks: list[Task]) -> bool:

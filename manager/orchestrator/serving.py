@@ -14,10 +14,13 @@ from collections.abc import Sequence
 from manager.orchestrator.dependencies import is_paused_by_gate
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
+from manager.proxy.overlap import starts_first
 from manager.store.history import has_served
 from proto.objects import Task, UpdateState
 from proto.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
+from proto.updates import UPDATE_FAILED
+from scheduler import Difference, difference_of
 
 
 def find_incumbent(rows: Sequence[Task]) -> Task:
@@ -85,19 +88,31 @@ def outlasts_attempt(draft: Draft, incumbent: Task) -> bool:
 def choose_first_version(draft: Draft) -> int:
     """Return the version for a new slot; 0 means the present one.
 
-    After a failed migration that is the last one that served, unless a version in between may
-    have written to the service's files.
+    After a failed update that is the last one that served, if other slots still run it, or if it
+    has no files that a later version may have written and the update has not stopped it.
     """
     service = draft.service
     assert service is not None
-    spec = draft.state.specs.get(service.served_version)
-    if spec is None or not is_paused_by_gate(service):
+    spec, status = draft.state.specs.get(service.served_version), service.update_status
+    if spec is None or status is None or status.state is not UpdateState.PAUSED:
+        return 0
+    if not status.message.startswith(UPDATE_FAILED):
         return 0
     is_stateless = all(m.read_only or m.type == "tmpfs" for m in spec.task.container.mounts)
-    is_running = any(
-        task.spec_version == service.served_version for task in draft.state.tasks if is_wanted(task)
-    )
-    return service.served_version if is_stateless or is_running else 0
+    was_kept = is_paused_by_gate(service) or starts_first(service.spec, service.spec.update)
+    versions = (task.spec_version for task in draft.state.tasks if is_wanted(task))
+    is_safe = (is_stateless and was_kept) or service.served_version in versions
+    return service.served_version if is_safe else 0
+
+
+def choose_kept_version(draft: Draft, task: Task) -> int:
+    """Return a task's version, with the constraints that have changed without replacing it."""
+    assert draft.service is not None
+    served = draft.state.specs.get(draft.service.served_version)
+    is_later = served is not None and draft.service.served_version > task.spec_version
+    if served and is_later and difference_of(draft.spec_of(task), served) is Difference.PLACEMENT:
+        return draft.service.served_version
+    return task.spec_version
 
 
 def is_spare(draft: Draft, task: Task) -> bool:

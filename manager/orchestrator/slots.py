@@ -16,6 +16,7 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.giving_way import has_given_way
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.serving import (
+    choose_kept_version,
     find_incumbent,
     find_predecessor,
     needs_tentative_successor,
@@ -110,7 +111,7 @@ def _is_to_be_updated(draft: Draft, tasks: list[Task]) -> bool:
 def version_after(draft: Draft, newest: Task) -> int:
     """Return the version of the spec for a slot's next task; 0 means the present one."""
     is_present = _is_renewed(draft, newest) or not is_dirty(draft, newest)
-    return 0 if is_present else newest.spec_version
+    return 0 if is_present else choose_kept_version(draft, newest)
 
 
 def succeed(draft: Draft, slot: Slot, tasks: list[Task]) -> None:

@@ -31,6 +31,7 @@ from operator import itemgetter
 import msgspec
 
 from manager.orchestrator.canary import keeps_versions, present_step, room_in_step
+from manager.orchestrator.dependencies import is_paused_by_gate
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.holdups import describe_holdup, draining_slots, stuck_tasks
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
@@ -133,6 +134,8 @@ def update(draft: Draft) -> None:
         slot: [task for task in tasks if is_wanted(task)] for slot, tasks in draft.slots().items()
     }
     newest = {slot: _end_pair(draft, tasks) for slot, tasks in slots.items() if tasks}
+    if is_paused_by_gate(draft.service) and draft.gate and not draft.gate.failure:
+        _set_status(draft, UpdateState.UPDATING, UPDATE_IN_PROGRESS)  # Another run has begun.
     if is_paused(draft.service):
         return
     dirty = {slot: task for slot, task in newest.items() if is_dirty(draft, task)}

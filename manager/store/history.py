@@ -8,6 +8,7 @@ is not part of that history.
 
 from __future__ import annotations
 
+from manager.store.completion import list_present_versions
 from manager.store.tables import View
 from proto.choices import SPECS_KEPT
 from proto.ids import ServiceID
@@ -63,6 +64,8 @@ def find_served_version(view: View, service: Service, now: float) -> int:
         if task.desired_state is TaskState.RUNNING or task.spec_version == service.spec_version
         if not task.is_tentative and has_served(service, task, now)
     }
+    if versions and versions <= list_present_versions(view, service):
+        return service.spec_version
     return min(versions, default=service.served_version)
 
 

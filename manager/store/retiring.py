@@ -50,6 +50,15 @@ def retire_service(tx: Transaction, service: Service) -> None:
         tx.create(RetiringService(id=service.id, spec=service.spec, endpoint=service.endpoint))
 
 
+def find_revivable(view: View, spec: ServiceSpec) -> RetiringService | None:
+    """Return the retiring service that a new one can continue, with its ID and its tasks."""
+    for row in view.table(RetiringService):
+        is_same = row.spec.name == spec.name and type(row.spec.mode) is type(spec.mode)
+        if is_same and _identify_owner(row.spec) == _identify_owner(spec):
+            return row
+    return None
+
+
 def forget_retired(tx: Transaction) -> None:
     """Delete the rows of retiring services whose tasks have ended, or whose VIP was given away."""
     for row in sorted(tx.table(RetiringService), key=lambda row: row.id):

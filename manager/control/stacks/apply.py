@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import msgspec
 
+from manager.allocator.endpoints import allocate_endpoint
 from manager.allocator.growth import check_capacity
 from manager.allocator.networks import create_network
 from manager.control import oneoffs, service_changes
@@ -46,7 +47,7 @@ from manager.store.completion import find_final_failure
 from manager.store.left_data import has_volumes
 from manager.store.privileges import refuse_disallowed
 from manager.store.replicated import find_volume
-from manager.store.retiring import retire_service
+from manager.store.retiring import find_revivable, retire_service
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -56,7 +57,17 @@ from proto.errors import (
 from proto.ids import NetworkID, ServiceID, new_id
 from proto.levels import SERVING_LEVEL
 from proto.names import NAMESPACE_LABEL
-from proto.objects import Config, File, FileSpec, NetworkSpec, Secret, Service, ServiceSpec, is_job
+from proto.objects import (
+    Config,
+    File,
+    FileSpec,
+    NetworkSpec,
+    RetiringService,
+    Secret,
+    Service,
+    ServiceSpec,
+    is_job,
+)
 from proto.schedules import schedule_of
 from proto.text import printable
 
@@ -170,8 +181,7 @@ class _Application:
         # Only now is it known which of the services that await them have changed.
         for service, spec, wanted in self._one_off_updates:
             self._attempt("service", spec.name, self._update_one_off, service, spec, wanted)
-        if self._tx.change_count:
-            oneoffs.retry_gated_updates(self._tx, self._stack)
+        oneoffs.retry_gated_updates(self._tx, self._stack)
 
     def _check_leftovers(self, omitted: list[Service]) -> None:
         """Refuse a rename without --prune, which would give a volume two writers."""
@@ -348,10 +358,15 @@ class _Application:
         tx = self._tx
         refuse_disallowed(tx, spec)
         auth = None if isinstance(wanted.registry_auth, AuthSource) else wanted.registry_auth
-        service_id = ServiceID(new_id(self._rng))
+        if revived := find_revivable(tx, spec):
+            tx.delete(RetiringService, revived.id)
+        service_id = ServiceID(revived.id if revived else new_id(self._rng))
         service = service_changes.created(
             tx, service_id, spec, version=tx.version, registry_auth=auth
         )
+        if revived:
+            endpoint = allocate_endpoint(tx, service_id, service.spec, revived.endpoint)
+            service = replace(service, endpoint=endpoint)
         self._changed.add(spec.name)
         self._warnings += write_creation(tx, self._plan_run(service), is_deployment=True)
 

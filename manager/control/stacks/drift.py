@@ -23,6 +23,7 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
+from proto.routes import closed_ports
 from proto.states import TaskState
 
 FOUND = "changed outside a deployment"
@@ -84,11 +85,13 @@ def has_failed(view: View, revision: StackRevision, *, is_replaced: bool = False
 
 
 def _has_never_worked(view: View, service: Service) -> bool:
-    """Tell whether a version that no update has judged has had nothing but early failures."""
+    """Tell whether a version that no update has judged only fails early, or does not listen."""
     if service.update_status is not None or is_job(service.spec.mode):
         return False
     tasks = list(view.tasks.find("spec_version", spec_version_id(service.id, service.spec_version)))
     states = {task.status.state for task in tasks}
+    if states == {TaskState.RUNNING}:
+        return all(closed_ports(task.status.message) for task in tasks)
     return (
         not states.isdisjoint({TaskState.FAILED, TaskState.REJECTED})
         and states.isdisjoint({TaskState.RUNNING, TaskState.COMPLETE})

@@ -53,6 +53,7 @@ def test_no_request_fails(proxy_lab, eventually):
             assert "s_migrate" in _deploy(lab, "two", migration="false").stderr
             assert "/missing" in _deploy(lab, "three", volumes=["/missing:/data"]).stderr
             assert _deploy(lab, "four", "site", migration="false").returncode == 1
+            lab.swarm("m1", "stack", "rollback", "--wait", "s")
             assert _deploy(lab, "five", "site").returncode == 0
             eventually(lambda: count_containers() == 1, what="the former service has stopped")
             assert lab.get("w1", URL) == (200, "five\n")

@@ -9,6 +9,7 @@ from manager.store.replicated import is_up
 from manager.store.volumes.rows import find_spec
 from proto.assignments import StatusUpdate
 from proto.objects import NodeState, ResourceRequirements, Resources, TaskStatus
+from proto.routes import with_closed_ports
 from proto.states import TaskState
 from tests.unit.volumes.conftest import VolumeWorld, service
 
@@ -16,7 +17,7 @@ ENDS = {"crashes": TaskState.FAILED, "exits": TaskState.COMPLETE}
 
 
 def app(name, version, *volumes, labels=None, update=None, endpoint=None, **rest):
-    """Return a spec. A version may begin with missing, crashes, exits or unhealthy."""
+    """Return a spec. A version may begin with missing, crashes, exits, deaf or unhealthy."""
     spec = service(name, *volumes, version=version, **rest)
     return replace(spec, labels=spec.labels | (labels or {}), update=update, endpoint=endpoint)
 
@@ -53,6 +54,8 @@ class ServingWorld(VolumeWorld):
     def _report(self, tx, task, state):
         err = {TaskState.REJECTED: "No such image", TaskState.FAILED: "exit 1"}.get(state, "")
         status = TaskStatus(state=state, timestamp=self.now, err=err)
+        if self.read_version(task) == "deaf":
+            status = replace(status, message=with_closed_ports("started", [80]))
         assert not write_status(tx, task.node_id, StatusUpdate(task.id, status))
 
     async def lose_tasks(self, how="crash"):

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from proto.dependencies import DEPENDS_ON
 from proto.objects import (
     GlobalMode,
+    NodeState,
     ReplicatedJobMode,
     ReplicatedMode,
     RestartCondition,
@@ -181,3 +182,25 @@ async def test_renamed_service_takes_its_volume_only_after_the_run(world):
     assert "stop web 1" not in world.take_events()
     await world.deploy(_migrate("exits"), site)
     assert world.events == ["start migrate exits", "stop web 1", "start site 2"]
+
+
+async def test_run_by_hand_continues_the_update_and_removal_does_not(world):
+    """That is also how Docker's client deploys a fix."""
+    await world.deploy(_migrate("exits"), _web("1"))
+    await world.deploy(_migrate("crashes"), _web("2"))
+    await _change(world, "migrate", task=_migrate("exits-2").task)
+    assert world.list_running("web") == ["2"]
+    await world.deploy(_migrate("crashes"), _web("3"))
+    await world.control.services.remove("migrate")
+    await world.settle()
+    assert world.list_running("web") == ["2"]
+
+
+async def test_run_behind_a_cut_link_is_not_repeated_at_once(world):
+    """Two would change the database together."""
+    await world.deploy(app("migrate", "hangs", restart=POLICY), _web("1"))
+    await world.change_node(*world.locate("migrate"), NodeState.DOWN, down_since=world.now)
+    for runs in (1, 2):
+        await world.settle()
+        assert world.events == ["start migrate hangs"] * runs
+        world.now += 300

@@ -88,6 +88,7 @@ async def test_rollback_takes_the_name_back(world):
     await world.deploy(app("site", "crashes"))
     await world.deploy(app("site", "crashes-2"))
     await world.roll_back()
+    assert "stop web 1" not in world.events
     assert world.list_running("web") == ["1"]
     assert not len(world.view.table(RetiringService))
 
@@ -98,3 +99,11 @@ async def test_protected_service_is_not_served_by_an_open_route(world):
     await world.deploy(app("site", "unhealthy", labels={"swarm.route": "shop.test:80"}))
     (route,) = add_retiring_routes(world.view, route_table(world.view)).routes.values()
     assert [backend.service_name for backend in route.backends] == ["site"]
+
+
+async def test_it_stays_if_the_successor_does_not_listen(world):
+    """That revision has failed."""
+    await world.deploy(app("web", "1"))
+    await world.deploy(app("site", "deaf"))
+    assert world.list_running("web") == ["1"]
+    assert world.control.stacks.history("shop")[0].has_failed

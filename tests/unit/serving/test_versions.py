@@ -185,3 +185,20 @@ async def test_each_version_follows_its_own_replicated_volumes(world, old, new):
     assert world.take_events() == ["start web 1"]
     await world.lose_tasks()
     assert (world.events, world.locate("web")) == (["start web 1"], place)
+
+
+async def test_scaling_during_a_failed_update_adds_the_working_version(world):
+    """Also from no replicas."""
+    await world.deploy(app("web", "1", update=FIRST))
+    for replicas in (1, 3, 0, 2):
+        await world.deploy(app("web", "crashes", update=FIRST, replicas=replicas))
+        assert world.list_running("web") == ["1"] * replicas
+
+
+async def test_kept_version_has_its_last_constraints(world):
+    """Their removal has replaced no task."""
+    for version, node in (("1", "w1"), ("1", ""), ("missing", "")):
+        await world.deploy(app("web", version, on=node))
+    await world.change_node("w1", NodeState.DOWN)
+    await world.settle()
+    assert (world.events, world.locate("web")) == (["start web 1"] * 2, ["w2"])
