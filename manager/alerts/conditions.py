@@ -35,6 +35,7 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
         since: when it began, if the state says so; otherwise 0.
         due_at: no alert is raised before this time, in seconds since the epoch.
         hold_seconds: nor before the leader has seen the condition for this long.
+        has_failed: whether it is no longer the planned work that it may have begun as.
         planned_at: when the planned work began, if the state says so; the hold counts from then.
         observed_at: when it was last seen, if it rests on samples. A sample must confirm it after
             the hold.
@@ -60,6 +61,7 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     has_quiet_items: bool = False
     task_id: str = ""
     deployment_id: str = ""
+    has_failed: bool = False
 
     @property
     def key(self) -> str:

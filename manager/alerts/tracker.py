@@ -76,6 +76,10 @@ class Tracker:
         for key, condition in sorted(holding.items()):
             wait = waits.get((key, condition.cover)) or _begin_wait(condition, now)
             wait = _Wait(wait.start, max(wait.seconds, condition.hold_seconds))
+            if condition.has_failed:
+                # Planned work has gone wrong, so its longer hold no longer applies.
+                due = now.monotonic - wait.start.monotonic + condition.hold_seconds
+                wait = wait._replace(seconds=min(wait.seconds, due))
             self._waits[key, condition.cover] = wait
             is_due = _is_due(condition, wait, now)
             if (alert := active.get(key)) is not None:

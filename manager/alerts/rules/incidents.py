@@ -125,6 +125,7 @@ def _build_condition(
         has_quiet_items=True,
         observed_at=problem.observed_at,
         task_id=problem.task_id,
+        has_failed=problem.has_failed,
     )
 
 

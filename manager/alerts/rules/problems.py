@@ -33,6 +33,7 @@ class Problem(NamedTuple):
         affects: replaces the description of the service's tasks.
         began_at: when it began, if it is a state and that is known.
         is_of_old_version: whether it concerns the tasks that a failed update has left running.
+        has_failed: see `Condition`.
     """
 
     rule: str
@@ -47,6 +48,7 @@ class Problem(NamedTuple):
     observed_at: float | None = None
     task_id: str = ""
     is_of_old_version: bool = False
+    has_failed: bool = False
 
     @property
     def cover(self) -> Cover:

@@ -16,6 +16,7 @@ from manager.alerts.health import (
 from manager.alerts.rules.problems import Kind, Problem
 from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Situation
+from manager.control.service_changes import is_paused_by_failure
 from manager.orchestrator.reaper import list_failure_series
 from manager.proxy.table import route_table
 from manager.store import View
@@ -113,6 +114,7 @@ def find_missing_tasks(health: Health, pending: Problem | None) -> Problem | Non
         causes=() if unexplained else health.absent_nodes,
         kind=Kind.OUTAGE,
         task_id=failed[0].id if failed else "",
+        has_failed=bool(unexplained) and not is_planned,
     )
 
 
@@ -140,7 +142,8 @@ def _is_starting(health: Health, tasks: Sequence[Task]) -> bool:
     is_replacement = any(row.spec_version != task.spec_version for row in tasks[-2:])
     if is_replacement and task.status.running_at and closed_ports(task.status.message):
         return False  # Its node has waited in vain for the new version to listen.
-    if health.is_updating and task.spec_version == health.service.spec_version:
-        return True
+    is_present = task.spec_version == health.service.spec_version
+    if is_present and (health.is_updating or is_paused_by_failure(health.service)):
+        return health.is_updating
     is_closed = task.desired_state is TaskState.RUNNING and has_served(task)
     return not is_closed and not _list_failures(tasks)

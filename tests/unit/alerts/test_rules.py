@@ -170,7 +170,20 @@ def test_new_version_that_never_listens_is_no_planned_work(story):
     """Its update has completed, since no old task was left to compare it with."""
     story.deploy("web")
     story.put(replace(story.newest("web"), spec_version=0))
-    story.follow("web", TaskState.RUNNING, "w1", message=CLOSED)
+    story.follow("web", TaskState.STARTING, "w1")
+    assert story.wait(90) == []
+    story.report("web", state=TaskState.RUNNING, running_at=story.now, message=CLOSED)
+    assert story.wait(40) == ["firing route-down service/web"]
+
+
+@pytest.mark.parametrize("state", [TaskState.PENDING, TaskState.STARTING])
+def test_start_of_a_failed_version_is_no_planned_work(story, state):
+    """As after `service stop` and `start`; the open warning does not cover it."""
+    story.deploy("web")
+    status = UpdateStatus(state=UpdateState.PAUSED, message="update paused due to failure")
+    story.change(Service, "web", update_status=status)
+    assert story.wait(200) == ["firing update-paused service/web"]
+    story.follow("web", state, "w1", err="waiting for service migrate to complete")
     assert story.wait(40) == ["firing route-down service/web"]
 
 
