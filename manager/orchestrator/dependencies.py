@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from manager.orchestrator.plan import is_over, is_wanted
+from manager.orchestrator.plan import has_had_node, is_over, is_wanted
 from manager.store import View
 from manager.store.backups import find_awaited_volume
 from manager.store.completion import (
@@ -332,7 +332,7 @@ def _find(view: View, service: Service, name: str) -> Service | None:
 def _has_begun(view: View, service_id: ServiceID) -> bool:
     """Tell whether a task of the service has been given to a node."""
     tasks = view.tasks.find("service_id", service_id)
-    return any(task.status.state >= TaskState.ASSIGNED for task in tasks)
+    return any(map(has_had_node, tasks))
 
 
 def _is_met(view: View, other: Service, condition: Condition) -> bool:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.modes import Mode
-from manager.orchestrator.plan import Slot, is_over, is_wanted, slot_of
+from manager.orchestrator.plan import Slot, has_had_node, is_over, is_wanted, slot_of
 from manager.orchestrator.swap import swap
 from manager.orchestrator.update import is_dirty
 from proto.objects import Task, UpdateState
@@ -84,6 +84,6 @@ def find_gate(draft: Draft, obstacle: Obstacle | None) -> Obstacle | None:
     status = draft.service.update_status
     if status and (status.state.is_rollback or status.message.startswith(UPDATE_RESUMED)):
         return None
-    placed = (task for task in draft.state.tasks if task.status.state >= TaskState.ASSIGNED)
+    placed = filter(has_had_node, draft.state.tasks)
     newest = max(placed, key=lambda task: (task.created_at, task.id), default=None)
     return obstacle if newest is None or draft.versions.is_stale(newest.spec_version) else None

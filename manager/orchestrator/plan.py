@@ -68,3 +68,8 @@ class ServicePlan(msgspec.Struct, frozen=True):
 def is_over(task: Task) -> bool:
     """Tell whether a task cannot be running: it was not assigned yet, or it has ended."""
     return not TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def has_had_node(task: Task) -> bool:
+    """Tell whether a task was given to a node, or restarts one that was and may be deleted."""
+    return task.status.state >= TaskState.ASSIGNED or bool(task.attempts and task.attempts.restarts)

@@ -181,6 +181,8 @@ def move_homes(
             store_implied(tx, service)
             homes = {}
         tx.update(replace(service, homes=homes))
+        # Its tasks are the record of its run.
+        runs_once = service.is_one_off or is_job(service.spec.mode)
         for task in list(tx.tasks.find("service_id", service.id)):
             if task.slot not in slots:
                 continue
@@ -190,7 +192,7 @@ def move_homes(
             is_waiting = task.status.state <= TaskState.PENDING and not task.node_id
             if is_waiting or (is_former and never_ran):
                 tx.update(replace(task, home=destination))
-            elif source in {task.node_id, task.home} and not is_job(service.spec.mode):
+            elif source in {task.node_id, task.home} and not runs_once:
                 tx.delete(Task, task.id)  # It would lead the next ones back to the source.
     move_bindings(tx, name, source, destination)
     cluster = tx.require_cluster()

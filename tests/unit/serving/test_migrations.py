@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.store.left_data import move_homes
 from proto.dependencies import DEPENDS_ON
 from proto.objects import (
     GlobalMode,
@@ -12,6 +13,7 @@ from proto.objects import (
     RestartCondition,
     RestartPolicy,
     UpdateConfig,
+    VolumeUser,
 )
 from proto.states import TaskState
 from stack.dependencies import apply_one_off_policies
@@ -25,8 +27,8 @@ def _migrate(version, **rest):
     return app("migrate", version, restart=POLICY, on="w1", **rest)
 
 
-def _web(version, **rest):
-    return app("web", version, labels={DEPENDS_ON: "migrate=completed"}, **rest)
+def _web(version, *volumes, **rest):
+    return app("web", version, *volumes, labels={DEPENDS_ON: "migrate=completed"}, **rest)
 
 
 @modes
@@ -204,3 +206,20 @@ async def test_run_behind_a_cut_link_is_not_repeated_at_once(world):
         await world.settle()
         assert world.events == ["start migrate hangs"] * runs
         world.now += 300
+
+
+@pytest.mark.parametrize("last", ["exits", "crashes"])
+async def test_move_of_a_shared_volume_runs_nothing(world, last):
+    """The service that ran starts again, whatever became of the last run."""
+    for version in ("exits", last):
+        await world.deploy(app("migrate", version, "data", restart=POLICY), _web("1", "data"))
+    await world.change_node("m1", NodeState.DOWN)
+    await world.settle()
+    world.take_events()
+    users = [VolumeUser(row.id, 1, "/data0") for row in world.view.services]
+    await world.store.update(lambda tx: move_homes(tx, "data", users, "m1", "w2"))
+    await world.settle()
+    assert (world.events, world.locate("web")) == (["start web 1"], ["w2"])
+    await world.deploy(app("migrate", "exits-2", "data", restart=POLICY), _web("2", "data"))
+    runs = world.view.tasks.find("service_id", world.service("migrate").id)
+    assert max(runs, key=lambda task: task.created_at).node_id == "w2"
