@@ -31,6 +31,7 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
+from proto.restarts import is_replaced
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
 
@@ -167,6 +168,16 @@ def _summarize_bindings(view: View, spec: ServiceSpec) -> LeftData | None:
     )
 
 
+def _records_run(view: View, service: Service, task: Task) -> bool:
+    """Tell whether a service would do its work again without the row of a task."""
+    if service.is_one_off or is_job(service.spec.mode):
+        return True
+    is_done = task.status.state is TaskState.COMPLETE and not is_replaced(
+        task, service.spec.task.restart
+    )
+    return is_done and has_volumes(view, service.spec)
+
+
 def move_homes(
     tx: Transaction, name: str, users: Sequence[VolumeUser], source: NodeID, destination: NodeID
 ) -> None:
@@ -181,8 +192,6 @@ def move_homes(
             store_implied(tx, service)
             homes = {}
         tx.update(replace(service, homes=homes))
-        # Its tasks are the record of its run.
-        runs_once = service.is_one_off or is_job(service.spec.mode)
         for task in list(tx.tasks.find("service_id", service.id)):
             if task.slot not in slots:
                 continue
@@ -192,7 +201,7 @@ def move_homes(
             is_waiting = task.status.state <= TaskState.PENDING and not task.node_id
             if is_waiting or (is_former and never_ran):
                 tx.update(replace(task, home=destination))
-            elif source in {task.node_id, task.home} and not runs_once:
+            elif source in {task.node_id, task.home} and not _records_run(tx, service, task):
                 tx.delete(Task, task.id)  # It would lead the next ones back to the source.
     move_bindings(tx, name, source, destination)
     cluster = tx.require_cluster()

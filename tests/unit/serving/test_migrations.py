@@ -211,8 +211,9 @@ async def test_run_behind_a_cut_link_is_not_repeated_at_once(world):
 @pytest.mark.parametrize("last", ["exits", "crashes"])
 async def test_move_of_a_shared_volume_runs_nothing(world, last):
     """The service that ran starts again, whatever became of the last run."""
+    others = app("seed", "exits", "data", restart=POLICY), _web("1", "data")
     for version in ("exits", last):
-        await world.deploy(app("migrate", version, "data", restart=POLICY), _web("1", "data"))
+        await world.deploy(app("migrate", version, "data", restart=POLICY), *others)
     await world.change_node("m1", NodeState.DOWN)
     await world.settle()
     world.take_events()
