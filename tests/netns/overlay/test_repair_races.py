@@ -183,6 +183,8 @@ def test_container_that_restarts_during_a_check_keeps_its_new_link(on_node, monk
             return lab.ip(f"-o link show {names.link_name(container)}").partition(":")[0]
 
         def repair_during_restart(live):
+            if container not in live:  # This check began before the container was attached.
+                return repair(live)
             if findings:
                 findings.append(repair(live))
                 return findings[-1]
