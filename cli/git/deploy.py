@@ -90,7 +90,17 @@ def _check_losses(
         remedy = f"set them with `swarm stack env set {job.stack}`, give them defaults"
         losses.refuse_unless_forced(job, problem, remedy, warn)
     for name in losses.list_former_files(job):
-        if name not in loaded.texts and not Path(name).is_absolute():
+        if name in loaded.texts or Path(name).is_absolute():
+            continue
+        is_renamed = job.last_files[name] in loaded.texts.values()
+        is_generated = any(map(adapt.is_generated_file, loaded.texts.values()))
+        if name in DEFAULT_FILES and not (job.files or is_renamed or is_generated):
+            problem = (
+                f"the stack was deployed from {name}, but this commit has another compose file"
+            )
+            remedy = f"choose one with `swarm stack follow {job.stack} --compose-file FILE`"
+            losses.refuse_unless_forced(job, problem, remedy, warn)
+        else:
             warn(f"the compose file {name} is no longer read")
 
 

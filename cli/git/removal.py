@@ -10,6 +10,7 @@ from cli.commands.stack_objects import remove_one, stack_filter
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
 from cli.transport import quoted
+from proto.objects.replication import REPLICATED_DRIVER
 
 STOP_SECONDS_MAX = 120.0
 """How long a volume may stay in use by the preview's containers."""
@@ -30,6 +31,9 @@ def remove_stack(console: Console, stack: str) -> None:
     # A task that is starting may still create a volume.
     while console.engine.get("/tasks", query) and console.monotonic < deadline:
         time.sleep(POLL_SECONDS)
+    for volume in console.engine.get("/volumes", query)["Volumes"]:
+        if volume["Driver"] == REPLICATED_DRIVER:  # The cluster then removes its copies.
+            _remove_volume(console, volume["Name"], "")
     volumes = console.engine.get("/volumes", query | {"node": "*"})["Volumes"]
     unreachable = console.engine.unreachable_nodes
     for volume in volumes:
@@ -43,7 +47,7 @@ def remove_stack(console: Console, stack: str) -> None:
 
 def _remove_volume(console: Console, name: str, node_id: str) -> bool:
     try:
-        console.engine.delete(f"/volumes/{quoted(name)}", {"node": node_id})
+        console.engine.delete(f"/volumes/{quoted(name)}", {"node": node_id} if node_id else {})
     except DaemonError as error:
         if error.status == HTTPStatus.CONFLICT:
             return False

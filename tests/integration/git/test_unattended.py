@@ -67,3 +67,22 @@ def test_preview_leaves_subnets_to_production_and_takes_its_images(cluster):
     assert list_holders() == ["m1", "w1"]
     repository.git("update-ref", "-d", "refs/heads/draft")
     _eventually(lambda: not list_holders(), within=400)
+
+
+def test_preview_takes_its_replicated_volume_with_it(cluster):
+    """Production keeps its own."""
+    repository = cluster.create_repository("wiki")
+    text = (
+        'services: {web: {build: ., volumes: ["data:/data"]}}\n'
+        "volumes: {data: {driver: replicated, driver_opts: {size: 256M}}}\n"
+    )
+    repository.commit({"Dockerfile": DOCKERFILE, "page": "one", "compose.yml": text})
+    repository.commit({"page": "draft"}, branch="draft")
+    options = ("--host=wiki.example.com", "--previews=draft", "--interval=1s")
+    cluster.stack("follow", "wiki", "--git", repository.url, *options)
+    (preview,) = _eventually(lambda: cluster.source("wiki")["PreviewStacks"])
+    cluster.await_page(preview["Host"], "draft")
+    repository.git("update-ref", "-d", "refs/heads/draft")
+    _eventually(lambda: not cluster.source("wiki")["PreviewStacks"], within=200)
+    names = cluster.swarm("m1", "volume", "ls", "--all-nodes", "-qf", "name=wiki").stdout.split()
+    assert set(names) == {"wiki_data"}

@@ -154,6 +154,8 @@ def test_vanished_compose_file_is_refused_unless_forced(load):
     generated = {"compose.yaml": write_compose_file(job)}
     assert list(load(files, last_files=generated, last_variables=("A", "B"))) == ["app"]
     assert list(load({"docker-compose.yml": WEB % ""}, last_files=last)) == ["web"]
+    with pytest.raises(SwarmError, match="has another compose file"):
+        load({"docker-compose.yml": "services: {stale: {image: web}}"}, last_files=last)
 
 
 @pytest.mark.parametrize(
