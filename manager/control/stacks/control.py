@@ -29,6 +29,7 @@ from manager.control.stacks.specs import SpecChecks
 from manager.control.stacks.state import StackState, decode_state, state_of
 from manager.control.stacks.variables import fill_secrets
 from manager.store import Store, Transaction, View
+from manager.store.replicated import list_stack_volumes, list_users
 from manager.store.revisions import has_objects, revisions_of
 from manager.store.sources import cancel_deployment
 from proto.errors import NotImplementedYetError, PreconditionError
@@ -219,6 +220,8 @@ class StackControl:
                 named = origin._replace(description=steps.admit(target, deployment))
             notes = _restore_volumes(target, deployment) if restores_volumes else []
             outcome = _deploy(target, view, deployment, checks, named, rng=self._rng, review=review)
+            if restores_volumes:
+                _require_nodes(target, stack)
             outcome = outcome._replace(warnings=(*outcome.warnings, *notes))
             if steps is not None:
                 steps.record(target, outcome.revision)
@@ -268,6 +271,20 @@ def _restore_volumes(tx: Transaction, deployment: Deployment) -> list[str]:
     from manager.control.replicated import restore_stack_volumes  # noqa: PLC0415 -- only then
 
     return restore_stack_volumes(tx, deployment.stack, deployment.restores)
+
+
+def _require_nodes(view: View, stack: str) -> None:
+    """Refuse to stop tasks for a restore if no node could run the revision's version of them."""
+    from manager.store.interruptions import successors  # noqa: PLC0415 -- only then
+
+    for volume in list_stack_volumes(view, stack):
+        tasks = successors.list_running(view, list_users(view, volume.name))
+        nodes = sorted(view.nodes, key=lambda node: node.id != volume.owner)
+        reasons = [successors.find_misfit(view, tasks, node) for node in nodes]
+        if reasons and all(reasons):
+            raise PreconditionError(
+                f"stack {stack} was not changed: the node of volume {volume.name} {reasons[0]}"
+            )
 
 
 def _earlier_attempt(view: View, stack: str, origin: Origin) -> Outcome | None:

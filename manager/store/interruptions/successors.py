@@ -127,7 +127,7 @@ def _place_successor(view: View, service: Service, task: Task, node: Node, usage
 def find_unrestartable(view: View, services: Iterable[Service]) -> str:
     """Return why a task of some services would get no successor at all; "" if all would."""
     for service in services:
-        tasks = view.tasks.find("service_id", service.id)
+        tasks = list(view.tasks.find("service_id", service.id))
         if any(task.desired_state <= TaskState.RUNNING for task in tasks):
             spec = service.spec
             if not is_job(spec.mode) and not is_moved(spec.task.restart):
@@ -136,7 +136,7 @@ def find_unrestartable(view: View, services: Iterable[Service]) -> str:
                     "start again: scale it to 0 first"
                 )
         is_running = any(task.status.state is TaskState.RUNNING for task in tasks)
-        if is_job(service.spec.mode) and is_running:
+        if (service.is_one_off or is_job(service.spec.mode)) and is_running:
             return f"job {service.spec.name} uses the volume: wait for its end"
     return ""
 

@@ -8,9 +8,10 @@ from manager.control.stacks.revisions import Origin
 from manager.store.replicated import find_volume, store_volume
 from proto.errors import PreconditionError
 from proto.levels import FEATURE_LEVEL
-from proto.objects import Driver, Mount, ReplicatedVolume
+from proto.objects import Driver, Mount, NodeAvailability, ReplicatedVolume, Task, TaskStatus
 from proto.objects.replication import TAKEN
 from proto.replication.snapshots import get_time
+from proto.states import TaskState
 from tests.unit.control.conftest import StandingClock
 from tests.unit.control.test_stacks import service
 
@@ -118,4 +119,20 @@ async def test_missing_snapshot_is_not_replaced_by_an_older_one(shop):
     await shop.deploy("web:2")
     await shop.edit_snapshots(lambda found: found[:-1], ["wal"])
     with pytest.raises(PreconditionError, match="volume wal has no snapshot"):
+        await shop.find_point()
+
+
+async def test_running_task_is_not_stopped_if_no_node_takes_its_successor(shop):
+    """The data would go back, and the database stay down."""
+    await shop.deploy("web:2")
+
+    def change(tx):
+        db, status = shop.control.services.get("db"), TaskStatus(state=TaskState.RUNNING)
+        for node in list(tx.nodes):
+            tx.update(replace(node, spec=replace(node.spec, availability=NodeAvailability.PAUSE)))
+        task = Task(id="t", service_id=db.id, spec_version=db.spec_version, slot=1, status=status)
+        tx.create(replace(task, node_id=node.id))
+
+    await shop.store.update(change)
+    with pytest.raises(PreconditionError, match="cannot run service db"):
         await shop.find_point()
