@@ -41,8 +41,8 @@ def run_one_off(draft: Draft, mode: Mode) -> None:
             draft.want(task, TaskState.REMOVE if is_unknown else TaskState.SHUTDOWN)
     status = service.update_status
     if status is not None and (status.state.is_active or status.state.is_paused):
-        done = UpdateState.ROLLBACK_COMPLETED
-        ended = replace(status, state=done, completed_at=draft.now, message="rollback completed")
+        state = UpdateState.ROLLBACK_COMPLETED
+        ended = replace(status, state=state, completed_at=draft.now, message="rollback completed")
         draft.service = replace(service, update_status=ended if status.state.is_rollback else None)
     if not service.is_skipped:
         mode.fill(draft)
