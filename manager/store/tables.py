@@ -336,7 +336,7 @@ SPEC_VERSIONS: TableSpec[ServiceSpecVersion] = TableSpec(
     ),
 )
 RETIRING_SERVICES: TableSpec[RetiringService] = TableSpec(
-    70,
+    58,
     "retiring_services",
     "retiring service",
     RetiringService,
