@@ -57,10 +57,10 @@ def image(cluster, rootfs, request):
     return name
 
 
-def tasks_of(cluster, service):
+def tasks_of(cluster, service, desired="running"):
     """Return the tasks of a service that are to run."""
     tasks = cluster.api("m1", "GET", f'/tasks?filters={{"service":["{service}"]}}')
-    return [task for task in tasks if task["DesiredState"] == "running"]
+    return [task for task in tasks if task["DesiredState"] == desired]
 
 
 def refusal(cluster, service):
@@ -164,7 +164,7 @@ def test_a_registry_that_is_away_fails_no_task_of_a_node_with_the_image(
         eventually(
             lambda: [
                 task
-                for task in tasks_of(cluster, "stay")
+                for task in tasks_of(cluster, "stay", "ready")
                 if f"waiting for the registry {cluster.registry} to send"
                 in task["Status"]["Message"]
                 and "connection refused" in task["Status"]["Message"]
@@ -172,8 +172,12 @@ def test_a_registry_that_is_away_fails_no_task_of_a_node_with_the_image(
             what="a task that says what it waits for",
         )
         assert refusal(cluster, "stay") == ""
+        assert running_on(cluster, "stay") == ["w1"]
+        (new,) = tasks_of(cluster, "stay", "ready")
     finally:
         cluster.begin_registry()
+    eventually(lambda: not tasks_of(cluster, "stay", "ready"), within=90, what="the image")
+    assert [task["ID"] for task in tasks_of(cluster, "stay")] == [new["ID"]]
     eventually(lambda: running_on(cluster, "stay") == ["w1"], within=90, what="the new version")
     cluster.docker("m1", "service", "rm", "stay")
 
