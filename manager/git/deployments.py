@@ -27,14 +27,14 @@ from proto.gitwire import (
     JobOutcome,
 )
 from proto.levels import SERVING_LEVEL
-from proto.objects import GitDeployment, StackSource
+from proto.objects import GitDeployment, NodeState, StackSource
 
 SOURCES_MAX = 1_000
 """How many stacks may follow git. Previews count only against further previews."""
 LOG_CHARACTERS_MAX = 65_536
 ERROR_CHARACTERS_MAX = 4_000
 RETRIES_MAX = 3
-"""How often a commit that could not be fetched is tried again, each time after a good poll."""
+"""How often a commit is tried again after a temporary failure, each time after a good poll."""
 
 replace = msgspec.structs.replace
 
@@ -108,6 +108,16 @@ def record_progress(tx: Transaction, row_id: str, progress: Progress) -> None:
 def read_log(row: GitDeployment) -> str:
     """Return the stored end of a deployment's log; without one, why it has ended."""
     return zlib.decompress(row.log).decode() if row.log else row.error and f"{row.error}\n"
+
+
+def is_disturbed(view: View, row: GitDeployment) -> bool:
+    """Tell whether a node is leaving or has just left, which can fail a build of a good commit."""
+    return any(
+        node.down_since >= row.created_at
+        if node.status.state is NodeState.DOWN
+        else node.absence is not None or node.status.state is not NodeState.READY
+        for node in view.nodes
+    )
 
 
 def finish(

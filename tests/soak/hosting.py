@@ -183,3 +183,6 @@ def run_hosting(directory):
         for site in SITES:
             if hosting.clients.latest[site] != hosting.working[site]:
                 print(hosting.control.swarm("stack", "ps", "--no-trunc", site))
+            for row in hosting.control.get(f"/stacks/v1/{site}/deployments"):
+                if row["State"] == "failed":
+                    print(f"deployment {row['Number']} of {site} failed: {row['Error'][-500:]}")

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.access.places import collection_of_service
-from manager.alerts.conditions import Condition
+from manager.alerts.conditions import Condition, choose_hold
 from manager.alerts.situation import Situation
 from manager.git.tags import find_polled_tag
 from manager.store import View
 from manager.store.sources import list_deployments
-from proto.gitwire import CANCELLED, FAILED, RUNNING
+from proto.gitwire import CANCELLED, FAILED, RETRY, RUNNING
 from proto.objects import PolledTag, StackSource
 from proto.text import printable
 
@@ -38,6 +38,9 @@ def find_git_problems(situation: Situation) -> Iterator[Condition]:
             continue
         ended = (r for r in list_deployments(view, stack) if r.state not in {RUNNING, CANCELLED})
         if (last := next(ended, None)) is not None and last.state == FAILED:
+            is_retried = source.pending == RETRY or any(
+                (row.state, row.cause) == (RUNNING, RETRY) for row in list_deployments(view, stack)
+            )
             yield Condition(
                 rule="git-deployment-failed",
                 identity=stack,
@@ -49,6 +52,8 @@ def find_git_problems(situation: Situation) -> Iterator[Condition]:
                 since=last.finished_at,
                 items=(last.commit,),
                 deployment_id=last.id,
+                hold_seconds=choose_hold(is_planned=is_retried, seconds=0.0),
+                has_failed=not is_retried,
             )
         if source.failing_since and not source.parent:
             yield Condition(

@@ -61,7 +61,8 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
     )
     output = Log(str(root), job.secrets.values())
     saving = asyncio.create_task(_keep_saving(store, row.id, output))
-    is_temporary = False
+    # It has a log already if a former leader began it.
+    is_temporary = bool(row.log) or deployments.is_disturbed(store.view(), row)
     try:
         async with asyncio.timeout(DEPLOYMENT_SECONDS_MAX):
             outcome = await _fetch_and_run(context, source, row, job, output)
@@ -70,7 +71,7 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
         outcome = JobOutcome(error=f"the deployment has exceeded its {minutes:g} minutes")
     except (SwarmError, OSError) as error:
         outcome = JobOutcome(error=reason_of(error))
-        is_temporary = isinstance(error, UnavailableError)
+        is_temporary |= isinstance(error, UnavailableError)
     finally:
         await cancel_tasks([saving])
     if outcome.error:
@@ -83,7 +84,8 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
 
     def finish(tx: Transaction) -> None:
         deployments.record_progress(tx, row.id, output.progress)
-        deployments.finish(tx, row.id, outcome, is_temporary=is_temporary)
+        is_retried = is_temporary or deployments.is_disturbed(tx, row)
+        deployments.finish(tx, row.id, outcome, is_temporary=is_retried)
 
     await store.update(finish)
     log.info("git_deployment_ended", stack=row.stack, number=row.number, ok=not outcome.error)

@@ -8,7 +8,7 @@ from manager.control.stacks.request import WantedService
 from manager.git import deployments, jobs, settings
 from manager.git.results import shorten_list
 from proto.gitwire import JobOutcome
-from proto.objects import EndpointSpec, Mount, PortConfig
+from proto.objects import EndpointSpec, Mount, NodeState, NodeStatus, PortConfig
 from tests.unit.access.conftest import replace
 from tests.unit.access.test_stacks import deployment
 
@@ -62,3 +62,20 @@ async def test_force_holds_for_one_deployment(leader, world):
     await leader.poll(error="cannot connect")
     await leader.push("c")
     assert [row.cause for row in leader.rows()] == ["redeploy", "push", "force", "follow"]
+
+
+async def test_failure_while_a_node_leaves_is_temporary(leader, world):
+    """A node that was down before explains nothing, and the alert waits for the retries."""
+    await leader.poll("a")
+    (row,) = leader.rows()
+    assert not deployments.is_disturbed(world.view, row)
+    for seconds in (-60, 1):
+        down = {"status": NodeStatus(state=NodeState.DOWN), "down_since": row.created_at + seconds}
+        await world.store.update(lambda tx, d=down: tx.update(replace(tx.nodes.get("w1"), **d)))
+        assert deployments.is_disturbed(world.view, row) == (seconds > 0)
+    holds = []
+    for is_temporary in (True, False):
+        await leader.finish("the build has failed", is_temporary=is_temporary)
+        await leader.poll("a")
+        holds += [alert.hold_seconds for alert in leader.list_alerts()]
+    assert holds == [600, 0]
