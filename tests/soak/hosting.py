@@ -185,4 +185,4 @@ def run_hosting(directory):
                 print(hosting.control.swarm("stack", "ps", "--no-trunc", site))
             for row in hosting.control.get(f"/stacks/v1/{site}/deployments"):
                 if row["State"] == "failed":
-                    print(f"deployment {row['Number']} of {site} failed: {row['Error'][-500:]}")
+                    print(f"commit {row['Commit'][:12]} of {site} failed: {row['Error'][-500:]}")
