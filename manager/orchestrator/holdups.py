@@ -72,7 +72,7 @@ def _due(draft: Draft, task: Task) -> float:
     ends = [begin(one.status.timestamp) for one in rows if one.status.state.is_terminal]
     is_prepared = is_preflight(task) and task.status.state is TaskState.READY
     stopped_at = task.status.timestamp if is_prepared else task.created_at
-    ends += [begin(stopped_at) + _stop_seconds(draft, one) for one in ending]
+    ends += [begin(stopped_at) + _stop_seconds(draft, old) for old in ending]
     return max(draft.times.end(task.created_at, task.not_before), begin(task.created_at), *ends)
 
 
