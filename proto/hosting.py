@@ -75,7 +75,10 @@ class _Message(msgspec.Struct, frozen=True, tag=True, omit_defaults=True):
 
 
 class Joined(_Message, frozen=True, kw_only=True):
-    """A node asks for a session; `is_kept` if it has had it since an earlier uplink."""
+    """A node asks for a session; `is_kept` if it has had it since an earlier uplink.
+
+    `stretch` is the factor on the node's heartbeat period; a host of version 0.2 sends none.
+    """
 
     key: int
     node_id: NodeID
@@ -87,6 +90,7 @@ class Joined(_Message, frozen=True, kw_only=True):
     attempt: int
     state: AgentState
     is_kept: bool = False
+    stretch: int = 0
 
 
 class Beats(_Message, frozen=True):
@@ -95,11 +99,13 @@ class Beats(_Message, frozen=True):
     Attributes:
         is_ping: whether the host wants `Progress`.
         is_behind: whether its state is too old to take sessions.
+        late_seconds: the longest delay of its event loop since the last ping.
     """
 
     keys: tuple[int, ...] = ()
     is_ping: bool = False
     is_behind: bool = False
+    late_seconds: float = 0.0
 
 
 class Report(_Message, frozen=True):
