@@ -13,6 +13,9 @@ from proto.errors import InvariantViolationError
 
 MEMORY_LIMIT_REACHED = "its memory limit was reached"
 """How the error of a task ends that the kernel has killed for memory."""
+NODE_OUT_OF_MEMORY = "its node ran out of memory"
+"""The same, if the task had not reached a limit of its own."""
+OOM_CAUSES = (MEMORY_LIMIT_REACHED, NODE_OUT_OF_MEMORY)
 
 
 class TaskState(IntEnum):

@@ -21,6 +21,7 @@ from proto.objects import (
     TaskSpec,
     ownership_of,
 )
+from proto.states import OOM_CAUSES
 from worker.container import (
     INTERNAL_LABEL_PREFIX,
     NodeFacts,
@@ -157,7 +158,7 @@ def summary_of(
         pid=status.pid if state == "running" else 0,
         exit_code=status.exit_code,
         error="" if status.exit_code is not None else status.err,
-        is_oom_killed="oom" in status.err.lower(),
+        is_oom_killed=status.err.endswith(OOM_CAUSES),
         started_at=status.running_at or (status.timestamp if state == "running" else 0),
         ended_at=status.timestamp if state == "exited" else 0,
         ports=_ports_of(machine) if state == "running" else (),

@@ -19,7 +19,7 @@ from manager.store import View
 from manager.store.completion import find_final_failure
 from proto.objects import NANOSECONDS, Alert, RunOutcome, Service, Task, UpdateState, is_job
 from proto.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
-from proto.states import MEMORY_LIMIT_REACHED, TaskState
+from proto.states import MEMORY_LIMIT_REACHED, OOM_CAUSES, TaskState
 from proto.storedtimes import has_elapsed
 from proto.updates import UPDATE_FAILED, UPDATE_HELD_TOO_LONG
 
@@ -181,15 +181,20 @@ def _find_failed_job(service: Service, health: Health | None, now: float) -> Pro
 
 
 def _find_memory_kill(health: Health, now: float) -> Problem | None:
-    killed = (task for task in health.failed if task.status.err.endswith(MEMORY_LIMIT_REACHED))
+    killed = (task for task in health.failed if task.status.err.endswith(OOM_CAUSES))
     last = max(killed, key=lambda task: task.status.timestamp, default=None)
     if last is None or now - last.status.timestamp > RECENT_SECONDS:
         return None
     name = health.service.spec.name
+    remedy = (
+        "raise the limit: swarm service update --limit-memory"
+        if last.status.err.endswith(MEMORY_LIMIT_REACHED)
+        else "reserve memory on its node: swarm service update --reserve-memory"
+    )
     return Problem(
         "out-of-memory",
         f"A task of service {name} was killed because it ran out of memory",
-        f"Look for a leak, or raise the limit: swarm service update --limit-memory SIZE {name}.",
+        f"Look for a leak, or {remedy} SIZE {name}.",
         last.status.timestamp,
         task_id=last.id,
     )
