@@ -41,6 +41,10 @@ def merged(spec: Mapping[str, Any], flags: Flags) -> ClusterSpec:
 
         chosen = {STRATEGY.label: flags.text("placement-strategy")}
         new["Labels"] = {**(new.get("Labels") or {}), **chosen}
+    if "outage-wait" in flags:
+        from proto.choices import OUTAGE_WAIT  # noqa: PLC0415 -- rare
+
+        new["Labels"] = {**(new.get("Labels") or {}), OUTAGE_WAIT.label: flags.text("outage-wait")}
     if "preemption" in flags:
         from proto.choices import PREEMPTION  # noqa: PLC0415 -- rare
 

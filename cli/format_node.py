@@ -61,6 +61,18 @@ def node_rows(nodes: Iterable[Mapping[str, Any]], swarm: Mapping[str, Any]) -> l
     ]
 
 
+def describe_outage(nodes: Iterable[Mapping[str, Any]]) -> str:
+    """Say which nodes keep their tasks although they are silent; "" if none does."""
+    held = [node for node in nodes if (node.get("Status") or {}).get("HeldUntil")]
+    if not held:
+        return ""
+    from proto.checks import some_of  # noqa: PLC0415 -- only then
+
+    names = some_of(sorted(map(_hostname, held), key=natural_key))
+    first = min(held, key=lambda node: node["Status"]["HeldUntil"])
+    return f"waiting for {names}: {first['Status']['Message']} (swarm update --outage-wait)"
+
+
 def _hostname(node: Mapping[str, Any]) -> str:
     return str((node.get("Description") or {}).get("Hostname", ""))
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from engine.convert.common import Json, collection_member
 from engine.schema.words import word_of
 from gotext.timestamps import nanoseconds
@@ -44,7 +46,7 @@ def event_of(change: Change, *, now: float) -> Json | None:  # noqa: C901 -- a c
             if isinstance(before, Service):
                 attributes |= _service_changes(before, subject)
             return _event("service", action, subject.id, attributes, moment)
-        case Node():
+        case Node() if not _is_measurement(before, subject):
             attributes = {"name": subject.spec.name or printable(subject.description.hostname)}
             if isinstance(before, Node):
                 attributes |= _node_changes(before, subject)
@@ -145,6 +147,15 @@ def _service_changes(old: Service, new: Service) -> dict[str, str]:
             ("updatestate", _update_state(old), _update_state(new)),
         ]
     )
+
+
+def _is_measurement(old: object, new: Node) -> bool:
+    """Tell whether a node has only reported its use of memory, which clients do not see."""
+    if not isinstance(old, Node) or old.description.memory == new.description.memory:
+        return False
+    description = replace(old.description, memory=new.description.memory)
+    times = {"version": new.version, "updated_at": new.updated_at}
+    return replace(old, description=description, **times) == new
 
 
 def _reachability(node: Node) -> str:

@@ -195,6 +195,8 @@ class SwarmNode:
             self._parts.watch_ports(self._parts.resources.standalone_containers())
             self._parts.disk.start()
             self._parts.volume_watch.start()
+        if self.history is not None:
+            self._parts.memory_watch.start(self.history)
         self._parts.builds.start()
         if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
             self._parts.cluster_images()  # It removes what is not needed any more.

@@ -25,6 +25,7 @@ from node.link import LeaderLink
 from node.logs import TaskLogs
 from node.machine import Machine, describe
 from node.managing import Managing
+from node.memorywatch import MemoryWatch
 from node.protection import PortProtection
 from node.resources import NodeResources
 from node.space.cleaner import DiskCleaner
@@ -35,6 +36,7 @@ from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
 from proto.collections import ROOT
 from proto.errors import UnavailableError
+from proto.hosting import ANY_MANAGER
 from proto.ids import new_id
 from proto.imagecache import is_cached
 from proto.late import LateName
@@ -170,6 +172,7 @@ class Parts:
             rng=rng,
         )
         self.disk = DiskMonitor(config, clock, self.link.switch.describe_now, cleaner)
+        self.memory_watch = MemoryWatch(self.resources, self.link.switch.describe_now, clock)
         self.volume_watch = VolumeWatch(self.resources, self.link.switch.describe_now, clock)
         self.builds.make_room = self.disk.make_room
         self._containers = Containers(
@@ -241,6 +244,7 @@ class Parts:
     async def _stop(self) -> None:
         await self.disk.close()
         await self.volume_watch.close()
+        await self.memory_watch.close()
         await self.builds.close()
         for part in (self._port_watch, self._task_calls, self._replication):
             if part is not None:
@@ -410,6 +414,7 @@ class Parts:
             description,
             proxy=self.proxy.status,
             disk=self.disk.reported,
+            memory=self.memory_watch.reported,
             volumes_digest=self.volume_watch.digest,
             left_copies=() if self._replication is None else self._replication.list_left_names(),
         )
@@ -484,6 +489,7 @@ class Parts:
         self.disk.set_log_rotation(is_on=session.rotates_logs)
         if self.resources.agent is not None:
             self.resources.agent.meter.want(session.measures_usage)
+            self.resources.agent.peers.set_leader(is_reached=session.move_to != ANY_MANAGER)
         standalone = self.resources.standalone
         if standalone is not None and standalone.networks.cluster is not None:
             standalone.networks.cluster.heard(session.node)

@@ -14,8 +14,8 @@ import msgspec
 
 from overlay.state import NetworkState
 from proto.examination import NetworkExamination, NetworkReports
-from proto.ids import ContainerID, NetworkID
-from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork
+from proto.ids import ContainerID, NetworkID, NodeID
+from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork, OverlayPeer
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):
@@ -158,6 +158,9 @@ class Overlays(Protocol):
 
     async def examine(self, examination: NetworkExamination) -> NetworkReports:
         """Test networks together with the other nodes, which do the same at this moment."""
+
+    async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:
+        """Wait for some seconds, and return the peers that have answered; may raise `OSError`."""
 
     async def outlook(self, container_id: ContainerID) -> Outlook | None:
         """Return what a container is to see of its networks; None if it is on none."""

@@ -12,7 +12,7 @@ import contextlib
 import ipaddress
 import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -39,7 +39,7 @@ from proto.clock import SystemClock
 from proto.errors import InvalidError, RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.examination import NetworkExamination, NetworkReport, NetworkReports
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import MeshPort, NetworkPlace, NetworkUpdate
+from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayPeer
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -218,6 +218,12 @@ class OverlayNetworks(Overlays):
             fabric = self._started()
             left = await self._kernel("inspect overlay networks", lambda: fabric.inspect(failed))
         return [NetworkReport(network_id=key, problem=failed[key]) for key in left]
+
+    @override
+    async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:
+        from overlay.pinging import ping_peers  # noqa: PLC0415 -- only with other nodes
+
+        return await ping_peers(peers, self._instance.mesh_link, seconds)
 
     @override
     async def outlook(self, container_id: ContainerID) -> Outlook | None:

@@ -57,7 +57,7 @@ class Period(NamedTuple):
         seconds = self._read(labels)
         return self.default_seconds if seconds is None else seconds
 
-    def check(self, labels: Mapping[str, str]) -> None:
+    def check(self, labels: Mapping[str, str], noun: str = "service") -> None:
         """Refuse a label that is not a duration, or too long.
 
         Raises:
@@ -65,7 +65,7 @@ class Period(NamedTuple):
         """
         if self.label in labels and self._read(labels) is None:
             raise InvalidError(
-                f"the service label {self.label} is {labels[self.label][:60]!r}: use a duration "
+                f"the {noun} label {self.label} is {labels[self.label][:60]!r}: use a duration "
                 f"of at most {self.seconds_max:g} seconds, such as 10s ({self.meaning})"
             )
 
@@ -251,6 +251,13 @@ PREEMPTION = Choice(
     "swarm.preemption",
     ("false", "true"),
     "whether pending tasks may preempt tasks of lower-priority services",
+)
+"""This is a label of the cluster."""
+OUTAGE_WAIT = Period(
+    "swarm.outage.wait",
+    30.0,
+    3600.0,
+    "time for which no task is replaced when half of the nodes go silent together; 0 turns it off",
 )
 """This is a label of the cluster."""
 MAX_ERROR_RISE = Percentage(

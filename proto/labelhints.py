@@ -22,7 +22,7 @@ _NAMES = {
     ),
     "node": "builder drain.order",
     "secret or config": "versions.kept",
-    "cluster": "placement.strategy preemption rebalance.joined",
+    "cluster": "outage.wait placement.strategy preemption rebalance.joined",
 }
 _SIMILAR_PREFIX = re.compile(r"\s*(?:x-)?(?:swarm[sd]?|swram|sawrm|swam|swrm)[._-]", re.IGNORECASE)
 _SIMILARITY_MIN = 0.8

@@ -114,6 +114,8 @@ SERVING_LEVEL = 15
 """From this level on a cluster knows which version served, and checks before it stops a task."""
 RESTORES_LEVEL = 16
 """The level of drills, of marks on damaged backups, and of time limits for backup jobs."""
+OUTAGES_LEVEL = 17
+"""From this level on a cluster waits when many nodes go silent, and stores their use of memory."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -257,6 +259,13 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Drills.
             *("BackupTarget.drill_schedule", "BackupSet.restored_at"),
             *("BackupSet.drill_attempted_at", "BackupSet.drill_error"),
+        ),
+        worker_level_min=1,
+    ),
+    17: FeatureLevel(
+        additions=(
+            *("Absence.held_until", "Absence.is_lost", "Node.is_down_by_outage"),
+            *("NodeDescription.memory", "MemoryUse"),
         ),
         worker_level_min=1,
     ),

@@ -143,6 +143,8 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
         addresses: all its IP addresses, from which its own connections to other nodes may come.
         mtu: the largest packet, in bytes, of the link with its data-path address; 0 if not known.
         is_proxy: whether it runs the HTTPS proxy.
+        is_held: whether the leader suspects the network, so that each node has to find out
+            whether it reaches this one.
     """
 
     node_id: NodeID
@@ -155,6 +157,7 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     mtu: int = 0
     is_proxy: bool = False
+    is_held: bool = False
 
 
 class MeshPort(msgspec.Struct, frozen=True, kw_only=True):

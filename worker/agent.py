@@ -71,6 +71,7 @@ from worker.listening import PortWatcher
 from worker.metering import Measure, UsageMeter, unknown
 from worker.networking import NOBODY as NO_GUESTS
 from worker.networking import ContainerNetworks
+from worker.peerwatch import PeerWatch
 from worker.proxying import NodeProxy
 from worker.reporter import Reporter
 from worker.runner import Images, Runner
@@ -118,6 +119,7 @@ class Agent:
     Attributes:
         volumes: the node's volumes.
         meter: measures what tasks use, while the managers want to know it.
+        peers: keeps traffic from the peers that this node cannot reach.
         node: this node as the managers last reported it; None before the first session.
         refusal: the reason why the managers will not accept this node again; "" if they may.
     """
@@ -186,6 +188,7 @@ class Agent:
         )
         self._contents = FileContents()
         self._networks = NetworkFollower(self._follow_networks, self._table.count_starting)
+        self.peers = PeerWatch(node_id, self._networks.follow, network.ping_peers, clock)
         self._ports = PortWatcher(self._networks, self._table.machines, self._take)
         self._runner = Runner(
             runtime=runtime,
@@ -236,6 +239,7 @@ class Agent:
                 asyncio.create_task(self._reporter.run()),
                 asyncio.create_task(self.meter.run()),
                 asyncio.create_task(self._ports.run()),
+                asyncio.create_task(self.peers.run()),
             ]
             for loop in self._loops:
                 loop.add_done_callback(self._loop_ended)
@@ -647,6 +651,7 @@ class Agent:
             else:
                 log.info("session_ended", node_id=self._node_id)
             self.has_session = False
+            self.peers.set_leader(is_reached=False)
             self._reporter.pause()
             await asyncio.sleep(backoff.next_seconds())
 
@@ -657,6 +662,7 @@ class Agent:
             self.node = await self._dispatcher.register(self._node_id, description)
         self.refusal = ""
         self.has_session = True
+        self.peers.set_leader(is_reached=True)
         self._without_session_since = 0.0
         self._contents.begin_session()
         log.info("session_opened", node_id=self._node_id)
@@ -667,7 +673,7 @@ class Agent:
                 backoff.reset()
                 if isinstance(message, NetworkUpdate):
                     if (update := parts.take(message)) is not None:
-                        self._networks.follow(update)
+                        self.peers.follow(update)
                 elif isinstance(message, FileUpdate):
                     await self._contents.update(message)
                 else:
@@ -685,7 +691,8 @@ class Agent:
 
         async def confirm(busy: Sequence[TaskID]) -> None:
             applied = partial(self._dispatcher.networks_applied, self._node_id, update.version)
-            await (applied(busy) if busy else applied())
+            if self.has_session:  # The next one begins with an update, which is confirmed in turn.
+                await (applied(busy) if busy else applied())
 
         failure = ""
         try:

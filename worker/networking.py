@@ -33,7 +33,7 @@ from proto.examination import (
     OverlayExamination,
 )
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayNetwork
+from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayNetwork, OverlayPeer
 from proto.waiting import Changes
 from resolver.api import Asker, Resolver
 from worker.networktypes import NOBODY, NameSettings, NetworkFigures
@@ -150,6 +150,9 @@ class ContainerNetworks(Protocol):
 
     async def examine(self, examination: OverlayExamination) -> ExaminationResult:
         """Test networks of the cluster; see `proto.examination`."""
+
+    async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:
+        """Wait for some seconds, and return the peers that have answered; may raise `OSError`."""
 
     async def figures(self) -> NetworkFigures:
         """Count what there is, and what has happened."""
@@ -484,6 +487,11 @@ class Networking(ContainerNetworks):
         if isinstance(examination, ListenersExamination):
             return await listeners(examination, outlook)
         return await trace(examination, outlook)
+
+    @override
+    async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:
+        assert self._overlays is not None
+        return await self._overlays.ping_peers(peers, seconds)
 
     @override
     async def figures(self) -> NetworkFigures:

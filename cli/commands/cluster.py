@@ -267,6 +267,12 @@ _SETTINGS = (
     ),
     EXTERNAL_CA,
     Flag(
+        "outage-wait",
+        "duration",
+        "Time for which no task is replaced when half of the nodes go silent together; 0s turns "
+        "it off (default 30s)",
+    ),
+    Flag(
         "placement-strategy",
         "string",
         "Default placement strategy for services: spread or binpack (default spread)",

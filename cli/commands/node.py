@@ -16,7 +16,7 @@ from proto.errors import SwarmError
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    from cli.format_node import VIEW, node_rows  # noqa: PLC0415 -- only here
+    from cli.format_node import VIEW, describe_outage, node_rows  # noqa: PLC0415 -- only here
 
     nodes = console.engine.get("/nodes", {"filters": common.filters_of(flags)})
     # The command asks for this node's ID only if the output marks this node.
@@ -30,6 +30,8 @@ def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
             f"root CA rotation is in progress and is waiting for: {names or 'no node'}. An "
             "unreachable node blocks the rotation until it is removed (swarm node rm)"
         )
+    if needs_self and (outage := describe_outage(nodes)):
+        console.warn(outage)
     rows = node_rows(nodes, swarm)
     common.show(console, flags, VIEW, rows)
 

@@ -8,6 +8,7 @@ from engine.convert.common import Json, compact, meta
 from engine.convert.wire import decoded
 from engine.schema.words import word_of
 from engine.schema.write import to_json
+from gotext.timestamps import rfc3339
 from pki.tokens import root_digest
 from proto.objects import (
     Cluster,
@@ -52,6 +53,7 @@ def node_to_json(node: Node, cluster: Cluster | None = None) -> Json:
             "State": word_of(node.status.state),
             "Message": printable(node.status.message),
             "Addr": printable(node.status.addr),
+            "HeldUntil": rfc3339(node.absence.held_until) if node.absence and node.is_held else "",
         }
     )
     if node.manager_status is not None:

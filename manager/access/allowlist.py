@@ -153,7 +153,7 @@ LABELS: Mapping[str, Rule] = {
         label: Only(f"the label {label}, which is not for workloads")
         for label in (
             *("swarm.builder", "swarm.build.cache.v1", "swarm.drain.order"),
-            *("swarm.preemption", "swarm.rebalance.joined", "swarm.worker."),
+            *("swarm.outage.wait", "swarm.preemption", "swarm.rebalance.joined", "swarm.worker."),
         )
     },
 }

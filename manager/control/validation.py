@@ -18,6 +18,7 @@ from proto.autoscaling import AUTOSCALE, scaling_rule
 from proto.choices import (
     DRAIN_ORDER,
     JOINED_MOVES,
+    OUTAGE_WAIT,
     OVERLAP,
     PREEMPTION,
     STRATEGY,
@@ -336,6 +337,7 @@ def check_cluster_spec(spec: ClusterSpec) -> None:
     policy_of(spec.allowed)
     JOINED_MOVES.check(spec.labels)
     STRATEGY.check(spec.labels, "cluster")
+    OUTAGE_WAIT.check(spec.labels, "cluster")
     PREEMPTION.check(spec.labels, "cluster")
     if spec.task_history_retention_limit < 0:
         raise InvalidError(

@@ -10,10 +10,12 @@ from collections.abc import Collection
 
 import msgspec
 
+from manager.dispatcher.events import HeldNodes
 from manager.store.transaction import Transaction
 from proto.ids import NodeID, TaskID
 from proto.levels import ABSENCE_LEVEL
 from proto.objects import Absence, Departure, Node, NodeState, ObservedDelay
+from proto.text import time_of_day
 
 SILENT = "heartbeats are missing; its tasks receive no traffic, but are not rescheduled yet"
 _ANNOUNCED = {
@@ -30,6 +32,11 @@ def with_absence(node: Node, absence: Absence | None) -> Node:
         message = SILENT if absence.departure is None else _ANNOUNCED[absence.departure]
         if absence.departure is Departure.RESTART and absence.is_silent:
             message = f"swarmd is restarting, and {SILENT}"
+        if absence.held_until:
+            message = (
+                "several nodes went silent together, so the network is suspected; tasks are "
+                f"not replaced before {time_of_day(absence.held_until)}"
+            )
     status = msgspec.structs.replace(node.status, state=state, message=message)
     return msgspec.structs.replace(node, status=status, absence=absence)
 
@@ -46,6 +53,19 @@ def mark_silent(tx: Transaction, node_id: NodeID) -> None:
     node = tx.nodes.get(node_id)
     if node is not None and node.status.state is not NodeState.DOWN:
         absence = msgspec.structs.replace(node.absence or Absence(since=tx.now), is_silent=True)
+        tx.update(with_absence(node, absence))
+
+
+def mark_held(tx: Transaction, node_id: NodeID, held: HeldNodes) -> None:
+    """Let a node keep its tasks during an outage, unless it is DOWN anyway."""
+    node = tx.nodes.get(node_id)
+    if node is not None and node.status.state is not NodeState.DOWN:
+        absence = Absence(
+            since=tx.now if node.absence is None else node.absence.since,
+            is_silent=held.is_silent,
+            held_until=held.until,
+            is_lost=held.is_lost or node.is_lost,
+        )
         tx.update(with_absence(node, absence))
 
 

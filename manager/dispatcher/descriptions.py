@@ -13,6 +13,7 @@ from proto.ids import NodeID
 from proto.levels import (
     DISK_LEVEL,
     LISTENERS_LEVEL,
+    OUTAGES_LEVEL,
     PROXY_LEVEL,
     PROXY_PORTS_LEVEL,
     VOLUMES_LEVEL,
@@ -59,6 +60,7 @@ def _with_own_key(
         proxy=proxy,
         disk=description.disk if tx.feature_level >= DISK_LEVEL else None,
         volumes_digest=description.volumes_digest if tx.feature_level >= VOLUMES_LEVEL else "",
+        memory=description.memory if tx.feature_level >= OUTAGES_LEVEL else None,
         left_copies=description.left_copies if tx.feature_level >= VOLUMES_LEVEL else (),
     )
 
@@ -86,7 +88,12 @@ def registration(
         )
         return tx.update(
             msgspec.structs.replace(
-                node, description=description, status=status, down_since=0.0, absence=None
+                node,
+                description=description,
+                status=status,
+                down_since=0.0,
+                absence=None,
+                is_down_by_outage=False,
             )
         )
 

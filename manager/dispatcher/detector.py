@@ -113,6 +113,8 @@ class FailureDetector:
         """
         self._own_id = own_id
         self.suspects: set[NodeID] = set()
+        # The nodes that have lost their manager, and look for another.
+        self._stranded: set[NodeID] = set()
         # Until when nodes that have announced a departure may stay away.
         self._away_until: dict[NodeID, float] = {}
         self._timeout_seconds = timeout_seconds
@@ -153,6 +155,22 @@ class FailureDetector:
         """Tell whether a node has yet to register with this leader."""
         return self.presence_of(node_id) is Presence.EXPECTED
 
+    def is_unheard_since(self, node_id: NodeID, since: float) -> bool:
+        """Tell whether a node that is not DOWN has given no sign of life after some time."""
+        presence = self.presence_of(node_id)
+        is_open = presence in WATCHED or presence is Presence.FAILED
+        return is_open and self._timeouts.heard_at.get(node_id, since) <= since
+
+    def is_overdue(self, node_id: NodeID, now: float) -> bool:
+        """Tell whether a node has been silent for half of its timeout."""
+        return self.is_unheard_since(node_id, now - self._timeout_seconds / 2)
+
+    def is_moving(self, node_id: NodeID) -> bool:
+        """Tell whether a node is still within its time to find another manager."""
+        if node_id in self.suspects or self.presence_of(node_id) not in WATCHED:
+            return False
+        return self.is_expected(node_id) or node_id in self._stranded
+
     def connected(self) -> dict[NodeID, bool]:
         """Return the nodes that have a session, each with whether that is within this process."""
         return {
@@ -180,6 +198,7 @@ class FailureDetector:
     ) -> None:
         """Record that a node has opened a session, in which it may announce a departure."""
         self.suspects.discard(node_id)
+        self._stranded.discard(node_id)
         self._note_departure(node_id, departure, now)
         if self.presence_of(node_id) is Presence.EXPECTED:
             self._grace.returned(now)
@@ -226,7 +245,21 @@ class FailureDetector:
     def stranded(self, node_id: NodeID, until: float) -> None:
         """Give a disconnected node until then to come back, since its manager was lost."""
         if node_id not in self.suspects:
+            self._stranded.add(node_id)
             self._timeouts.extend(node_id, until)
+
+    def defer(self, node_id: NodeID, until: float) -> None:
+        """Take back the failure of a node without a session, and find it again at a later time."""
+        assert self._presence[node_id] is Presence.FAILED
+        is_known = node_id in self._timeouts.heard_at
+        self._presence[node_id] = Presence.DISCONNECTED if is_known else Presence.EXPECTED
+        self.suspects.add(node_id)
+        self._timeouts.extend(node_id, until)
+
+    def hasten(self, node_id: NodeID, at: float) -> None:
+        """Let the extra time of a suspected node end no later than at some time."""
+        if node_id in self.suspects:
+            self._timeouts.limit(node_id, at)
 
     def left(self, node_id: NodeID) -> None:
         """Record that a node has left because it is shutting down."""
@@ -261,6 +294,8 @@ class FailureDetector:
         self._timeouts.forget(node_id)
         self._orphan_at.pop(node_id, None)
         self._presence.pop(node_id, None)
+        self._timeouts.heard_at.pop(node_id, None)
+        self._stranded.discard(node_id)
         self._away_until.pop(node_id, None)
         self.suspects.discard(node_id)
 

@@ -121,6 +121,16 @@ class NodeFailures(msgspec.Struct, frozen=True):
 
     node_ids: tuple[NodeID, ...]
     reason: str
+    is_outage: bool = False
+
+
+class HeldNodes(msgspec.Struct, frozen=True):
+    """Nodes have gone silent together, and keep their tasks; the fields are those of `Absence`."""
+
+    node_ids: tuple[NodeID, ...]
+    until: float
+    is_lost: bool
+    is_silent: bool
 
 
 class SilentNodes(msgspec.Struct, frozen=True):
@@ -176,6 +186,7 @@ class TargetsWanted(msgspec.Struct, frozen=True):
 Write = (
     Request
     | NodeFailures
+    | HeldNodes
     | SilentNodes
     | NodeHeard
     | NodeDelayed

@@ -75,6 +75,7 @@ class Timeouts:
         """Begin without any node."""
         self._timeout_seconds = timeout_seconds
         self._until: dict[NodeID, float] = {}
+        self.heard_at: dict[NodeID, float] = {}
         self._places: dict[NodeID, int] = {}
         self._wheel: dict[int, list[NodeID]] = {}
 
@@ -92,6 +93,7 @@ class Timeouts:
         """Begin a node's timeout anew, because it has sent a heartbeat."""
         until = now + self._timeout_seconds
         self._until[node_id] = until
+        self.heard_at[node_id] = now
         # Mostly the node is in an earlier bucket already, and is moved on when that is due.
         place = self._places.get(node_id)
         if place is None or until < place * BUCKET_SECONDS:

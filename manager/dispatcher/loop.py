@@ -33,6 +33,7 @@ from manager.dispatcher.events import (
     ExaminationAnswered,
     ExaminationAsked,
     HeartbeatReceived,
+    HeldNodes,
     Instruction,
     LogSubscribed,
     LogUnsubscribed,
@@ -823,6 +824,8 @@ def _log(instruction: Instruction) -> None:  # noqa: C901 -- one case for each
         case StoreWrite(write=NodeFailures(node_ids=node_ids, reason=reason)):
             for node_id in node_ids:
                 log.warning("node_down", node_id=node_id, reason=reason)
+        case StoreWrite(write=HeldNodes(node_ids=node_ids)):
+            log.warning("outage_suspected", nodes=node_ids)
         case StoreWrite(write=SilentNodes(node_ids=node_ids)):
             for node_id in node_ids:
                 log.warning("node_silent", node_id=node_id)

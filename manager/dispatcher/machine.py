@@ -31,7 +31,7 @@ from manager.dispatcher.assignments import (
     touched_nodes,
 )
 from manager.dispatcher.descriptions import accepted
-from manager.dispatcher.detector import FailureDetector
+from manager.dispatcher.detector import RETRY_SECONDS, FailureDetector
 from manager.dispatcher.draining import DrainingTasks
 from manager.dispatcher.events import (
     NOBODY,
@@ -46,6 +46,7 @@ from manager.dispatcher.events import (
     ExaminationAnswered,
     ExaminationAsked,
     HeartbeatReceived,
+    HeldNodes,
     HostHeard,
     HostLost,
     Instruction,
@@ -84,6 +85,7 @@ from manager.dispatcher.hosting.hosts import Hosts
 from manager.dispatcher.hosting.tickets import TicketSession
 from manager.dispatcher.liveness import GRACE_FACTOR, HeartbeatSettings
 from manager.dispatcher.networks import NetworkDirectory, is_unheard
+from manager.dispatcher.outages import Outages
 from manager.dispatcher.proxy_drains import Confirmation, ProxyDrains
 from manager.dispatcher.session import Session
 from manager.dispatcher.slowness import DELAY_SECONDS_MIN, Slowness, extra_for
@@ -196,6 +198,7 @@ class DispatcherMachine:
         self._detector = FailureDetector(
             facts.view, self._heartbeats.timeout_seconds, now, wall=facts.wall, own_id=facts.own_id
         )
+        self._outages = Outages(self._detector, facts, now)
         self._slowness = Slowness(facts.view.nodes, now, facts.wall)
         # When this manager was last held up itself.
         self._held_at = float("-inf")
@@ -502,7 +505,7 @@ class DispatcherMachine:
                         self._detector.row_changed(node, now)
             case LostSessions() | LostTasks() | UnconfirmedStops() | TargetsWanted():
                 pass
-            case SilentNodes() | NodeHeard() | NodeDelayed():
+            case HeldNodes() | SilentNodes() | NodeHeard() | NodeDelayed():
                 pass
             case _:
                 assert_never(event.write)
@@ -526,6 +529,9 @@ class DispatcherMachine:
                 # The node would stay out of the load balancers; its next registration ends that.
                 if (session := self._of_node.get(node_id)) is not None:
                     self._session_ended(SessionEnded(session.id, event.error), now)
+            case HeldNodes(node_ids=node_ids):
+                for node_id in node_ids:
+                    self._detector.hasten(node_id, now + RETRY_SECONDS)
             case SilentNodes() | NodeDelayed():
                 pass  # The detector goes on without them.
             case UnconfirmedStops():
@@ -909,6 +915,7 @@ class DispatcherMachine:
             self._connection_changed(node_id)
 
     def _cluster_changed(self, now: float) -> None:
+        self._outages.follow_setting(self._view, now)
         heartbeats = _heartbeats_of(self._view)
         if heartbeats != self._heartbeats:
             self._heartbeats = heartbeats
@@ -1040,13 +1047,18 @@ class DispatcherMachine:
             ),
             extra=self._extra_time(now),
         )
+        silent = expired.silent
+        expired, held = self._outages.judge(
+            expired, self._facts, now, lambda n: self._is_excused(self._of_node.get(n), now)
+        )
         if expired.suspected:
             self._out.append(StoreWrite(NOBODY, SilentNodes(expired.suspected)))
-        for node_id in expired.silent:
+        for node_id in silent:
             session = self._of_node.get(node_id)
             if session is not None:
                 self._close(session, UnavailableError(f"node {node_id} sent no heartbeat in time"))
                 self._connection_changed(node_id)
+        self._out += [StoreWrite(NOBODY, write) for write in held]
         self._fail(expired.missing, "the node did not reconnect after a leader change")
         reasons: dict[str, list[NodeID]] = {}
         for node_id in expired.silent:

@@ -563,6 +563,7 @@ def _peer_of(row: Node, proxy: ProxySettings | None = None) -> OverlayPeer | Non
         tunnel_slot=row.description.tunnel_slot,
         spare_tunnel_key=row.description.spare_tunnel_key,
         is_down=is_unheard(row),
+        is_held=row.is_held,
         addresses=row.description.addresses,
         mtu=mtus.get(address, 0),
         is_proxy=is_proxy_node(proxy, row),

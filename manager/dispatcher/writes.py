@@ -10,12 +10,13 @@ import msgspec
 
 from manager.allocator.attachments import attach_containers
 from manager.allocator.targets import allocate_targets
-from manager.dispatcher.absences import announce, mark_heard, mark_silent, store_delay
+from manager.dispatcher.absences import announce, mark_heard, mark_held, mark_silent, store_delay
 from manager.dispatcher.descriptions import redescription, registration
 from manager.dispatcher.draining import LateNodes
 from manager.dispatcher.events import (
     AttachmentReport,
     DescriptionReport,
+    HeldNodes,
     LostSessions,
     LostTasks,
     NodeDelayed,
@@ -65,9 +66,17 @@ def operations_of(  # noqa: C901, PLR0911, PLR0912 -- a table
             ]
         case NodeFailures():
             return [
-                partial(mark_down, node_id=node_id, reason=write.reason, is_present=is_present)
+                partial(
+                    mark_down,
+                    node_id=node_id,
+                    reason=write.reason,
+                    is_present=is_present,
+                    is_outage=write.is_outage,
+                )
                 for node_id in write.node_ids
             ]
+        case HeldNodes():
+            return [partial(mark_held, node_id=node_id, held=write) for node_id in write.node_ids]
         case SilentNodes():
             return [partial(mark_silent, node_id=node_id) for node_id in write.node_ids]
         case NodeHeard():
@@ -130,7 +139,9 @@ def mark_disconnected(
     tx.update(msgspec.structs.replace(node, status=status))
 
 
-def mark_down(tx: Transaction, node_id: NodeID, reason: str, is_present: IsPresent) -> bool:
+def mark_down(
+    tx: Transaction, node_id: NodeID, reason: str, is_present: IsPresent, *, is_outage: bool = False
+) -> bool:
     """Mark a node as DOWN, unless it has come back meanwhile.
 
     Returns:
@@ -145,5 +156,9 @@ def mark_down(tx: Transaction, node_id: NodeID, reason: str, is_present: IsPrese
         reason = DOWN_REASONS[node.absence.departure]  # Also if it was announced to another leader.
     if node.status.state is not NodeState.DOWN:
         status = msgspec.structs.replace(node.status, state=NodeState.DOWN, message=reason)
-        tx.update(msgspec.structs.replace(node, status=status, down_since=tx.now, absence=None))
+        tx.update(
+            msgspec.structs.replace(
+                node, status=status, down_since=tx.now, absence=None, is_down_by_outage=is_outage
+            )
+        )
     return True

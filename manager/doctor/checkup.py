@@ -63,6 +63,8 @@ async def check_cluster(
     nodes, turns = list(view.nodes), asyncio.Semaphore(ASKED_MAX)
 
     async def ask(node: Node) -> list[Check]:
+        if node.is_held:
+            return [cluster.describe_held(node)]
         if not has_session(node.id):
             remedy = f"Run swarm doctor on it. {cluster.describe_node_removal(node)}"
             return [Check("node", "failure", "The node is not connected to the leader.", remedy)]
@@ -78,7 +80,7 @@ async def check_cluster(
         for check in dict.fromkeys(checks):
             shared.setdefault(check, []).append(node)
     # A node that is not connected has its failure already.
-    away = set(cluster.names_of(node for node in nodes if not has_session(node.id)))
+    away = set(cluster.names_of(node for node in nodes if node.is_held or not has_session(node.id)))
     faults = (
         Check("networks", "failure", one.problem, one.remedy, one.nodes)
         for one in diagnosis.findings

@@ -39,6 +39,15 @@ def describe_node_removal(node: Node, name: str = "NODE") -> str:
     )
 
 
+def describe_held(node: Node) -> Check:
+    """Say that the leader waits for a node, and how to end that."""
+    remedy = (
+        "Check the network between these nodes and the leader. If a node is lost, swarm node drain "
+        "replaces its tasks at once. swarm update --outage-wait sets the wait."
+    )
+    return Check("node", "failure", f"The leader is waiting: {node.status.message}.", remedy)
+
+
 def quorum_checks(reachable: int, total: int, unwritable: int = 0) -> Iterator[Check]:
     """Say how many more voters may fail; `unwritable` of the reachable ones store no changes."""
     margin = reachable - unwritable - (total // 2 + 1)

@@ -11,7 +11,7 @@ of a pass depends on how much there is to do, not on how many tasks the service 
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
@@ -51,6 +51,7 @@ from proto.states import DESIRED_STATES, Actor, TaskState, check_transition
 from scheduler import Difference, Resident, Residents
 
 if TYPE_CHECKING:
+    from manager.store import View
     from manager.store.volumes.resolve import ServiceVolumes
 
 # How many tasks a pass creates, places and removes at most, so that it does not hold the event loop
@@ -96,6 +97,9 @@ class Draft:
         self.is_partial = False
         # Whether the cluster's feature level has tentative tasks (`serving.py`).
         self.keeps_serving = False
+        # The tasks of lost nodes whose turn to be replaced has not come (`recovery`).
+        self.queued: Container[TaskID] = ()
+        self.view: View | None = None
         self.pin: VolumePin | None = None
         self.former_pins: Mapping[int, VolumePin | None] = {}
         # The service's local volumes, if the cluster stores bindings; why tasks wait for them.
@@ -241,6 +245,11 @@ class Draft:
         """Return the tasks of a slot of any kind, at least those that have ended."""
         return self.rows(slot) or self._history.get(slot, [])
 
+    def find_last_placed(self, task: Task) -> Task | None:
+        """Return the newest other task of a task's slot that has had a node."""
+        rows = reversed(self.former(slot_of(task)))
+        return next((row for row in rows if row.node_id and row.id != task.id), None)
+
     def open(self, slot: Slot) -> list[Task]:
         """Add a quiet or stale slot's tasks to the draft; return the slot's tasks, oldest first."""
         task = self.quiet.pop(slot, None) or self.stale.pop(slot, None)
@@ -292,7 +301,11 @@ class Draft:
 
     def is_gone(self, task: Task) -> bool:
         """Tell whether a task cannot be running, or its node will not report when it ends."""
-        return is_over(task) or task.node_id not in self.nodes.answering
+        if is_over(task) or task.node_id not in self.nodes.answering:
+            return True
+        # An outage delays no promotion, which has fenced the task on the former owner.
+        pin = self.get_pin(task.spec_version) if task.node_id in self.nodes.held else None
+        return pin is not None and pin.node_id not in {"", task.node_id}
 
     def has_room(self) -> bool:
         """Tell whether this pass may create another task; if not, ask for another pass."""

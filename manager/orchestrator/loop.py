@@ -40,6 +40,8 @@ from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.pins import list_affected
 from manager.orchestrator.plan import ServicePlan
+from manager.orchestrator.recovery.pacing import Pacer
+from manager.orchestrator.recovery.returns import ReturnWatch, Window, is_away
 from manager.orchestrator.scheduled import has_due_run, next_run, write_runs
 from manager.orchestrator.standby import COUNTED_MAX, Standby, count_usage
 from manager.orchestrator.step import step
@@ -154,6 +156,9 @@ class Orchestrator:
         # Plans that are in the store's head and in `_usage`, but not committed yet.
         self._proposed: list[asyncio.Future[bool]] = []
         self._turn_at = 0.0
+        self._has_nodes_changed = True
+        self._pacer = Pacer()
+        self._returns = ReturnWatch()
         self._nodes: tuple[object, Nodes] | None = None
 
     async def run(self) -> None:
@@ -203,6 +208,8 @@ class Orchestrator:
         times = [self._rests[service_id] - now for service_id in self._dirty]
         if self._has_room:
             times.append(self._offer_at - now)
+        if self._pacer.waiting:
+            times.append(self._pacer.due_at - now)
         if self._wakes:
             times += (min(self._wakes.values()) - self._clock.wall(), CLOCK_UNREAD_SECONDS_MAX)
         return max(min(times), 0.0) if times else None
@@ -266,6 +273,9 @@ class Orchestrator:
                 elif mode_of(changed.spec.mode).is_bound_to_nodes:
                     self._global[changed.id] = None
             case Node() if _matters(event):
+                self._has_nodes_changed |= isinstance(old := event.old, Node) and (
+                    is_away(old) != is_away(changed)
+                )
                 self._mark_concerned(changed.id)
             case Cluster() if _matters(event):
                 self._mark_all(self._store.view())
@@ -313,6 +323,8 @@ class Orchestrator:
             await self._catch_up(watch)
             self._check_some()
             now = self._times().now
+            if self._pacer.waiting or self._has_nodes_changed:
+                self._follow_recovery(self._store.head(), now)
             for service_id in [one for one, at in self._wakes.items() if at <= now]:
                 del self._wakes[service_id]
                 self._dirty[service_id] = None
@@ -335,6 +347,13 @@ class Orchestrator:
             began = self._clock.monotonic()
             await asyncio.sleep(0)
             self._turn_at += self._clock.monotonic() - began
+
+    def _follow_recovery(self, view: View, now: float) -> Window | None:
+        """Let the next tasks of lost nodes be replaced; return the window for returning nodes."""
+        assert self._usage is not None
+        nodes, self._has_nodes_changed = self._nodes_of(view), False
+        self._offer_room(self._pacer.release(view, nodes, self._usage, self._clock.monotonic()))
+        return self._returns.find_window(nodes, now)
 
     async def _take_turns(self) -> None:
         """After a stretch of work, leave the event loop to others for as long.
@@ -443,6 +462,7 @@ class Orchestrator:
         self._dependents.set(service_id, join_names(obstacle, update_obstacle))
         nodes, addresses = self._nodes_of(view), AddressAllocator(view)
         service = view.services.get(service_id)
+        window = self._follow_recovery(view, times.now)
         plan = step(
             state_of(view, service_id, None if kept is None else kept.tasks),
             nodes=nodes,
@@ -460,6 +480,8 @@ class Orchestrator:
             kept=kept,
             pin=None if service is None else find_pin(view, service),
             view=view,
+            queued=self._pacer.waiting,
+            window=window,
         )
         took = self._clock.monotonic() - began
         asked = (self._wakes.get(service_id), plan.wake_at, next_run(view, service_id))
@@ -576,12 +598,12 @@ def _matters(event: Change) -> bool:
 
 def _traits(node: Node) -> tuple[object, ...]:
     """Return the properties of a node that decide whether tasks are placed or stay there."""
-    state = (node.status.state, node.is_shutting_down)
+    state = (node.status.state, node.is_shutting_down, node.is_held, node.is_lost)
     return (
         node.spec,
         state,
         node.status.addr,
-        msgspec.structs.replace(node.description, volumes_digest=""),
+        msgspec.structs.replace(node.description, volumes_digest="", memory=None),
         node.role,
         node.collection,
         node.is_open,

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 
 from manager.proxy.reach import supports_proxy
 from proto.choices import DRAIN_ORDER
-from proto.ids import NodeID
+from proto.ids import NodeID, ServiceID
 from proto.objects import Node, NodeAvailability, NodeState
 from scheduler import Fleet
 
@@ -26,6 +26,9 @@ class Nodes:
             down.
         departing: the nodes whose hosts are shutting down.
         down: the nodes that are DOWN.
+        held: the nodes that keep their tasks during an outage; a drain ends that.
+        paced: the nodes that are DOWN after an outage, whose tasks are replaced at a limited rate.
+        task_memory: for each service, the most bytes that one of its tasks was measured to use.
         vacating: the drained nodes whose tasks run on until others run in their places. A task may
             stay there if another can run beside it.
         answering: the nodes that will report how their tasks ended: all but those that are DOWN.
@@ -41,8 +44,11 @@ class Nodes:
         "departing",
         "down",
         "fleet",
+        "held",
         "keeping",
+        "paced",
         "taking",
+        "task_memory",
         "vacating",
         "without_proxy",
     )
@@ -52,10 +58,15 @@ class Nodes:
         self.all = tuple(sorted(nodes, key=lambda node: node.id))
         self.fleet = Fleet(self.all)
         self.by_id: Mapping[NodeID, Node] = {node.id: node for node in self.all}
-        self.answering = frozenset(
-            node.id for node in self.all if node.status.state is not NodeState.DOWN
-        )
-        self.down = frozenset(self.by_id) - self.answering
+        kept = [node for node in self.all if node.spec.availability is not NodeAvailability.DRAIN]
+        self.held = frozenset(node.id for node in kept if node.is_held)
+        self.paced = frozenset(node.id for node in kept if node.is_down_by_outage)
+        self.answering = self.held.union(node.id for node in self.all if not node.is_lost)
+        self.down = frozenset(node.id for node in self.all if node.status.state is NodeState.DOWN)
+        self.task_memory: dict[ServiceID, int] = {}
+        for use in filter(None, (node.description.memory for node in self.all)):
+            for service_id, size in use.services:
+                self.task_memory[service_id] = max(size, self.task_memory.get(service_id, 0))
         self.without_proxy = frozenset(node.id for node in self.all if not supports_proxy(node))
         self.departing = frozenset(node.id for node in self.all if node.is_shutting_down)
         staying = self.answering - self.departing
@@ -77,3 +88,7 @@ class Nodes:
             if node.status.state is NodeState.READY
             and node.spec.availability is NodeAvailability.ACTIVE
         )
+
+    def is_heard(self, node_id: NodeID) -> bool:
+        """Tell whether a node is neither DOWN nor held."""
+        return node_id in self.answering and node_id not in self.held

@@ -5,7 +5,8 @@ are
 
 * tasks that have ended;
 * tasks whose volumes are moved, restored or on another node (`pins`);
-* tasks on a node that is DOWN, drained, shutting down or removed, unless `moving` lets them run on.
+* tasks on a node that is DOWN, drained, shutting down or removed, unless `moving` lets them run on,
+  or they wait for their turn after an outage (`recovery`).
   Their state stays the last one that the node has reported. After the removal of a node there will
   be no other report, so its tasks are ORPHANED;
 * tasks on an active node that does not meet their constraints any more. Tasks on a paused node
@@ -54,7 +55,7 @@ def retire(draft: Draft) -> None:
             continue
         elif must_leave(draft.get_pin(task.spec_version), task):
             _dismiss(draft, task)
-        elif awaits_volume(draft.get_pin(task.spec_version), task):
+        elif awaits_volume(draft.get_pin(task.spec_version), task) or task.id in draft.queued:
             continue
         elif task.node_id not in draft.nodes.keeping and not may_leave_late(draft, task):
             _dismiss(draft, task)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial
 from operator import attrgetter
 
@@ -35,6 +35,7 @@ from manager.orchestrator.pins import avoid_closed_node, find_former_pins, follo
 from manager.orchestrator.plan import ServicePlan, ServiceState, is_over, is_wanted, slot_of
 from manager.orchestrator.preemption import is_waiting_for_others, preempt
 from manager.orchestrator.reconcile import reconcile
+from manager.orchestrator.recovery.returns import WAITING, WINDOW_SECONDS, Window, select_waiting
 from manager.orchestrator.serving import find_predecessor, is_preflight
 from manager.orchestrator.times import Times
 from manager.store import View
@@ -42,7 +43,7 @@ from manager.store.left_data import has_volumes
 from manager.store.replicated import PLUGIN, VolumePin
 from proto.choices import is_packed
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
-from proto.ids import NodeID, ServiceID
+from proto.ids import NodeID, ServiceID, TaskID
 from proto.levels import SERVING_LEVEL, VOLUMES_LEVEL
 from proto.objects import NetworkAddresses, Node, RetiringService, ServiceSpec, Task
 from proto.routes import route_labels
@@ -105,6 +106,8 @@ def step(
     feature_level: int = VOLUMES_LEVEL,
     pin: VolumePin | None = None,
     view: View | None = None,
+    queued: Container[TaskID] = (),
+    window: Window | None = None,
 ) -> ServicePlan:
     """Return all changes that one service needs.
 
@@ -129,6 +132,8 @@ def step(
             names none gets no tentative tasks, which wait for nodes to report READY.
         pin: what replicated or moving volumes demand of the tasks.
         view: the state that has the cluster's volumes; without it, slots keep their homes.
+        queued: the tasks of lost nodes whose turn to be replaced has not come.
+        window: the time in which further nodes are expected to return, if it is now.
     """
     mode = mode_of(state.service.spec.mode) if state.service is not None else None
     former_pins = {} if view is None else find_former_pins(view, state)
@@ -144,7 +149,7 @@ def step(
         cluster_labels=cluster_labels,
         kept=kept,
     )
-    draft.residents = residents
+    draft.residents, draft.queued, draft.view = residents, queued, view
     draft.keeps_serving = feature_level >= SERVING_LEVEL
     draft.gate = find_gate(draft, update_obstacle)
     if view is not None and (row := view.table(RetiringService).get(state.service_id)):
@@ -171,7 +176,7 @@ def step(
     move(draft, usage)
     locate(draft)
     _allocate(draft, addresses, usage)
-    _schedule(draft, nodes, usage)
+    _schedule(draft, nodes, usage, window)
     return draft.plan()
 
 
@@ -238,7 +243,7 @@ def _release_lost(draft: Draft, task: Task) -> None:
             draft.is_partial = True
 
 
-def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
+def _schedule(draft: Draft, nodes: Nodes, usage: Usage, window: Window | None) -> None:
     """Place the PENDING tasks that are wanted, sorted by slot, unless they have to wait."""
     pending = [t for t in draft.tasks() if t.status.state is TaskState.PENDING and is_wanted(t)]
     pending += draft.unplaced()
@@ -252,7 +257,7 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
         pending = [task for task in pending if not obstacle.holds(task)]
     if not pending:
         return
-    waiting = _sort_waiting(draft, pending)
+    waiting = _sort_waiting(draft, _keep_for_returns(draft, pending, window, usage))
     with usage.trial():
         # Tasks that this pass stops do not count when the others are spread over the nodes.
         for old, new in draft.changes():
@@ -264,6 +269,19 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage) -> None:
         for (spec_version, _), tasks in sorted(waiting.items()):
             with discount_predecessors(draft, tasks, usage):
                 room -= _place(draft, spec_version, tasks, nodes, usage, room)
+
+
+def _keep_for_returns(
+    draft: Draft, pending: list[Task], window: Window | None, usage: Usage
+) -> list[Task]:
+    """Let some tasks wait for the nodes that are expected to return; return the others."""
+    if window is None or not (kept := select_waiting(draft, pending, window, usage)):
+        return pending
+    draft.is_short = True
+    draft.wake(window.since + WINDOW_SECONDS)
+    _explain_many(draft, kept, WAITING)
+    task_ids = {task.id for task in kept}
+    return [task for task in pending if task.id not in task_ids]
 
 
 def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], list[Task]]:
@@ -408,6 +426,12 @@ def _decide_freely(
         stayed.add(decision.task_id)
         yield decision
     others = [task for task in tasks if task.id not in stayed]
+    if others and draft.view is not None and group.service_id in nodes.task_memory:
+        from manager.orchestrator.recovery import memory  # noqa: PLC0415 -- only with large tasks
+
+        if any(memory.is_evacuated(draft, task) for task in others):
+            yield from memory.place_by_memory(draft, draft.view, group, others, usage)
+            return
     if others:
         group = msgspec.structs.replace(group, task_ids=tuple(task.id for task in others))
         yield from draft.rules.place(group, others, nodes, usage)

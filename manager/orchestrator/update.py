@@ -211,6 +211,15 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
     return is_held
 
 
+def _awaits_held_nodes(draft: Draft, tasks: Iterable[Task]) -> bool:
+    """Tell whether an update would move tasks during an outage; a rollback does not wait."""
+    assert draft.service is not None
+    status, held = draft.service.update_status, draft.nodes.held
+    if not held or status is None or status.state is not UpdateState.UPDATING:
+        return False
+    return any(task.node_id in held for task in tasks)
+
+
 def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> str:
     """Replace the next tasks, or end the update; return what holds it up.
 
@@ -250,8 +259,9 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
         draft, fresh.values(), slot_count, is_last=not dirty
     ):
         unproven = in_flight | fresh.keys()
-    if not dirty and not in_flight and _lacks_nodes(draft):
-        return "one of its nodes to accept tasks"
+    is_held = bool(dirty) and _awaits_held_nodes(draft, chain(fresh.values(), dirty.values()))
+    if is_held or (not dirty and not in_flight and _lacks_nodes(draft)):
+        return "nodes that went silent together" if is_held else "one of its nodes to accept tasks"
     if not dirty:
         if not in_flight - set(map(slot_of, stuck)):
             _complete(draft, fresh.values(), spare)

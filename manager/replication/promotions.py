@@ -25,7 +25,7 @@ from manager.store.interruptions.lifecycle import (
 from manager.store.interruptions.successors import (
     list_needed,
 )
-from manager.store.replicated import is_up
+from manager.store.replicated import FENCING, is_up
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import ReplicatedVolume, VolumeOperation
@@ -33,7 +33,7 @@ from proto.objects.replication import PROMOTE
 from proto.replication.cuts import find_whole_cut
 from proto.replication.reports import CopyReport
 
-FENCING, FENCING_BROKEN = "fencing", "fencing a broken owner"
+FENCING_BROKEN = "fencing a broken owner"
 REPORTS_SECONDS_MAX = 3.0
 """How long a promotion waits for further standbys, which may have newer copies."""
 CANDIDATE_SECONDS_MAX = 15.0

@@ -15,7 +15,6 @@ from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Mount,
     Node,
-    NodeState,
     ReplicatedVolume,
     Service,
     TaskSpec,
@@ -34,6 +33,8 @@ from scheduler import eligible, suits, volumes_on_nodes
 PLUGIN = ("Volume", REPLICATED_DRIVER)
 MOVE_RETRY_SECONDS = 60.0
 """How long after a failed move the cluster tries another by itself."""
+FENCING = "fencing"
+"""The first phase of the promotion that follows an owner's silence."""
 
 
 class VolumePin(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,9 +114,9 @@ def supports_replication(node: Node) -> bool:
 
 
 def is_up(view: View, node_id: NodeID) -> bool:
-    """Tell whether a node is in the cluster, and not marked down."""
+    """Tell whether a node is in the cluster, and has not timed out, held or not."""
     node = view.nodes.get(node_id)
-    return node is not None and node.status.state is not NodeState.DOWN
+    return node is not None and not node.is_lost
 
 
 def find_address(view: View, node_id: NodeID) -> str:
@@ -175,7 +176,7 @@ def find_pin(view: View, service: Service) -> VolumePin | None:
         return VolumePin(reason=held, is_update_held=True) if held else None
     owner = rows[0].owner
     has_local = bool(list_local_names(view, service.spec.task))
-    is_closed = any(row.is_closed or row.is_revoked or row.owner != owner for row in rows)
+    is_closed = any(_is_closed(view, row) or row.owner != owner for row in rows)
     is_kept = any(row.move_error for row in rows) and _may_stay(view, service, owner)
     return VolumePin(
         names=tuple(row.name for row in rows),
@@ -187,6 +188,16 @@ def find_pin(view: View, service: Service) -> VolumePin | None:
         reason=held or next(filter(None, (_describe_wait(view, row, owner) for row in rows)), ""),
         is_update_held=bool(held),
     )
+
+
+def _is_closed(view: View, row: ReplicatedVolume) -> bool:
+    """Tell whether the owner's tasks must stop.
+
+    A silent owner's need not before a copy is promoted: the lease fences them, and it may return.
+    """
+    operation = view.table(VolumeOperation).get(row.operation_id)
+    is_silent = operation is not None and operation.phase == FENCING
+    return row.is_closed or (row.is_revoked and not is_silent)
 
 
 def _describe_hold(row: ReplicatedVolume) -> str:

@@ -35,12 +35,17 @@ class Absence(Stored, frozen=True):
         since: when the absence began, in seconds since the epoch.
         is_silent: whether heartbeats are missing, so that its tasks get no traffic.
         ended: its tasks whose containers have exited while the daemon is away.
+        held_until: until when it keeps its tasks, because it went silent together with many others;
+            0 if it did not. Unless `is_silent`, each node finds out whether it reaches them.
+        is_lost: whether it would be DOWN by now if it were not held.
     """
 
     departure: Departure | None = None
     since: float = 0.0
     is_silent: bool = False
     ended: tuple[TaskID, ...] = ()
+    held_until: float = 0.0
+    is_lost: bool = False
 
 
 class ObservedDelay(Stored, frozen=True):

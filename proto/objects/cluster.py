@@ -31,6 +31,7 @@ from proto.objects.disk import DiskStatus
 from proto.objects.files import Config, FileVersion, Secret
 from proto.objects.git import GitDeployment, PolledTag, StackSource, StackVariables
 from proto.objects.images import ClusterImage, ExpiredName, ImageTag
+from proto.objects.memory import MemoryUse
 from proto.objects.network import (
     DATA_PATH_PORT,
     SUBNET_SIZE,
@@ -153,6 +154,7 @@ class NodeDescription(Stored, frozen=True):
         disk: what is wrong with the disk of its state directory; None while all is well.
         volumes_digest: changes when the leader should ask for its volumes; "" if it has none.
         left_copies: the names of its copies of replicated volumes from former clusters.
+        memory: what its tasks were measured to use; None if that is little, or not known.
     """
 
     hostname: str = ""
@@ -173,6 +175,7 @@ class NodeDescription(Stored, frozen=True):
     disk: DiskStatus | None = None
     volumes_digest: str = ""
     left_copies: tuple[str, ...] = ()
+    memory: MemoryUse | None = None
 
 
 class TLSInfo(Stored, frozen=True):
@@ -245,6 +248,19 @@ class Node(Stored, frozen=True):
     is_open: bool = False
     # When it last stopped being a manager, seconds since the epoch; 0 if that is not known.
     demoted_at: float = 0.0
+    # Whether it is DOWN after it was held, so that its tasks are replaced at a limited rate.
+    is_down_by_outage: bool = False
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the node keeps its tasks, because it went silent together with many others."""
+        return self.absence is not None and bool(self.absence.held_until)
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the node is DOWN, or would be if it were not held."""
+        is_timed_out = self.absence is not None and self.absence.is_lost
+        return is_timed_out or self.status.state is NodeState.DOWN
 
     @property
     def is_shutting_down(self) -> bool:

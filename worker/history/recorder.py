@@ -14,6 +14,7 @@ import structlog
 from proto.clock import Clock
 from proto.errors import UnavailableError
 from proto.history import TIERS, History, NodeStats
+from proto.objects.memory import MemoryUse
 from worker.history.file import HistoryFile
 from worker.history.sampler import Sampler, Tasks
 
@@ -72,6 +73,14 @@ class Recorder:
         stats = await self._call(self._sampler.measure_present)
         fault = self._file.fault and f"new samples are not saved: {self._file.fault}"
         return msgspec.structs.replace(stats, warning=fault)
+
+    async def measure_memory(self) -> tuple[MemoryUse, int]:
+        """Return the present use of the machine's memory, and its size in bytes.
+
+        Raises:
+            UnavailableError: its counters cannot be read.
+        """
+        return await self._call(partial(self._sampler.measure_memory, self._tasks()))
 
     async def read(
         self, until: int, span_seconds: int, service_id: str = "", *, with_services: bool = False

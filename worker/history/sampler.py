@@ -9,6 +9,7 @@ from proto.assignments import Assignment
 from proto.clock import Clock
 from proto.history import DeploymentMark, NodeStats, describe_deployment
 from proto.ids import ContainerID, TaskID, container_id_of
+from proto.objects.memory import MemoryUse, summarize_memory
 from worker.history.counters import Kernel
 from worker.history.samples import (
     Counters,
@@ -70,6 +71,20 @@ class Sampler:
         seconds = (now.monotonic - before.monotonic) or 1.0
         totals = subtract_machine(before.machine, now.machine, seconds)
         return NodeStats(usage=average(totals, seconds), capacity=now.machine.capacity)
+
+    def measure_memory(self, tasks: Tasks) -> tuple[MemoryUse, int]:
+        """Return the present use of the machine's memory, and its size in bytes.
+
+        Raises:
+            OSError: the machine's counters cannot be read.
+        """
+        machine = self._kernel.read_machine()
+        sizes = (
+            (assignment.task.service_id, counters.memory_bytes)
+            for assignment, pid in tasks
+            if pid and (counters := self._read_task(assignment, pid))
+        )
+        return summarize_memory(machine.memory_bytes, sizes), machine.capacity.memory_bytes
 
     def take_sample(self, tasks: Tasks) -> tuple[Sample | None, list[DeploymentMark]]:
         """Return the use since the last call, if there was one, and the versions of new tasks.

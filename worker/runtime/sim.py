@@ -29,7 +29,7 @@ from proto.examination import (
 )
 from proto.ids import ContainerID, NodeID
 from proto.logs import LogOptions, LogRecord
-from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayNetwork
+from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayNetwork, OverlayPeer
 from worker.networktypes import NOBODY, NameSettings, NetworkFigures
 from worker.runtime.api import (
     ContainerConfig,
@@ -387,6 +387,11 @@ class SimNetwork:
     async def update(self, update: NetworkUpdate) -> None:
         """Record the changes of the cluster's networks."""
         self.networks.apply(update)
+
+    async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:
+        """Let all peers answer."""
+        await asyncio.sleep(seconds)
+        return {peer.node_id for peer in peers}
 
     async def figures(self) -> NetworkFigures:
         """Count the cluster's networks."""

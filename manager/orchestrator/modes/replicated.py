@@ -120,13 +120,13 @@ def _surplus(draft: Draft, slots: Slots, count: int) -> list[Slot]:
     idle: list[Slot] = [*slots.finished, *slots.vacant]
     for slot, tasks in slots.runnable.items():
         runs = [t for t in tasks if is_wanted(t) and t.status.state is TaskState.RUNNING]
-        if runs:
+        if runs and draft.nodes.is_heard(runs[-1].node_id):
             running[slot] = runs[-1].node_id
         else:
             idle.append(slot)
     for closed in (draft.quiet, draft.stale):
         for slot, task in closed.items():
-            if task.status.state is TaskState.RUNNING:
+            if task.status.state is TaskState.RUNNING and task.node_id not in draft.nodes.held:
                 running[slot] = task.node_id
             else:
                 idle.append(slot)

@@ -164,7 +164,7 @@ class Driver:
 
     def register(self, node_id, **options):
         """Tell that a node asks for a session; return the call."""
-        description = NodeDescription(hostname=node_id)
+        description = options.pop("description", NodeDescription(hostname=node_id))
         return self.ask(Registration(node_id=node_id, description=description, **options))
 
     def open(self, node_id, **options):

@@ -1,0 +1,1 @@
+"""Decides when and where the tasks of lost nodes are replaced."""
