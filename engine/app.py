@@ -11,6 +11,7 @@ from aiohttp import web
 from engine.audit.trail import Trail
 from engine.backend import Backend
 from engine.commands import COMMANDS, Commands
+from engine.fairness.admission import Admission
 from engine.figures import API_FIGURES, ApiFigures
 from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
 from engine.freshness import Freshness, Patience
@@ -172,6 +173,7 @@ def make_app(
     policy: Policy | None = None,
     trail: Trail | None = None,
     web_state: WebState | None = None,
+    admission: Admission | None = None,
 ) -> web.Application:
     """Build the application that serves `backend`, for one listener.
 
@@ -186,6 +188,7 @@ def make_app(
         policy: decides what callers may do; by default, every known caller may do everything.
         trail: writes the audit log; by default there is none.
         web_state: what all listeners know about the HTTPS port; by default, this one's own.
+        admission: shares the daemon among the callers of all listeners; by default of this one.
     """
     app = web.Application(middlewares=[access_logged], client_max_size=BODY_BYTES_MAX)
     app[BACKEND] = backend
@@ -212,7 +215,8 @@ def make_app(
     if journal is None:
         app.cleanup_ctx.append(keep_journal)
     app[HEADERS] = _headers_of(backend)
-    install_gate(app, (), SocketPeers(), policy=policy, trail=trail)
+    admission = admission or Admission(app[API_FIGURES])
+    install_gate(app, (), SocketPeers(), policy=policy, trail=trail, admission=admission)
     add_groups(app, _GROUPS)
     app.on_response_prepare.append(add_headers)
     app.on_shutdown.append(_end_streams)

@@ -16,6 +16,8 @@ class ApiFigures:
 
     Attributes:
         crashes: how many of them have failed because of a bug.
+        rejections: how many were over their caller's limit.
+        in_progress: how many are waiting or being answered, without streams.
     """
 
     def __init__(self) -> None:
@@ -23,6 +25,8 @@ class ApiFigures:
         self._answers: Counter[tuple[str, str, int]] = Counter()
         self._seconds = Histogram()
         self.crashes = 0
+        self.rejections = 0
+        self.in_progress = 0
 
     def note(self, request: web.Request, response: web.StreamResponse, seconds: float) -> None:
         """Count an answer.
@@ -55,6 +59,18 @@ class ApiFigures:
                 "counter",
                 "Requests that failed with an internal error in swarmd; see its log.",
                 self.crashes,
+            ),
+            single(
+                "swarm_api_rejected_requests_total",
+                "counter",
+                "Requests rejected because their caller had too many in progress.",
+                self.rejections,
+            ),
+            single(
+                "swarm_api_requests_in_progress",
+                "gauge",
+                "Engine API requests that are waiting or being answered, excluding streams.",
+                self.in_progress,
             ),
             single(
                 "swarm_api_request_seconds",

@@ -30,6 +30,8 @@ from engine.attempts import (
     no_leader,
     place_of,
 )
+from engine.fairness.admission import identify_caller
+from engine.fairness.slots import Slots
 from engine.freshness import Patience
 from engine.gate.call import CALL, Call, declared
 from engine.gate.route import Audience, Place
@@ -52,6 +54,8 @@ PAUSE_SECONDS_MAX = 20.0
 JOIN_PAUSE_SECONDS_MAX = 4.0
 ANSWER_SECONDS_MAX = 30.0
 WAITING_MAX = 4096
+# How many connections of a pool to the leader one caller may use for one endpoint.
+_READ_CONNECTIONS, _WRITE_CONNECTIONS = 8, 40
 
 FORWARDED_BY = "Swarm-Forwarded-By"
 OBJECT_ID = "Swarm-Object-Id"
@@ -61,7 +65,7 @@ JOIN_PREFIX = "/join/"
 
 _REVIEWED = ("service.create", "service.update", "stack.deploy", "stack.rollback")
 _SENT_HEADERS = ("Content-Type", "X-Registry-Auth", *SIGNATURE_HEADERS)
-_PASSED_HEADERS = ("Content-Type", "Warning")
+_PASSED_HEADERS = ("Content-Type", "Warning", "Retry-After")
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -94,6 +98,7 @@ class Forwarder:
         self._watch = LeaderWatch(peers.leader, lambda: peers.is_majority_lost)
         self._session = LeaderSession(peers.credentials)
         self._waiting = 0
+        self._read_slots, self._write_slots = Slots(_READ_CONNECTIONS), Slots(_WRITE_CONNECTIONS)
         self._patience = patience
         self._is_closing = False
 
@@ -173,7 +178,15 @@ class Forwarder:
         own = self._session.own().node_id
         if leader is None or place_of(own, leader, is_leader=is_leader) is not Destination.THERE:
             return _Unsettled(Ended.NOTHING_DONE)
-        return await self._ask_leader(request, leader, kind, attempt)
+        async with self._find_slots(request):
+            if self._peers.leader() != leader:
+                return _Unsettled(Ended.NOTHING_DONE)
+            return await self._ask_leader(request, leader, kind, attempt)
+
+    def _find_slots(self, request: web.Request) -> asyncio.Semaphore:
+        route = declared(request)
+        slots = self._read_slots if route.is_read else self._write_slots
+        return slots.get((identify_caller(request[CALL]), route.endpoint))
 
     async def _ask_leader(
         self, request: web.Request, leader: ManagerPeer, kind: Kind, attempt: Attempt

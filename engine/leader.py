@@ -119,7 +119,7 @@ class LeaderSession:
         self._known: Credentials | None = None
         self._context: ssl.SSLContext | None = None
         self._identity: CertificateIdentity | None = None
-        self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        self._sessions: dict[tuple[bool, bool], aiohttp.ClientSession] = {}
 
     def own(self) -> CertificateIdentity:
         """Return the identity in this node's present certificate."""
@@ -154,7 +154,7 @@ class LeaderSession:
         """
         own = self.own()
         assert self._context is not None
-        async with self._session(is_pooled=is_pooled).request(
+        async with self._session(is_pooled=is_pooled, is_read=method == "GET").request(
             method,
             URL(f"https://{leader.address}{raw_path}", encoded=True),
             data=body or None,
@@ -166,15 +166,16 @@ class LeaderSession:
         ) as answer:
             yield answer
 
-    def _session(self, *, is_pooled: bool) -> aiohttp.ClientSession:
-        session = self._sessions.get(is_pooled)
+    def _session(self, *, is_pooled: bool, is_read: bool) -> aiohttp.ClientSession:
+        key = is_pooled, is_pooled and is_read  # Readers must not take the connections of writes.
+        session = self._sessions.get(key)
         if session is None:
             connector = (
                 aiohttp.TCPConnector(limit=CONNECTIONS_MAX, keepalive_timeout=IDLE_SECONDS_MAX)
                 if is_pooled
                 else aiohttp.TCPConnector(limit=CONNECTIONS_MAX, force_close=True)
             )
-            session = self._sessions[is_pooled] = aiohttp.ClientSession(
+            session = self._sessions[key] = aiohttp.ClientSession(
                 connector=connector,
                 middlewares=(_send_once,),
                 cookie_jar=aiohttp.DummyCookieJar(),

@@ -10,6 +10,8 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from engine.audit.trail import AUDIT, TEXT_CHARACTERS_MAX, Trail
+from engine.fairness.admission import ADMISSION, Admission, take_turn
+from engine.figures import ApiFigures
 from engine.forward import sent_to_leader
 from engine.gate.authorize import check_action, check_objects
 from engine.gate.call import CALL, POLICY, Call
@@ -46,6 +48,7 @@ def install_gate(
     policy: Policy | None = None,
     trail: Trail | None = None,
     has_versions: bool = True,
+    admission: Admission | None = None,
 ) -> None:
     """Serve routes behind the gate.
 
@@ -56,7 +59,9 @@ def install_gate(
         policy: decides what callers may do; by default, every known caller may do everything.
         trail: writes the audit log; None for no log.
         has_versions: whether paths may begin with an API version.
+        admission: shares the daemon among the callers of all listeners; by default of this one.
     """
+    app[ADMISSION] = admission or Admission(ApiFigures())
     app[ENTRANCE] = Entrance(entrance)
     app[POLICY] = policy or AllowKnownCallers()
     if isinstance(policy, ClusterPolicy):
@@ -74,6 +79,8 @@ async def gate(request: web.Request, handler: Handler) -> web.StreamResponse:
     trail, response = request.app[AUDIT], None
     try:
         response = await errors_as_json(request, partial(_authenticated, handler))
+        if not call.is_scheduled:
+            await request.app[ADMISSION].delay_error(call)
         if response.status >= HTTPStatus.BAD_REQUEST and _is_for_registry(request, call):
             from engine.registry.errors import in_registry_form  # noqa: PLC0415 -- only then
 
@@ -106,6 +113,12 @@ async def _admitted(handler: Handler, request: web.Request) -> web.StreamRespons
     route = call.route
     if route is None:
         return await handler(request)  # This is aiohttp's own, which raises 404 or 405.
+    call.is_scheduled = True
+    return await request.app[ADMISSION].serve(request, route, partial(_authorize, handler, route))
+
+
+async def _authorize(handler: Handler, route: Route, request: web.Request) -> web.StreamResponse:
+    call = request[CALL]
     if call.principal.kind != "user" or OPEN_REQUESTS not in request.app:
         check_action(request, call, route)
         # The leader puts an administrator's objects into collections, too.
@@ -136,6 +149,7 @@ async def _routed(
 ) -> web.StreamResponse:
     if request.body_exists and not route.body.is_streamed:
         await _read_body(request, route)
+        await take_turn(request)
     names_node = route.reaches_nodes and NODE_PARAMETER in request.query and not call.mandate
     if names_node:
         _note_remote_object(request, call, route)
@@ -145,6 +159,8 @@ async def _routed(
     if trail is not None and trail.records(route):
         await trail.begin(request, call, route)
     here = partial(_run_restricted, route, handler) if call.is_restricted else handler
+    if route.consistency.is_linearized:
+        here = partial(_run_in_turn, here)
     if names_node:
         from engine.reach.sending import sent_to_named_node  # noqa: PLC0415 -- only then
 
@@ -156,6 +172,12 @@ async def _routed(
     if route.place is Place.LEADER:
         return await sent_to_leader(request, here)
     return await here(request)
+
+
+async def _run_in_turn(handler: Handler, request: web.Request) -> web.StreamResponse:
+    """Keep the reads that have passed the same barrier from running all at once."""
+    await take_turn(request)
+    return await handler(request)
 
 
 def _note_remote_object(request: web.Request, call: Call, route: Route) -> None:

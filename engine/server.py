@@ -47,6 +47,8 @@ __all__ = [
 
 SOCKET_MODE = 0o660
 BACKLOG = 128
+# Go's and asyncio's clients fail at once if the kernel's queue of a unix socket is full.
+_KERNEL_BACKLOG = 4096
 # The time for the head of a request, from the beginning of the connection or the last response.
 HEAD_SECONDS_MAX = 90.0
 KEEPALIVE_SECONDS_MAX = 75.0
@@ -174,6 +176,7 @@ async def serve_unix(
     loop = asyncio.get_running_loop()
     # Not `create_unix_server`: since Python 3.13 it unlinks the file on close, even systemd's.
     server = await loop.create_server(guarded_protocol, sock=opened.listening, backlog=BACKLOG)
+    opened.listening.listen(_KERNEL_BACKLOG)  # asyncio still accepts `BACKLOG` in one iteration.
     log.info("api_served", path=str(path))
     return Listener(path, server, runner, guard, is_inherited=opened.is_inherited)
 

@@ -187,5 +187,6 @@ ROUTES = (
         doc=Doc(
             "Connect the leader with this node's volumes.", response="application/octet-stream"
         ),
+        is_stream=True,
     ),
 )

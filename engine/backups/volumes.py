@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from engine.backups.convert import convert_job, convert_set
 from engine.gate.rights import rights_of
 from engine.gate.state import view_of
+from engine.lists import list_response
 from engine.requests import (
     CLOCK,
     RNG,
@@ -48,8 +49,9 @@ async def list_sets(request: web.Request) -> web.StreamResponse:
     """List the volumes with their backups."""
     view, rights, now = view_of(request), rights_of(request), request.app[CLOCK].wall()
     rows = requests.list_visible(view, rights, request.query.get("name", ""))
-    return json_response(
-        [convert_set(view, r, now) for r in rows if rights.allows("backup.list", r.collection)]
+    visible = [row for row in rows if rights.allows("backup.list", row.collection)]
+    return await list_response(
+        request, visible, lambda part: [convert_set(view, row, now) for row in part]
     )
 
 

@@ -28,6 +28,7 @@ class Call:
         principal: the caller. Until `is_admitted`, this is only what the connection claims.
         via: the manager that has vouched for the caller; "" if the caller is connected here.
         request_id: the ID of its audit record, which is the same on all nodes that it passes.
+        is_scheduled: whether `engine.fairness` has taken it over.
         is_joining: whether the API port has admitted it as part of a node's joining or restart.
         is_browser: whether the caller has the session of the web UI.
         mandate: what a manager has sent along for this node's objects; `policy` decides by it.
@@ -47,6 +48,7 @@ class Call:
     is_admitted = False
     via = ""
     request_id = ""
+    is_scheduled = False
     is_joining = False
     is_browser = False
     mandate: Mandate | None = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from enum import Enum
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -120,6 +121,8 @@ class Route(msgspec.Struct, frozen=True):
             meanwhile, as by this request.
         aliases: other spellings of the path that Docker serves too.
         reaches_nodes: whether a manager sends it to the node that `NODE_PARAMETER` names.
+        is_stream: whether the response may last as long as the client likes. Like an upload, it
+            does not count towards the limit of requests in progress.
     """
 
     method: str
@@ -142,6 +145,7 @@ class Route(msgspec.Struct, frozen=True):
     doc: Doc | None = None
     aliases: tuple[str, ...] = ()
     reaches_nodes: bool = False
+    is_stream: bool = False
 
     def __post_init__(self) -> None:
         """Reject a declaration that is incomplete or contradicts itself."""
@@ -175,7 +179,12 @@ class Route(msgspec.Struct, frozen=True):
     @property
     def pattern(self) -> str:
         """The path without the regular expressions of its parameters."""
-        return _PARAMETER_PATTERN.sub(r"{\1}", _FIXED_PARAMETER.sub(r"\1", self.path))
+        return _strip_expressions(self.path)
+
+    @property
+    def endpoint(self) -> str:
+        """The method and the pattern."""
+        return f"{self.method} {_strip_expressions(self.path)}"
 
     @property
     def is_read(self) -> bool:
@@ -196,6 +205,11 @@ class Route(msgspec.Struct, frozen=True):
         """Return whether a request for the leader may be sent again."""
         assert self.retry is not None
         return Kind.ONCE if self.is_once is not None and self.is_once(query) else self.retry
+
+
+@cache
+def _strip_expressions(path: str) -> str:
+    return _PARAMETER_PATTERN.sub(r"{\1}", _FIXED_PARAMETER.sub(r"\1", path))
 
 
 def on_any_node(*routes: Route) -> tuple[Route, ...]:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from aiohttp import web
 
+from engine.fairness.admission import run_in_thread
 from engine.gate.rights import rights_of
 from engine.gate.state import transact
 from engine.gate.targets import resource_of
@@ -63,7 +62,7 @@ async def list_certificates(request: web.Request) -> web.StreamResponse:
             if (is_admin or host in hosts) and (not names or host in names)
         ]
 
-    return json_response(await asyncio.to_thread(rows))
+    return json_response(await run_in_thread(request, rows))
 
 
 async def renew(request: web.Request) -> web.StreamResponse:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator, Mapping
+from functools import partial
 
 from aiohttp import web
 
+from engine.fairness.admission import run_in_thread
 from engine.gate.rights import rights_of
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
@@ -125,5 +126,5 @@ async def list_routes(request: web.Request) -> web.StreamResponse:
         if not names or not names.isdisjoint((service.id, service.spec.name))
     }
     now, is_admin = request.app[CLOCK].wall(), rights_of(request).is_admin
-    rows = await asyncio.to_thread(list, _rows(view, traffic, now, is_admin=is_admin))
+    rows = await run_in_thread(request, partial(list, _rows(view, traffic, now, is_admin=is_admin)))
     return json_response(sorted(rows, key=lambda row: (row.host, row.path, row.service_name)))

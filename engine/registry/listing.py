@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from bisect import bisect_right
 from collections.abc import Sequence
@@ -11,6 +10,7 @@ from urllib.parse import urlencode
 import msgspec
 from aiohttp import web
 
+from engine.fairness.admission import run_in_thread
 from engine.gate.rights import rights_of
 from engine.gate.visibility import visibility_of
 from engine.registry.context import (
@@ -92,7 +92,7 @@ async def catalog(request: web.Request) -> web.StreamResponse:
         names = {row.id for row in view.repositories} | {tag.repository for tag in view.image_tags}
         return sorted(name for name in names if readable_collections(view, rights, name))
 
-    return _page(request, await asyncio.to_thread(visible), "repositories")
+    return _page(request, await run_in_thread(request, visible), "repositories")
 
 
 async def list_referrers(request: web.Request) -> web.StreamResponse:

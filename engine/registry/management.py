@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import ssl
 from collections.abc import Callable
 from http import HTTPStatus
@@ -11,6 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from engine.convert import registry as wire
+from engine.fairness.admission import run_in_thread
 from engine.gate.rights import rights_of
 from engine.gate.visibility import visibility_of
 from engine.lists import list_response
@@ -71,7 +71,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         seen = ((row, rights.allows("repo.list", row.collection)) for row in rows)
         return [_described(view, row, is_insider=own) for row, own in seen if own or row.is_public]
 
-    return await list_response(request, await asyncio.to_thread(described), list)
+    return await list_response(request, await run_in_thread(request, described), list)
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:
@@ -117,7 +117,7 @@ async def list_tags(request: web.Request) -> web.StreamResponse:
             if (image := view.images.get(digest)) is not None
         ]
 
-    return await list_response(request, await asyncio.to_thread(listed), list)
+    return await list_response(request, await run_in_thread(request, listed), list)
 
 
 async def _change_in(request: web.Request) -> tuple[str, str, dict[str, Any]]:

@@ -116,7 +116,7 @@ ROUTES = (
     _route("HEAD", _MANIFEST, engine.registry.pulling.get_manifest, "repo.pull"),
     _route("PUT", _MANIFEST, engine.registry.pushing.put_manifest, "repo.push"),
     _route("DELETE", _MANIFEST, engine.registry.pushing.remove_manifest, "repo.delete", **_LEADER),
-    _route("GET", _BLOB, engine.registry.pulling.get_blob, "repo.pull"),
+    _route("GET", _BLOB, engine.registry.pulling.get_blob, "repo.pull", is_stream=True),
     _route("HEAD", _BLOB, engine.registry.pulling.get_blob, "repo.pull"),
     _route("DELETE", _BLOB, engine.registry.pushing.remove_blob, "repo.delete", **_LEADER),
     _uploading(

@@ -8,6 +8,7 @@ from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.state import view_of
 from engine.gate.visibility import visibility_of
+from engine.lists import list_response
 from engine.requests import CLOCK, json_response, replication_backend_of
 from manager.replication.describe import describe_operation, describe_volume
 from manager.replication.observations import Observations
@@ -35,7 +36,9 @@ async def list_volumes(request: web.Request) -> web.StreamResponse:
         if not row.is_removed and name in {None, row.name}
     ]
     visible = visibility_of(request).rows(rows, _describe_resource)
-    return json_response([describe_volume(view, row, seen) for row in visible])
+    return await list_response(
+        request, list(visible), lambda part: [describe_volume(view, row, seen) for row in part]
+    )
 
 
 async def list_operations(request: web.Request) -> web.StreamResponse:

@@ -136,5 +136,6 @@ ROUTES = (
         *("volume.relay", SWARM),
         is_audited=False,
         doc=Doc("Connect the leader with this node's copies.", response="application/octet-stream"),
+        is_stream=True,
     ),
 )

@@ -114,6 +114,7 @@ ROUTES = on_any_node(
         "container.attach",
         _ATTACHED,
         place=Place.TASK_NODE,
+        is_stream=True,
     ),
     Route(
         "GET",
@@ -123,5 +124,6 @@ ROUTES = on_any_node(
         _ATTACHED,
         place=Place.TASK_NODE,
         is_audited=True,
+        is_stream=True,
     ),
 )

@@ -132,6 +132,7 @@ ROUTES = (
         of_cluster,
         "audit.read",
         listed("audit"),
+        is_stream=True,
         doc=Doc(
             "Stream the audit records of all managers, ordered by time.",
             query=_QUERY,
@@ -144,6 +145,7 @@ ROUTES = (
         of_node,
         "audit.read",
         listed("audit"),
+        is_stream=True,
         doc=Doc("Stream the audit records of this node.", query=_QUERY, response=JSON_LINES_TYPE),
     ),
 )

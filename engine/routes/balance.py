@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
 from aiohttp import web
 
 from engine.attempts import Kind
+from engine.fairness.admission import run_in_thread
 from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Place, Route
 from engine.gate.targets import (
@@ -73,7 +74,7 @@ async def planned(request: web.Request) -> web.StreamResponse:
     """Say which tasks of `service`, or of all services, a rebalancing would move."""
     control = backend_of(request).control()
     service, moves_max = request.query.get("service", ""), _moves_max(request)
-    moves = await asyncio.to_thread(control.services.balance, service, moves_max)
+    moves = await run_in_thread(request, partial(control.services.balance, service, moves_max))
     return json_response(_to_wire(request, moves, control.nodes.all()))
 
 

@@ -297,8 +297,8 @@ ROUTES = (
     ),
     Route("POST", "/build/cancel", cancel, "build.create", _BUILD, audited_query=("id",)),
     Route("POST", "/build/prune", prune, "build.prune", _BUILD, audited_query=("all", "builder")),
-    Route("POST", "/grpc", grpc, "build.create", _BUILD),
-    Route("POST", "/session", session, "build.create", _BUILD),
+    Route("POST", "/grpc", grpc, "build.create", _BUILD, is_stream=True),
+    Route("POST", "/session", session, "build.create", _BUILD, is_stream=True),
     Route(
         "POST",
         "/build/v1",
@@ -315,6 +315,7 @@ ROUTES = (
             },
             response=FRAMES_TYPE,
         ),
+        is_stream=True,
     ),
     Route(
         "POST",
@@ -349,5 +350,6 @@ ROUTES = (
         "build.relay",
         _BUILD,
         doc=Doc("Connect a manager with this node's builder.", response=FRAMES_TYPE),
+        is_stream=True,
     ),
 )

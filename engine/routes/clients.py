@@ -23,6 +23,7 @@ from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import visibility_of
+from engine.lists import list_response
 from engine.repeats import is_gone, settle_removal
 from engine.requests import (
     RNG,
@@ -138,7 +139,9 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     control = backend_of(request).control()
     cluster = control.cluster.get()
     rows = visibility_of(request).rows(control.clients.all(creator_of(request)), _resource)
-    return json_response([_to_json(request, row, cluster) for row in rows])
+    return await list_response(
+        request, list(rows), lambda part: [_to_json(request, row, cluster) for row in part]
+    )
 
 
 async def create(request: web.Request) -> web.StreamResponse:

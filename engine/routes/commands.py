@@ -317,6 +317,7 @@ ROUTES = on_any_node(
         place=Place.TASK_NODE,
         body=JSON,
         audit_details=lambda _request, _body: {"step": "start"},
+        is_stream=True,
     ),
     Route(
         "GET",
@@ -327,6 +328,7 @@ ROUTES = on_any_node(
         place=Place.TASK_NODE,
         is_audited=True,
         doc=Doc("Start a command, with its input and output in a WebSocket.", status=101),
+        is_stream=True,
     ),
     Route(
         "POST",

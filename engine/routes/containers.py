@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 from aiohttp import web
@@ -35,6 +35,7 @@ from engine.gate.targets import (
 )
 from engine.gate.visibility import visibility_of
 from engine.imageaccess import visible_images
+from engine.lists import buffer_list
 from engine.local.lookup import container_resource, known_container
 from engine.requests import (
     CLOCK,
@@ -64,26 +65,35 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         found = [one for one in found if wanted & _names_of(networks.get(one.id, {}))]
     found = select_containers(found, filters, _descendants(request, filters))[: limit or None]
     now, version = request.app[CLOCK].wall(), api_version_of(request)
-    listed = await described(backend, found, now=now, has_sizes=flag(request, "size"))
-    return json_response([older.container_summary(one, version) for one in listed])
+    convert = await _prepare_converter(backend, found, now=now, has_sizes=flag(request, "size"))
+    # One body, since `engine.reach` joins it with the lists of other nodes.
+    return await buffer_list(
+        request, found, lambda part: [older.container_summary(convert(c), version) for c in part]
+    )
 
 
 async def described(
     backend: Backend, containers: Sequence[ContainerSummary], *, now: float, has_sizes: bool
 ) -> list[Json]:
     """Convert containers to JSON, if asked with the size of what each wrote into its own layer."""
+    convert = await _prepare_converter(backend, containers, now=now, has_sizes=has_sizes)
+    return list(map(convert, containers))
+
+
+async def _prepare_converter(
+    backend: Backend, containers: Sequence[ContainerSummary], *, now: float, has_sizes: bool
+) -> Callable[[ContainerSummary], Json]:
     networks = _networks_by_container(backend, containers)
     has_ipv6 = backend.facts().has_ipv6
-    found = [
-        summary_to_json(one, networks.get(one.id), now=now, has_ipv6=has_ipv6) for one in containers
-    ]
+    sizes = await _sizes(backend, containers) if has_sizes else None
     paths: dict[str, str] = {}
-    for members in found:
+
+    def convert(container: ContainerSummary) -> Json:
+        members = summary_to_json(container, networks.get(container.id), now=now, has_ipv6=has_ipv6)
         _add_volume_paths(backend, members["Mounts"], paths)
-    if not has_sizes:
-        return found
-    sizes = await _sizes(backend, containers)
-    return [{**one, **sizes[one["Id"]]} for one in found]
+        return members if sizes is None else {**members, **sizes[container.id]}
+
+    return convert
 
 
 def _add_volume_paths(

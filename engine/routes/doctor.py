@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -11,6 +10,7 @@ import msgspec
 from aiohttp import web
 
 from engine.attempts import Kind
+from engine.fairness.admission import run_in_thread
 from engine.gate.nodes import lookup_node, node_resource
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
@@ -186,15 +186,15 @@ async def placement(request: web.Request) -> web.StreamResponse:
     control, now = backend_of(request).control(), request.app[CLOCK].wall()
     visibility = visibility_of(request)
     if "node" in request.query:
-        of_services = await asyncio.to_thread(
-            control.nodes.explain, _parameter(request, "node"), now
+        of_services = await run_in_thread(
+            request, partial(control.nodes.explain, _parameter(request, "node"), now)
         )
         services = visibility.rows(of_services, lambda pair: resource_of("service", pair[0]))
         return json_response(
             [_answer_to_wire(one.id, one.spec.name, answer) for one, answer in services]
         )
-    of_nodes = await asyncio.to_thread(
-        control.services.explain, _parameter(request, "service"), now
+    of_nodes = await run_in_thread(
+        request, partial(control.services.explain, _parameter(request, "service"), now)
     )
     nodes = visibility.rows(of_nodes, lambda pair: node_resource(pair[0]))
     return json_response(

@@ -94,4 +94,4 @@ async def _lines(
                 yield line_of(event)
 
 
-ROUTES = (Route("GET", "/events", stream, "event.list", listed("event")),)
+ROUTES = (Route("GET", "/events", stream, "event.list", listed("event"), is_stream=True),)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
+from itertools import starmap
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -22,6 +23,7 @@ from engine.gate.targets import (
     resource_of,
 )
 from engine.gate.visibility import visibility_of
+from engine.lists import list_response
 from engine.repeats import is_gone, settle_removal, settle_update
 from engine.requests import (
     attempt_of,
@@ -45,7 +47,14 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 def _to_json(files: FileControl[Any], row: File) -> Json:
     """Convert a secret or config to JSON, without the content of a secret."""
-    data = files.data(row) if isinstance(row, Config) else b""
+    return _convert_file(row, _read_shown_data(files, row))
+
+
+def _read_shown_data(files: FileControl[Any], row: File) -> bytes:
+    return files.data(row) if isinstance(row, Config) else b""
+
+
+def _convert_file(row: File, data: bytes) -> Json:
     spec = msgspec.structs.replace(row.spec, data=data)
     return {
         "ID": row.id,
@@ -79,7 +88,9 @@ def _list(part: Part, noun: str) -> Handler:
         filters = parse_filters(request.query.get("filters", ""), FILE_FILTERS)
         files: FileControl[Any] = part(request)
         rows = visibility_of(request).rows(files.all(), partial(resource_of, noun))
-        return json_response([_to_json(files, row) for row in select_files(rows, filters)])
+        # Now, since a config may be removed while a long list is written.
+        found = [(row, _read_shown_data(files, row)) for row in select_files(rows, filters)]
+        return await list_response(request, found, lambda part: list(starmap(_convert_file, part)))
 
     return list_all
 

@@ -52,6 +52,7 @@ from engine.imageaccess import (
     writing_access,
 )
 from engine.journal import JOURNAL
+from engine.lists import list_response
 from engine.reports import Removed, with_report
 from engine.requests import (
     CLOCK,
@@ -184,12 +185,12 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     images = select_images(visible, filters, _bounds(request, filters))
     # Older versions never said how many containers use an image.
     users = _users(request) if version >= (1, 51) else None
-    listed = [
-        image_summary_to_json(image, containers=-1 if users is None else users[image.id])
-        | _collection_member(image)
-        for image in images
-    ]
-    return json_response([older.image_summary(one, version) for one in listed])
+
+    def convert(image: Image) -> object:
+        summary = image_summary_to_json(image, containers=-1 if users is None else users[image.id])
+        return older.image_summary(summary | _collection_member(image), version)
+
+    return await list_response(request, images, lambda part: list(map(convert, part)))
 
 
 async def search(_request: web.Request) -> web.StreamResponse:
@@ -553,6 +554,7 @@ ROUTES = (
         "image.save",
         Target("image", Scope.EXISTING, _names_in, _lookup),
         is_audited=True,
+        is_stream=True,
     ),
     Route(
         "POST",
@@ -582,7 +584,15 @@ ROUTES = (
         consistency=Consistency.LOCAL,
     ),
     Route("GET", "/images/{name:.+}/attestations", attestations, "image.inspect", _IMAGE),
-    Route("GET", "/images/{name:.+}/get", save_one, "image.save", _IMAGE, is_audited=True),
+    Route(
+        "GET",
+        "/images/{name:.+}/get",
+        save_one,
+        "image.save",
+        _IMAGE,
+        is_audited=True,
+        is_stream=True,
+    ),
     Route(
         "POST",
         "/images/{name:.+}/tag",
@@ -598,6 +608,7 @@ ROUTES = (
         push,
         "image.push",
         Target("image", Scope.EXISTING, _pushed, _lookup),
+        is_stream=True,
     ),
     Route("DELETE", "/images/{name:.+}", remove, "image.remove", _IMAGE, audited_query=("force",)),
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from aiohttp import web
 
 from engine.attempts import Kind
 from engine.convert.imagestore import WireStoredImage, stored_images
+from engine.fairness.admission import run_in_thread
 from engine.gate.call import principal_of
 from engine.gate.nodes import node_ref
 from engine.gate.policy import Resource
@@ -78,7 +80,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     """List the images of the store."""
     visibility = visibility_of(request)
     view = backend_of(request).control().cluster.state()
-    rows = await asyncio.to_thread(stored_images, view, visibility.shows)
+    rows = await run_in_thread(request, partial(stored_images, view, visibility.shows))
     return await list_response(request, rows, list)
 
 
@@ -397,6 +399,7 @@ ROUTES = (
             query=_IMAGE_QUERY,
             response=_BINARY,
         ),
+        is_stream=True,
     ),
     Route(
         "POST",
@@ -438,5 +441,6 @@ ROUTES = (
             query={"name": "The name of the image.", "access": "The caller's rights, as JSON."},
             response=_BINARY,
         ),
+        is_stream=True,
     ),
 )

@@ -71,5 +71,6 @@ ROUTES = on_any_node(
             query={"port": "The port in the container."},
             response=RAW_TYPE,
         ),
+        is_stream=True,
     ),
 )

@@ -242,6 +242,7 @@ _OF_CONTAINERS = on_any_node(
         "container.stats",
         CONTAINER,
         place=Place.TASK_NODE,
+        is_stream=True,
     ),
     Route(
         "HEAD",
@@ -260,6 +261,7 @@ _OF_CONTAINERS = on_any_node(
         place=Place.TASK_NODE,
         is_audited=True,
         audited_query=("path",),
+        is_stream=True,
     ),
     Route(
         "PUT",
@@ -278,6 +280,7 @@ _OF_CONTAINERS = on_any_node(
         "container.export",
         CONTAINER,
         is_audited=True,
+        is_stream=True,
     ),
 )
 ROUTES = (

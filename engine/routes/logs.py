@@ -216,6 +216,7 @@ ROUTES = (
         SERVICE,
         consistency=Consistency.STRICT,
         is_audited=True,
+        is_stream=True,
     ),
     Route(
         "GET",
@@ -229,6 +230,7 @@ ROUTES = (
             "Stream the logs of a stack's services; it takes the parameters of a service's logs.",
             response=MULTIPLEXED_TYPE,
         ),
+        is_stream=True,
     ),
     Route(
         "GET",
@@ -238,6 +240,7 @@ ROUTES = (
         TASK,
         consistency=Consistency.STRICT,
         is_audited=True,
+        is_stream=True,
     ),
     Route(
         "GET",
@@ -248,5 +251,6 @@ ROUTES = (
         place=Place.TASK_NODE,
         reaches_nodes=True,
         is_audited=True,
+        is_stream=True,
     ),
 )

@@ -44,6 +44,7 @@ from engine.gate.targets import (
 )
 from engine.gate.visibility import visibility_of
 from engine.journal import JOURNAL
+from engine.lists import list_response
 from engine.local.lookup import (
     PUBLIC_NETWORK_IDS,
     known_container,
@@ -240,11 +241,13 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     visible = visibility_of(request).rows(found, _resource_in)
     selected = select_networks(list(visible), filters, _in_use(request))
     version, shown = api_version_of(request), _shown_containers(request)
-    return json_response(
-        [
+    return await list_response(
+        request,
+        selected,
+        lambda part: [
             older.network_summary(_without_hidden(request, network, shown), version)
-            for network in selected
-        ]
+            for network in part
+        ],
     )
 
 

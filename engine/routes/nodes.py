@@ -76,10 +76,11 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     filters = parse_filters(request.query.get("filters", ""), NODE_FILTERS)
     cluster = control.cluster.get()
     nodes = select_nodes(visibility_of(request).rows(control.nodes.all(), node_resource), filters)
-    if not filters and (outlines := _outlines(request)):
-        return json_response([*(node_to_json(node, cluster) for node in nodes), *outlines])
+    rows: list[Node | dict[str, Any]] = [*nodes, *(() if filters else _outlines(request))]
     return await list_response(
-        request, nodes, lambda part: [node_to_json(node, cluster) for node in part]
+        request,
+        rows,
+        lambda part: [node_to_json(row, cluster) if isinstance(row, Node) else row for row in part],
     )
 
 

@@ -488,6 +488,7 @@ ROUTES = on_any_node(
         CONTAINER,
         place=Place.TASK_NODE,
         is_audited=False,
+        is_stream=True,
     ),
     Route(
         "POST",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import random
 from collections.abc import Awaitable, Callable
@@ -19,9 +18,11 @@ from engine.convert.service import (
     has_replicas,
     service_spec_of,
     service_spec_to_json,
+    service_status_to_json,
     service_to_json,
     without_default_isolation,
 )
+from engine.fairness.admission import run_in_thread
 from engine.filters import SERVICE_FILTERS, parse_filters, select_services
 from engine.gate.call import CALL
 from engine.gate.nodes import node_resource
@@ -73,7 +74,7 @@ if TYPE_CHECKING:
     from manager.trust.review import Review
 
 NAME_ATTEMPTS_MAX = 10
-# Of how many services the tasks are counted at once.
+# A longer list of services with the counts of their tasks is sent while it is encoded.
 COUNTED_MAX = 50
 
 
@@ -104,18 +105,19 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     )
     services = select_services(visible, filters)
     has_status = flag(request, "status")
-    if has_status or control.feature_level < STACK_LEVEL:
+    written, is_former_level = request.app[WRITTEN], control.feature_level < STACK_LEVEL
 
-        def written_now(service: Service) -> Json:
-            status = control.services.status(service) if has_status else None
+    def convert(service: Service) -> Json | msgspec.Raw:
+        status = control.services.status(service) if has_status else None
+        if is_former_level:
             return _for_level(control, service_to_json(service, status=status))
+        return written.json_of(service, status and service_status_to_json(service, status))
 
-        return await list_response(
-            request, services, lambda part: list(map(written_now, part)), part_rows=COUNTED_MAX
-        )
-    written = request.app[WRITTEN]
     return await list_response(
-        request, services, lambda part: [written.json_of(service) for service in part]
+        request,
+        services,
+        lambda part: list(map(convert, part)),
+        part_rows=COUNTED_MAX if has_status else 0,
     )
 
 
@@ -137,7 +139,7 @@ async def history(request: web.Request) -> web.StreamResponse:
     Docker's Engine has no such list.
     """
     services = backend_of(request).control().services
-    kept = await asyncio.to_thread(services.history, request.match_info["id"])
+    kept = await run_in_thread(request, partial(services.history, request.match_info["id"]))
     return json_response(
         [
             _WireServiceRevision(

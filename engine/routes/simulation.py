@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 import threading
 from collections.abc import Mapping
@@ -12,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from engine.attempts import Kind
+from engine.fairness.admission import run_in_thread
 from engine.gate.nodes import lookup_node
 from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Place, Route
@@ -105,7 +105,7 @@ async def simulate(request: web.Request) -> web.StreamResponse:
         finally:
             _only_one.release()
 
-    return json_response(_to_wire(*await asyncio.to_thread(foretell), visibility))
+    return json_response(_to_wire(*await run_in_thread(request, foretell), visibility))
 
 
 def _pairs(request: web.Request, name: str) -> dict[str, str]:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import get_args
 
 import msgspec
@@ -25,6 +25,7 @@ from engine.convert.diskusage import (
 from engine.convert.image import image_summary_to_json
 from engine.convert.info import info_to_json, ping_swarm_header, version_to_json
 from engine.convert.volume import volume_usage_to_json
+from engine.fairness.admission import run_in_thread
 from engine.gate.nodes import node_resource
 from engine.gate.rights import state_of
 from engine.gate.route import Consistency, Route
@@ -135,8 +136,12 @@ async def disk_usage(request: web.Request) -> web.StreamResponse:
         )
     if "volume" in kinds:
         in_use = backend.volumes_in_use()
-        volumes = visibility.rows(await asyncio.to_thread(backend.volumes.all), volume_resource)
-        found["volume"] = volumes_usage(await asyncio.to_thread(_volumes_of, volumes, in_use))
+        volumes = visibility.rows(
+            await run_in_thread(request, backend.volumes.all), volume_resource
+        )
+        found["volume"] = volumes_usage(
+            await run_in_thread(request, partial(_volumes_of, volumes, in_use))
+        )
     if "build-cache" in kinds:
         found["build-cache"] = build_cache_usage(await own_cache_records(request))
     is_verbose = flag(request, "verbose")

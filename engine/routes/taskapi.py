@@ -51,5 +51,6 @@ ROUTES = (
             response=RAW_TYPE,
             status=HTTPStatus.SWITCHING_PROTOCOLS.value,
         ),
+        is_stream=True,
     ),
 )

@@ -19,6 +19,7 @@ from aiohttp import web
 from disk import jobthread
 from engine.convert.common import Json
 from engine.convert.volume import is_anonymous, volume_to_json
+from engine.fairness.admission import run_in_thread
 from engine.filters import (
     VOLUME_FILTERS,
     VOLUME_PRUNE_FILTERS,
@@ -142,7 +143,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     in_use = backend.volumes_in_use()
 
     # A plugin may not answer, or have thousands of volumes: nobody else waits for this thread.
-    found, warnings = await jobthread.begin(backend.volumes.listed)
+    found, warnings = await run_in_thread(request, backend.volumes.listed, jobthread.begin)
     view, shared = _find_cluster_state(request), set[str]()
     if view is not None and len(view.table(ReplicatedVolume)):
         from engine.replication import volumes as replicated
@@ -155,7 +156,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         shown = [row | {"Scope": "global"} if row["Name"] in shared else row for row in shown]
         return {"Volumes": shown, "Warnings": list(warnings) or None}
 
-    return json_response(await asyncio.to_thread(converted))
+    return json_response(await run_in_thread(request, converted))
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:
@@ -444,5 +445,6 @@ ROUTES += (
         *("POST", NODE_PATH, _serve_leader, "volume.relay", SWARM),
         is_audited=False,
         doc=Doc("Report this node's volumes to the leader.", response="application/octet-stream"),
+        is_stream=True,
     ),
 )

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import ssl
+from functools import partial
 from http import HTTPStatus
 
 import msgspec
 from aiohttp import web
 
 from engine.convert.storage import WireBucket, WireStorage
+from engine.fairness.admission import run_in_thread
 from engine.requests import (
     RNG,
     backend_of,
@@ -34,7 +35,7 @@ from proto.objects import StorageSettings
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe the storage, and the progress of a move."""
     view = backend_of(request).control().view()
-    return json_response(await asyncio.to_thread(_described, view))
+    return json_response(await run_in_thread(request, partial(_described, view)))
 
 
 def _described(view: View) -> WireStorage:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
+from functools import partial
 from http import HTTPStatus
 
 import msgspec
 from aiohttp import web
 
 from engine.convert.storage import WireCache, WireCachedImage
+from engine.fairness.admission import run_in_thread
 from engine.requests import (
     attempt_of,
     backend_of,
@@ -30,7 +31,7 @@ from proto.references import parse_reference
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe the cache and its images."""
     view = backend_of(request).control().view()
-    return json_response(await asyncio.to_thread(_described, view))
+    return json_response(await run_in_thread(request, partial(_described, view)))
 
 
 def _described(view: View) -> WireCache:

@@ -28,6 +28,7 @@ ROUTES = (
             query={"until": "The time at which the stream ends; by default it stays open."},
             response=JSON_LINES_TYPE,
         ),
+        is_stream=True,
     ),
     Route(
         *("POST", "/stacks/v1/{name}/convert", call_late(engine.ui.compose.convert)),

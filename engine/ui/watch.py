@@ -18,6 +18,7 @@ import structlog
 from aiohttp import web
 
 from engine.convert.node import node_to_json
+from engine.fairness.admission import take_turn
 from engine.frames import JSON_LINES_TYPE, json_line
 from engine.gate.nodes import node_resource
 from engine.gate.policy import Resource
@@ -270,12 +271,13 @@ async def _lines(request: web.Request, feed: _Feed, until: float) -> AsyncGenera
         for line in feed.snapshot():
             yield line
             await asyncio.sleep(PART_PAUSE_SECONDS)
+            await take_turn(request)
         while not until or request.app[CLOCK].wall() < until:
             if not await _has_noted(watch, feed, tick_at) or _permissions(request) != permissions:
                 return
             for line in feed.changes():
                 yield line
-                await asyncio.sleep(0)
+                await take_turn(request)
             if loop.time() >= tick_at:
                 tick_at = loop.time() + TICK_SECONDS
                 if feed.status() != status or loop.time() >= beat_at:

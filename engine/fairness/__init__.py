@@ -1,0 +1,1 @@
+"""Shares the daemon's event loop among the callers of the API."""
