@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from functools import partial
 
 from aiohttp import web
 
@@ -126,5 +125,6 @@ async def list_routes(request: web.Request) -> web.StreamResponse:
         if not names or not names.isdisjoint((service.id, service.spec.name))
     }
     now, is_admin = request.app[CLOCK].wall(), rights_of(request).is_admin
-    rows = await run_in_thread(request, partial(list, _rows(view, traffic, now, is_admin=is_admin)))
+    found = _rows(view, traffic, now, is_admin=is_admin)
+    rows = await run_in_thread(request, lambda: list(found))
     return json_response(sorted(rows, key=lambda row: (row.host, row.path, row.service_name)))
