@@ -22,6 +22,7 @@ from aiohttp import web
 from disk.files import Lock, RealFiles
 from engine.app import make_app
 from engine.audit.trail import Trail
+from engine.fairness.admission import Admission
 from engine.figures import ApiFigures
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.journal import Journal, keep_journal
@@ -177,7 +178,9 @@ async def _serve_node(
     config = node.config
     firewall = HostFirewall(config.instance)
     journal, figures = Journal(node, SystemClock()), ApiFigures()
-    make_node_app = partial(make_app, node, journal=journal, figures=figures, trail=trail)
+    make_node_app = partial(
+        make_app, node, journal=journal, figures=figures, trail=trail, admission=Admission(figures)
+    )
     policy = ClusterPolicy(node, SystemClock())
     web_state = WebState(node.standalone.published_ports, partial(firewall_warning, config))
     make_manager_app = partial(make_node_app, peers=node.peers, policy=policy, web_state=web_state)
