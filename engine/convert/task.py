@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from engine.convert.common import Json, compact, meta
 from engine.convert.network import attached_network_to_json
@@ -67,17 +67,24 @@ def task_list_to_json(
     Tasks that were made from the same spec share its JSON, and those on the same network share
     that network's, so they must not be changed.
     """
+    convert = create_task_converter(networks)
+    return [convert(task, spec) for task, spec in tasks]
+
+
+def create_task_converter(networks: Iterable[Network]) -> Callable[[Task, ServiceSpec], Json]:
+    """Return a function whose results share their JSON as those of `task_list_to_json` do."""
     from engine.convert.service import task_spec_to_json  # noqa: PLC0415 -- late
 
     attached = _AttachedNetworks(networks)
     # Each spec is kept together with its JSON, so that no other object gets its `id`.
     written: dict[int, tuple[ServiceSpec, Json]] = {}
-    found = []
-    for task, spec in tasks:
+
+    def convert(task: Task, spec: ServiceSpec) -> Json:
         if id(spec) not in written:
             written[id(spec)] = spec, task_spec_to_json(spec)
-        found.append(_task_to_json(task, spec, written[id(spec)][1], attached))
-    return found
+        return _task_to_json(task, spec, written[id(spec)][1], attached)
+
+    return convert
 
 
 class _AttachedNetworks(dict[NetworkID, Json | None]):

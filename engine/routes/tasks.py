@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from aiohttp import web
 
-from engine.convert.task import shown_desired_state, task_list_to_json, task_to_json
+from engine.convert.task import create_task_converter, shown_desired_state, task_to_json
 from engine.filters import (
     TASK_FILTERS,
     Filters,
@@ -103,14 +103,15 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     if "_up-to-date" in filters:
         tasks = [_as_awaited(task, control.tasks.spec_of(task)) for task in tasks]
         tasks = omit_hidden_nodes(tasks, hidden_nodes(request))
-    networks, explained = control.networks.all(), task_explainer(control)
+    convert, explained = create_task_converter(control.networks.all()), task_explainer(control)
     # Now, since a version may be deleted while a long list is written.
     examples = {(task.service_id, task.spec_version): task for task in tasks}
     specs = {key: control.tasks.spec_of(task) for key, task in examples.items()}
 
     def to_json(part: Sequence[Task]) -> list[Any]:
-        rows = ((explained(task), specs[task.service_id, task.spec_version]) for task in part)
-        return task_list_to_json(rows, networks)
+        return [
+            convert(explained(task), specs[task.service_id, task.spec_version]) for task in part
+        ]
 
     return await list_response(request, tasks, to_json)
 
