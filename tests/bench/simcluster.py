@@ -92,9 +92,11 @@ class SimCluster:
         figures: what was measured, by the names of the parts.
     """
 
-    def __init__(self, root, memory, profile):
+    def __init__(self, root, memory, profile, *, has_own_shares=False):
         self.root, self.memory = Path(root), Path(memory)
         self.profile = profile
+        self._has_own_shares = has_own_shares
+        self._generation = 0
         self.managers, self.workers = [], []
         self.figures = {}
         self.wait_seconds_max = WAIT_SECONDS_MAX
@@ -123,24 +125,46 @@ class SimCluster:
         # The one disk is left to the managers.
         directory = (self.root if role == "manage" else self.memory) / name
         directory.mkdir()
-        return Process(self.root / f"{name}.log", role, directory=str(directory), **settings)
+        return Process(
+            self.root / f"{name}.log",
+            role,
+            has_own_share=self._has_own_shares,
+            directory=str(directory),
+            **settings,
+        )
 
-    def start_nodes(self, nodes, apart=0, *, is_light=False, heartbeat_seconds=1):
-        """Start the agents; the last `apart` of them are in a process of their own."""
-        cluster = self.leader.ask("expect", nodes=nodes) | {"is_light": is_light}
+    def expect_nodes(self, nodes, *, is_light, heartbeat_seconds):
+        """Create the rows of the nodes, and set their heartbeat period."""
+        self._joining = self.leader.ask("expect", nodes=nodes) | {"is_light": is_light}
         swarm = self.api.call("GET", "/swarm")
         swarm["Spec"]["Dispatcher"]["HeartbeatPeriod"] = heartbeat_seconds * 10**9
         self.api.call("POST", f"/swarm/update?version={swarm['Version']['Index']}", swarm["Spec"])
+
+    def prepare_nodes(self, nodes, apart=0):
+        """Return processes whose agents wait for `release_nodes`; `apart` as in `start_nodes`."""
         processes = max(PROCESSES_MIN, nodes // NODES_PER_PROCESS)
         counts = [len(range(number, nodes - apart, processes)) for number in range(processes)]
-        first, between = 0, processes / ARRIVALS_PER_SECOND
+        self._generation += 1
+        cluster, first, children = self._joining | {"generation": self._generation}, 0, []
         for count in filter(None, (*counts, apart)):
-            settings = {"first": first, "count": count, "seconds_between": between}
-            self.workers.append(self._start(f"nodes{first}", "act", cluster=cluster, **settings))
+            name = f"nodes{first}.{self._generation}"
+            children.append(self._start(name, "act", cluster=cluster, first=first, count=count))
             first += count
-        self.until(lambda seen: seen["sessions"] >= nodes)
-        for child in self.workers:
+        for child in children:
             child.wait_ready()
+        return children
+
+    def release_nodes(self, per_second):
+        """Let the agents of `workers` start at this rate."""
+        for child in self.workers:
+            child.ask("start", seconds_between=len(self.workers) / per_second)
+
+    def start_nodes(self, nodes, apart=0, *, is_light=False, heartbeat_seconds=1):
+        """Start the agents; the last `apart` of them are in a process of their own."""
+        self.expect_nodes(nodes, is_light=is_light, heartbeat_seconds=heartbeat_seconds)
+        self.workers += self.prepare_nodes(nodes, apart)
+        self.release_nodes(ARRIVALS_PER_SECOND)
+        self.until(lambda seen: seen["sessions"] >= nodes)
         time.sleep(SETTLE_SECONDS)
 
     def until(self, condition):
@@ -206,13 +230,17 @@ class SimCluster:
 
 
 @contextlib.contextmanager
-def sim_cluster(managers, profile=""):
-    """Start managers; with `profile`, py-spy writes a file for each part into that directory."""
+def sim_cluster(managers, profile="", *, has_own_shares=False):
+    """Start managers; with `profile`, py-spy writes a file for each part into that directory.
+
+    With `has_own_shares` each process has a session of its own. Linux (`sched_autogroup_enabled`)
+    then shares the CPU among processes, and not among the hundreds of threads that gRPC starts.
+    """
     with (
         tempfile.TemporaryDirectory(prefix="swarm-bench-") as root,
         tempfile.TemporaryDirectory(prefix="swarm-bench-", dir="/dev/shm") as memory,
     ):
-        cluster = SimCluster(root, memory, profile)
+        cluster = SimCluster(root, memory, profile, has_own_shares=has_own_shares)
         try:
             cluster.start_managers(managers)
             yield cluster

@@ -27,6 +27,8 @@ import time
 from functools import partial
 from pathlib import Path
 
+from simlateness import LoopLateness
+
 from disk import jobthread
 from manager.store.watch import Resync
 from proto.assignments import CompleteAssignments
@@ -39,6 +41,7 @@ from worker.backoff import Backoff
 from worker.reporter import Reporter
 
 READY_MAX = 50
+NODES_NICENESS = 3
 HOLD_SECONDS = 0.05
 IMAGE = "web:1"
 SIM_CPUS, SIM_MEMORY_BYTES = 64 * 10**9, 2**38
@@ -67,7 +70,7 @@ def free_port():
 class Process:
     """A child that obeys orders, and what it costs."""
 
-    def __init__(self, log, role, **settings):
+    def __init__(self, log, role, *, has_own_share=False, **settings):
         self.directory = Path(settings["directory"])
         script = Path(__file__).resolve()
         with Path(log).open("ab") as lines:
@@ -77,7 +80,12 @@ class Process:
                 stdout=subprocess.PIPE,
                 stderr=lines,
                 text=True,
+                start_new_session=has_own_share,
             )
+        group = Path(f"/proc/{self.process.pid}/autogroup")
+        if has_own_share and role == "act" and group.exists():
+            time.sleep(0.1)  # Linux accepts ten such changes in a second.
+            group.write_text(str(NODES_NICENESS))
         self._say(settings)  # They have keys, which everybody could read among the arguments.
 
     def wait_ready(self):
@@ -212,11 +220,14 @@ class Tally:
         down: the workers that are taken for dead.
         failures: how often that has happened.
         failed_at: when it happened first since a `reset`; monotonic, which all processes share.
+        unready: the workers that are not Ready, or are out of the load balancers.
+        created: how many tasks were created since a `reset`.
     """
 
     def __init__(self):
         self.running, self.down = collections.Counter(), set()
         self.failures, self.failed_at = 0, None
+        self.unready, self.created = set(), 0
 
     async def follow(self, store):
         async with store.watch(Task, Node) as watch:
@@ -228,6 +239,7 @@ class Tally:
                     else:
                         self._count(event.old, -1)
                         self._count(event.new, 1)
+                        self.created += event.old is None and isinstance(event.new, Task)
 
     def _begin(self, view):
         self.running.clear()
@@ -240,6 +252,10 @@ class Tally:
                 self.running[row.node_id] += sign
         # Managers are no workers here, so they have no session, and are DOWN after a while.
         elif row is not None and sign > 0 and row.id.startswith("sim"):
+            if row.status.state is NodeState.READY and row.absence is None:
+                self.unready.discard(row.id)
+            else:
+                self.unready.add(row.id)
             if row.status.state is not NodeState.DOWN:
                 self.down.discard(row.id)
             elif row.id not in self.down:
@@ -399,8 +415,8 @@ class ManagerHost:
             "managers": [[peer.node_id, peer.address] for peer in self.manager.peers()],
         }
 
-    async def fill(self, model, nodes, replicas):
-        """Store a copy of a service for each node, with running tasks, as if they had started."""
+    async def fill(self, model, nodes, replicas, services=0):
+        """Store copies of a service, by default one for each node, with tasks that run already."""
         from msgspec.structs import replace
 
         from proto.ids import new_id
@@ -435,7 +451,7 @@ class ManagerHost:
                 )
                 tx.create(task)
 
-        for number in range(nodes):
+        for number in range(services or nodes):
             await store.update(partial(add, number=number))
 
     async def look(self):
@@ -447,6 +463,10 @@ class ManagerHost:
             "is_leader": bool(self.manager.store.term),
             "voters": sum(member.is_voter for member in self.manager.raft.status()),
             "sessions": machine.session_count if machine is not None else 0,
+            "term": self.manager.store.term,
+            "heartbeat_s": getattr(machine, "heartbeat_seconds", None),  # Not in older commits.
+            "unready": len(tally.unready),
+            "created": tally.created,
             "down": len(tally.down),
             "failures": tally.failures,
             "failed_at": tally.failed_at,
@@ -464,7 +484,7 @@ class ManagerHost:
     async def reset(self):
         """Begin to measure anew."""
         asyncio.get_running_loop().reset()
-        self.tally.failures, self.tally.failed_at = 0, None
+        self.tally.failures, self.tally.failed_at, self.tally.created = 0, None, 0
         return await self.look()
 
 
@@ -477,7 +497,7 @@ async def manage(directory, port, admitted=None):
     await (host.found() if admitted is None else host.join(admitted))
     print("{}", flush=True)
     orders = ("admit", "expect", "fill", "look", "reset")
-    await obey({name: getattr(host, name) for name in orders})
+    await obey({name: getattr(host, name) for name in orders} | {"lateness": LoopLateness().take})
 
 
 # --- workers ---
@@ -555,7 +575,8 @@ class LightAgent:
                     async for message in messages:
                         self._backoff.reset()
                         await self._obey(message)
-            except UnavailableError:
+            except UnavailableError as error:
+                print("session lost:", error.message, file=sys.stderr)
                 self._reporter.pause()
                 await asyncio.sleep(self._backoff.next_seconds())
 
@@ -615,7 +636,8 @@ class SimNode:
         from worker.agent import Agent
         from worker.runtime.sim import SimNetwork, SimRuntime
 
-        name, clock, rng = sim_id(number), SystemClock(), random.Random(number)
+        name, clock = sim_id(number), SystemClock()
+        rng = random.Random(f"{number}/{cluster['generation']}")
         key, csr = new_key_and_csr()
         certificate = issue_certificate(
             cluster["certificate"],
@@ -664,31 +686,39 @@ class SimNode:
         )
 
 
-async def act(directory, cluster, first, count, seconds_between):
-    """Start simulated workers one after another."""
+async def act(directory, cluster, first, count):
+    """Prepare simulated workers, and start them one after another when that is ordered."""
     import structlog
 
     from proto.waiting import until_first
 
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
     jobthread.JobThread = SameThread
-    lives, turn = [], asyncio.Lock()
+    pace, turn = asyncio.get_running_loop().create_future(), asyncio.Lock()
     orders = {"network_bytes": CountedNetworks().report} if cluster["is_light"] else {}
-    for number in range(first, first + count):
-        node = SimNode(number, Path(directory), cluster, turn)
-        lives.append(asyncio.create_task(node.agent.run()))
-        await asyncio.sleep(seconds_between)
+    nodes = [SimNode(first + n, Path(directory), cluster, turn) for n in range(count)]
     gc.freeze()
     # Hundreds of nodes in one process would all miss their heartbeats during a long collection.
     gc.set_threshold(10_000, 1, 10**9)
 
+    async def start(seconds_between):
+        pace.set_result(seconds_between)
+
+    async def live():
+        seconds_between, lives = await pace, []
+        for node in nodes:
+            lives.append(asyncio.create_task(node.agent.run()))
+            await asyncio.sleep(seconds_between)
+        await asyncio.wait(lives)
+
     async def flap():
         """Have the last node say goodbye; its agent comes back by itself."""
-        await node.client._end_session(is_goodbye=True)
+        await nodes[-1].client._end_session(is_goodbye=True)
 
     print("{}", flush=True)
     # Until the measuring program ends, however that comes about.
-    await until_first(obey({"flap": flap, **orders}), asyncio.wait(lives))
+    orders |= {"start": start, "flap": flap, "lateness": LoopLateness().take}
+    await until_first(obey(orders), live())
 
 
 def main():
@@ -705,7 +735,7 @@ def main():
         # With a still lower priority, a process beside a busy manager gets less of a core than the
         # heartbeats of its nodes take, and all of them are taken for dead.
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-        os.nice(3)
+        os.nice(NODES_NICENESS)
     with asyncio.Runner(loop_factory=MeasuredLoop if run is manage else None) as runner:
         runner.run(run(**settings))
 
