@@ -30,11 +30,13 @@ class ChannelLimits(msgspec.Struct, frozen=True):
             acknowledged, within this time.
         message_bytes_max: the largest message that is accepted. All assignments of a node have to
             fit into one.
+        pause_seconds: how much longer a ping may take that the manager's kernel has acknowledged.
     """
 
     silence_seconds: float = 1.0
     answer_seconds: float = 1.5
     message_bytes_max: int = 64 * MIB
+    pause_seconds: float = 0.0
 
 
 def open_channel(
@@ -53,6 +55,7 @@ def open_channel(
             keepalive_seconds=limits.silence_seconds,
             keepalive_answer_seconds=limits.answer_seconds,
             message_bytes_max=limits.message_bytes_max,
+            pause_seconds=limits.pause_seconds,
         ),
     )
 

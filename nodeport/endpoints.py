@@ -40,7 +40,7 @@ def _common_options(limits: Limits, silence_seconds: float, answer_seconds: floa
         ("grpc.keepalive_time_ms", _milliseconds(silence_seconds)),
         ("grpc.keepalive_timeout_ms", _milliseconds(answer_seconds)),
         # Otherwise a ping that was already sent may stay unanswered for a minute.
-        ("grpc.http2.ping_timeout_ms", _milliseconds(answer_seconds)),
+        ("grpc.http2.ping_timeout_ms", _milliseconds(answer_seconds + limits.pause_seconds)),
         ("grpc.keepalive_permit_without_calls", 1),
         ("grpc.http2.max_pings_without_data", 0),
     ]
@@ -78,7 +78,7 @@ def server_options(limits: Limits) -> Options:
         ("grpc.max_concurrent_streams", 256),
         # gRPC hands over one new call in a turn of the event loop, the oldest. With its default of
         # 30 s a busy manager would only get calls that their nodes have given up already.
-        ("grpc.server_max_unrequested_time_in_server", 5),
+        ("grpc.server_max_unrequested_time_in_server", 15),
     ]
 
 

@@ -21,6 +21,11 @@ from proto.v1 import (
 )
 
 
+def _count_nodes(served: Served) -> int:
+    store = served.store()
+    return 0 if store is None else len(store.view().nodes)
+
+
 async def serve(
     transport: Transport, listen_address: str, cluster_id: ClusterID, served: Served, clock: Clock
 ) -> Authorizer:
@@ -33,7 +38,7 @@ async def serve(
         UnavailableError: the daemon cannot listen on the address.
     """
     logs = LogsService(served.readings, served.subscribers, served.leader)
-    dispatcher = DispatcherService(served.dispatcher, served.leader)
+    dispatcher = DispatcherService(served.dispatcher, served.leader, lambda: _count_nodes(served))
     authority = CAService(served.authority, clock)
     managers = ManagersService(served.group)
     relay = RelayService(served.offers, served.managers)

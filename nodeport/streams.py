@@ -13,6 +13,7 @@ from proto.errors import UnavailableError
 _ADMITTED = "swarm-admitted"
 # The initial metadata of an accepted stream; a refusal does not have it. A client waits for it
 # before it writes: gRPC loses the reason of a refusal that arrives during a write.
+_SPREAD = "swarm-spread-ms"
 
 
 class Admits(Protocol):
@@ -22,9 +23,16 @@ class Admits(Protocol):
         """Send the initial metadata to the client."""
 
 
-async def admit(context: Admits) -> None:
-    """Tell the client that the stream is accepted."""
-    await context.send_initial_metadata(((_ADMITTED, "1"),))
+async def admit(context: Admits, spread_seconds: float | None = None) -> None:
+    """Tell the client that the stream is accepted, and an agent also its cluster's spread."""
+    spread = () if spread_seconds is None else ((_SPREAD, str(round(spread_seconds * 1000))),)
+    await context.send_initial_metadata(((_ADMITTED, "1"), *spread))
+
+
+def read_spread(metadata: Iterable[tuple[str, object]]) -> float | None:
+    """Return the seconds that `admit` has sent; None from a manager of version 0.2."""
+    texts = (str(value) for key, value in metadata if key == _SPREAD)
+    return next((int(text) / 1000 for text in texts if text.isdecimal()), None)
 
 
 def is_admitted(metadata: Iterable[tuple[str, object]]) -> bool:

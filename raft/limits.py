@@ -56,6 +56,8 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
         server_keepalive_answer_seconds: the server closes the connection without an answer by then.
         handshake_seconds_max: how long the TLS handshake may take.
         idle_seconds_max: a connection without streams is closed after this time.
+        pause_seconds: how much longer a client waits for the answer to a ping that the server's
+            kernel has acknowledged.
     """
 
     message_bytes_max: int = 4 * MIB
@@ -79,6 +81,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     server_keepalive_answer_seconds: float = 5.0
     handshake_seconds_max: float = 15.0
     idle_seconds_max: float = 60.0
+    pause_seconds: float = 0.0
 
     @property
     def received_bytes_max(self) -> int:

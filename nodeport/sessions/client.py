@@ -12,23 +12,24 @@ If its manager advises it to move, it opens the next session first, and then end
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import random
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 
 import msgspec
 import structlog
-from grpc import aio
+from grpc import ChannelConnectivity, aio
 
 from nodeport.channel import ChannelLimits, open_channel
 from nodeport.errors import error_of, error_of_call
 from nodeport.leader import LeaderSearch
 from nodeport.reachability import PROBE_SECONDS, is_cut_off, is_reachable_again
 from nodeport.remotes import Remotes
-from nodeport.sessions import wire
+from nodeport.sessions import pings, wire
 from nodeport.sessions.describing import keep_described
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
-from nodeport.streams import is_admitted
+from nodeport.streams import is_admitted, read_spread
 from pki.identity import CredentialsSource
 from proto.assignments import (
     AgentState,
@@ -150,6 +151,7 @@ class DispatcherClient:
         self._instance = new_id(rng)
         self._is_closed = False
         self._spread_seconds = self._heartbeat_seconds = 0.0
+        self._knows_spread = False
         # The manager of the last session, unless that has said that it leads no more.
         self._leader: ManagerPeer | None = None
         # The address of that manager if it has not opened another session; it may be dead.
@@ -332,21 +334,26 @@ class DispatcherClient:
     ) -> tuple[_ClientSession, Node]:
         """Return a new session that sends its heartbeats, and this node's row."""
         while True:
-            silence_seconds, began = self._silence_seconds(), self._clock.monotonic()
-            session = self._new_session(peer, silence_seconds)
+            began = self._clock.monotonic()
+            session, assumed = await self._connect(peer, timeout)
+            waited = self._clock.monotonic() - began
             greeting = Greeting(
                 attempt=next(self._attempts),
-                insists=insists,
+                # Being sent to another manager would cost busy managers another handshake.
+                insists=insists or waited > BUSY_SECONDS_MIN,
                 tasks=self._known.fingerprints(),
                 networks=self._known_networks.digests(),
                 is_early=is_early,
             )
+            # The manager may have a queue. Waiting there is no slower than waiting for a new turn.
+            seconds = max(timeout - waited, self._spread_seconds, BUSY_SECONDS_MIN)
             info = await session.open(
-                description, self._address, timeout=timeout, state=self._state(), greeting=greeting
+                description, self._address, timeout=seconds, state=self._state(), greeting=greeting
             )
             self._spread_seconds = info.spread_seconds
             is_busy = self._clock.monotonic() - began > BUSY_SECONDS_MIN
-            if is_busy or self._silence_seconds() < RARER_FACTOR_MIN * silence_seconds:
+            rarer = self._silence_seconds(info.spread_seconds) / self._silence_seconds(assumed)
+            if is_busy or rarer < RARER_FACTOR_MIN or assumed >= pings.ASSUMED_SPREAD_SECONDS:
                 break
             await session.close()
         self._remotes.observe(peer.address, is_good=True)
@@ -357,6 +364,18 @@ class DispatcherClient:
         session.start(description)
         log.info("dispatcher_found", address=peer.address, session_id=info.session_id)
         return session, info.node
+
+    async def _connect(self, peer: ManagerPeer, timeout: float) -> tuple[_ClientSession, float]:
+        """Return a stream that the manager has accepted, and the spread for which it was made."""
+        while True:
+            assumed = self._spread_seconds if self._knows_spread else pings.ASSUMED_SPREAD_SECONDS
+            session = self._new_session(peer, assumed)
+            spread = await session.connect(timeout, min(assumed, REGISTER_SECONDS_MAX))
+            if not self._knows_spread:
+                self._knows_spread, self._spread_seconds = True, spread or 0.0
+            if not pings.is_too_slow(assumed, self._spread_seconds):
+                return session, assumed
+            await session.close()
 
     async def _move(self) -> None:
         """Follow the advice: ask a named manager once, or else the others until one agrees."""
@@ -394,18 +413,16 @@ class DispatcherClient:
             session.fail(UnavailableError("the session has moved to another manager"))
             return True
 
-    def _silence_seconds(self) -> float:
-        """Return after how much silence the manager gets a ping.
+    def _silence_seconds(self, spread_seconds: float) -> float:
+        return pings.choose_silence_seconds(spread_seconds, self._limits.silence_seconds)
 
-        Pings in each second would be most of the packets of an idle leader. They are only needed
-        for a manager whose process is stopped while its kernel goes on. A new leader waits for
-        twice the time over which nodes spread their return, so there is room for half of it.
-        """
-        return max(self._limits.silence_seconds, self._spread_seconds / 2)
-
-    def _new_session(self, peer: ManagerPeer, silence_seconds: float) -> _ClientSession:
-        limits = msgspec.structs.replace(self._limits, silence_seconds=silence_seconds)
-        if len(self._remotes.peers()) > 1 and not self._spread_seconds:
+    def _new_session(self, peer: ManagerPeer, spread_seconds: float) -> _ClientSession:
+        limits = msgspec.structs.replace(
+            self._limits,
+            silence_seconds=self._silence_seconds(spread_seconds),
+            pause_seconds=pings.choose_pause_seconds(spread_seconds),
+        )
+        if len(self._remotes.peers()) > 1 and not spread_seconds:
             answer_seconds = min(limits.answer_seconds, ANSWER_SECONDS_WITH_OTHERS)
             limits = msgspec.structs.replace(limits, answer_seconds=answer_seconds)
         channel = open_channel(peer, self._cluster_id, self._credentials(), limits)
@@ -560,6 +577,47 @@ class _ClientSession:
         self._writing = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
 
+    async def connect(self, timeout: float, busy_timeout: float) -> float | None:
+        """Wait until the manager accepts the stream; return the spread that it names, if any.
+
+        A manager that has finished the TLS handshake is busy, not stopped, and gets `busy_timeout`.
+        This fails as `open` does.
+        """
+        loop = asyncio.get_running_loop()
+        async with self._close_on_error(), asyncio.timeout(max(timeout, busy_timeout)) as limit:
+
+            def check_handshake() -> None:
+                if not limit.expired() and self._channel.get_state() != ChannelConnectivity.READY:
+                    limit.reschedule(loop.time())
+
+            timer = loop.call_later(timeout, check_handshake)
+            try:
+                metadata = await self._start_call().initial_metadata()
+            finally:
+                timer.cancel()
+            if not is_admitted(metadata):
+                raise await self._reason()
+        return read_spread(metadata)
+
+    def _start_call(self) -> Call:
+        if self._call is None:
+            stub: dispatcher_pb2_grpc.DispatcherAsyncStub = dispatcher_pb2_grpc.DispatcherStub(
+                self._channel
+            )
+            self._call = stub.Session(None)
+        return self._call
+
+    @contextlib.asynccontextmanager
+    async def _close_on_error(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except aio.AioRpcError as error:
+            await self.close()
+            raise error_of_call(error) from error
+        except BaseException:
+            await self.close()
+            raise
+
     async def open(
         self,
         description: NodeDescription,
@@ -578,21 +636,9 @@ class _ClientSession:
         if greeting is not None and greeting.tasks:
             # The first message may be the changes since these tasks.
             self._chain.accept(is_complete=True, applies_to=0, results_in=0)
-        try:
-            stub: dispatcher_pb2_grpc.DispatcherAsyncStub = dispatcher_pb2_grpc.DispatcherStub(
-                self._channel
-            )
-            self._call = stub.Session(None)
-            async with asyncio.timeout(timeout):
-                info = await self._say_hello(
-                    self._call, wire.hello(description, address, self._instance, state, greeting)
-                )
-        except aio.AioRpcError as error:
-            await self.close()
-            raise error_of_call(error) from error
-        except BaseException:
-            await self.close()
-            raise
+        async with self._close_on_error(), asyncio.timeout(timeout):
+            hello = wire.hello(description, address, self._instance, state, greeting)
+            info = await self._say_hello(self._start_call(), hello)
         self._heartbeat_seconds = info.heartbeat_seconds
         return info
 

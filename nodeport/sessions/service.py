@@ -22,6 +22,7 @@ from nodeport.errors import abort
 from nodeport.peer import address_of, identity_of
 from nodeport.served import Dispatcher, OpenSession
 from nodeport.sessions import wire
+from nodeport.sessions.queue import RegistrationQueue
 from nodeport.sessions.uplink import serve_uplink
 from nodeport.streams import admit, write
 from proto.errors import (
@@ -33,10 +34,10 @@ from proto.errors import (
 )
 from proto.ids import NodeID, TaskID
 from proto.objects import AttachmentRequest, NodeDescription
-from proto.spread import EARLY_PER_SECOND
+from proto.spread import EARLY_PER_SECOND, spread_seconds
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
-from proto.waiting import until_first
+from proto.waiting import timeout_without_pauses, until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -54,15 +55,23 @@ Context = aio.ServicerContext[Any, Any]
 class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
     """Carries sessions between agents and the dispatcher."""
 
-    def __init__(self, dispatcher: Dispatcher, leader: Callable[[], str]) -> None:
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        leader: Callable[[], str],
+        count_nodes: Callable[[], int] = int,
+    ) -> None:
         """Create the service.
 
         Args:
             dispatcher: the dispatcher of this manager.
             leader: returns the address of the leader's node port; "" if it is not known.
+            count_nodes: returns the size of the cluster.
         """
         self._dispatcher = dispatcher
         self._leader = leader
+        self._count_nodes = count_nodes
+        self._queue = RegistrationQueue()
         self._early = Allowance(Rate(burst=EARLY_PER_SECOND, per_second=EARLY_PER_SECOND))
 
     @override
@@ -96,9 +105,10 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
 
     async def _open(self, context: Context) -> OpenSession:
         identity = identity_of(context)
-        await admit(context)
+        spread = spread_seconds(self._count_nodes())
+        await admit(context, spread)
         try:
-            async with asyncio.timeout(HELLO_SECONDS_MAX):
+            async with timeout_without_pauses(max(HELLO_SECONDS_MAX, spread)):
                 first = await context.read()
         except TimeoutError as error:
             raise UnavailableError("the agent did not say hello in time") from error
@@ -112,15 +122,16 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
             now = asyncio.get_running_loop().time()
             if greeting.is_early and self._early.take(_ALL_NODES, now):
                 raise UnavailableError("many nodes have lost their manager; wait for your turn")
-        return await self._dispatcher.register(
-            identity.node_id,
-            wire.description_of(first.hello.description),
-            address=session_address(first.hello.address, address_of(context)),
-            certificate_role=identity.role,
-            certificate_until=identity.valid_until,
-            instance=first.hello.instance,
-            **state,
-        )
+        async with self._queue.take_slot():
+            return await self._dispatcher.register(
+                identity.node_id,
+                wire.description_of(first.hello.description),
+                address=session_address(first.hello.address, address_of(context)),
+                certificate_role=identity.role,
+                certificate_until=identity.valid_until,
+                instance=first.hello.instance,
+                **state,
+            )
 
 
 async def _serve(session: OpenSession, context: Context) -> None:

@@ -108,7 +108,9 @@ class Cluster:
             clock=manager.clock,
         )
         self.network.services[name] = service.DispatcherService(
-            host, lambda: raft.leader_node_id and PEERS[raft.leader_node_id].address
+            host,
+            lambda: raft.leader_node_id and PEERS[raft.leader_node_id].address,
+            lambda: len(store.view().nodes),
         )
 
         async def lead():

@@ -124,6 +124,11 @@ class Channel:
 
         return start
 
+    def get_state(self):
+        """Tell whether a server has taken the connection."""
+        states = grpc.ChannelConnectivity
+        return states.READY if any(call._server for call in self._calls) else states.CONNECTING
+
     def unary_unary(self, _path, **_options):
         """Return nothing: sessions make no such calls."""
 
@@ -183,6 +188,14 @@ class Call:
                 ping_in + limits.answer_seconds, self.cancel, "timed out", context=network.context
             )
         )
+
+    def ignore_pings(self, seconds):
+        """Give the connection up if its server's process is stopped for too long."""
+        network, limits = self._network, self._limits
+        limit = network.rng.uniform(0, limits.silence_seconds) + limits.answer_seconds
+        limit += limits.pause_seconds
+        if limit < seconds:
+            network.loop.call_later(limit, self.cancel, "ping timeout", context=network.context)
 
     def resume(self):
         """Go on after the link was healed."""
